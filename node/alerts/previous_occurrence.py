@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from node.core.redaction import quotable
+from node.core.redaction import quotable, quotable_actor
 from orca.model.alert import AlertView, EarlierRun
 from orca.model.event import EventKind, NodeEvent
 from orca.model.units import format_duration
@@ -46,7 +46,10 @@ def change_before_end(run: Occurrence, changes: Sequence[NodeEvent]) -> str:
     within = [one for one in changes if run.since_ms <= one.at_ms <= run.until_ms]
     before = [one for one in within if one.at_ms <= run.last_ms + GRACE_MS]
     found = before[-1:] or within[:1]
-    return quotable(found[0].message) if found else ""
+    if not found:
+        return ""
+    what, by, rest = found[0].message.partition(" by ")
+    return quotable(what) + by + quotable_actor(rest)
 
 
 def with_similar(alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:

@@ -56,3 +56,8 @@ def without_secrets(text: str, secrets: Sequence[str]) -> str:
             cut = next((n for n in range(len(part) - 1, 3, -1) if text[:-1].endswith(part[:n])), 0)
             text = text[: len(text) - 1 - cut] + REDACTED + _CUT if cut else text
     return text
+
+
+def quotable_actor(actor: str) -> str:
+    """Like `quotable`, but keep the name in `token:NAME`, which only looks like a secret."""
+    return ":".join(map(quotable, actor.split(":", 1)))

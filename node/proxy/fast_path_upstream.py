@@ -425,6 +425,9 @@ class FastExchange:
     # ------------------------------------------------------------------ completion
 
     def _end(self) -> None:
+        if not self._status:
+            waited_s = self._tools.reactor.now - self._begun
+            self._tools.traffic.metrics.unanswered(self._route.service, self._route.name, waited_s)
         self._state = _OVER
         if self.visit is not None:
             self.visit.release()

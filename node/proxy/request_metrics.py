@@ -10,6 +10,7 @@ import msgspec
 from orca.model.ids import ServiceId
 
 BOUNDS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+STALLED_S: Final = 2.5
 
 
 class ServiceTraffic(msgspec.Struct, kw_only=True):
@@ -23,6 +24,8 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
     buckets: list[int] = msgspec.field(default_factory=lambda: [0] * (len(BOUNDS_S) + 1))
     seconds: float = 0.0
     failed: int = 0
+    stalled: int = 0
+    """Attempts that ended without a response after `STALLED_S`, usually because the client gave up."""
     routes: dict[str, "ServiceTraffic"] = {}
 
     def add(self, status: int, seconds: float) -> None:
@@ -38,6 +41,7 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
             buckets=list(map(operator.add, self.buckets, other.buckets)),
             seconds=self.seconds + other.seconds,
             failed=self.failed + other.failed,
+            stalled=self.stalled + other.stalled,
             routes={
                 name: self.routes.get(name, NO_TRAFFIC).plus(other.routes.get(name, NO_TRAFFIC))
                 for name in self.routes | other.routes
@@ -63,6 +67,11 @@ class RequestMetrics:
         """Count an error response that the proxy generated for `service`."""
         for one in self._of(service, route):
             one.failed += 1
+
+    def unanswered(self, service: ServiceId, route: str, seconds: float) -> None:
+        """Note an attempt that ended after `seconds` without a response."""
+        for one in self._of(service, route) if seconds >= STALLED_S else ():
+            one.stalled += 1
 
     def _of(self, service: ServiceId, route: str) -> tuple[ServiceTraffic, ServiceTraffic]:
         whole = self._services.get(service) or self._services.setdefault(service, ServiceTraffic())

@@ -130,6 +130,8 @@ class Exchange:
                     return await self._try_target(route, target)
                 except UpstreamLostError as error:
                     failure = error
+                finally:
+                    self._count_if_unanswered(route)
             self._traffic.record_upstream_error(
                 target.allocation, has_refused=failure is not None and failure.is_unsent
             )
@@ -141,6 +143,10 @@ class Exchange:
         if failure is None:
             raise RejectedRequestError(503, may_keep_alive=not self._head.has_body)
         raise failure
+
+    def _count_if_unanswered(self, route: Route) -> None:
+        if not self.has_responded:
+            self._traffic.metrics.unanswered(route.service, route.name, self._traffic.clock.now() - self._since)
 
     async def _admit(self, route: Route) -> None:
         """Apply the route's redirects and access control; a retry is not checked again.

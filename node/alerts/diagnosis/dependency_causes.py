@@ -81,13 +81,17 @@ class DependencyCheck:
         found = replace(found, line=logs.line, advice=limit.advice, by=RankedBy.WORDS)
         return found if server is seen else self._caused_by(server, found)
 
+    def _has_just_changed(self, used: Observation) -> bool:
+        seen = self._seen
+        return used.view.revision > 1 and changed_ms(used) > max(changed_ms(seen), seen.since_ms - FOLLOW_MS)
+
     def _changed_dependency(self) -> Diagnosis | None:
         """Blame a dependency that changed just before the errors began, while the service did not."""
         seen, logs = self._seen, self._logs
-        used = max((one for one in self._used if one.view.revision > 1), key=changed_ms, default=None)
-        if used is None or seen.rule is None or (logs.is_clear and logs.kind not in _OF_CONTRACT):
+        used = max((one for one in self._used if self._has_just_changed(one)), key=changed_ms, default=None)
+        if used is None or (logs.is_clear and logs.kind not in _OF_CONTRACT):
             return None
-        if changed_ms(used) <= max(changed_ms(seen), seen.since_ms - FOLLOW_MS):
+        if seen.rule is None and not logs.is_error:
             return None
         effect = f", and now rejects the credentials of {seen.name}" if logs.kind is _K.AUTHENTICATION else ""
         cause = PossibleCause(
@@ -183,6 +187,9 @@ class DependencyCheck:
         if causes[0].kind is _K.LOOPBACK_LISTENER or serves(used.spec, port):
             return self._caused_by(used, own_diagnosis(used, causes))
         ports = " and ".join(dict.fromkeys(str(one.port) for one in used.listeners))
+        if self._has_just_changed(used):
+            moved = replace(causes[0], cause=f"it now listens on port {ports} instead of {port}", kind=_K.WRONG_PORT)
+            return self._caused_by(used, own_diagnosis(used, [moved]))
         state = (
             f"{used.name} listens on port {ports}" if used.view.project == self._seen.view.project else "it is closed"
         )

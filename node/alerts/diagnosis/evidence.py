@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from node.alerts.diagnosis.observations import Observation, SecretChange
-from node.core.redaction import quotable
+from node.core.redaction import quotable, quotable_actor
 from orca.model.alert import CauseKind, Evidence, EvidenceKind
 from orca.model.core_api_view import FieldChange, RevisionView
 from orca.model.event import EventKind
@@ -31,7 +31,7 @@ def evidence_of(seen: Observation, line: str, kind: CauseKind | None) -> list[Ev
     if (revision := suspect_revision(seen)) is not None:
         found.append(Evidence(kind=EvidenceKind.CHANGE, text=describe_revision(seen.name, revision)))
     for secret in recent_secrets(seen):
-        text = f"{quotable(secret.actor)} changed the secret {secret.name}, which {seen.name} uses"
+        text = f"{quotable_actor(secret.actor)} changed the secret {secret.name}, which {seen.name} uses"
         found.append(Evidence(kind=EvidenceKind.CHANGE, text=text))
     if seen.listeners:
         text = f"{seen.name} listens on {', '.join(map(str, seen.listeners))}"

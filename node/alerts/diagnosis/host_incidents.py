@@ -60,7 +60,7 @@ def with_fault(alert: AlertView, fault: HostFault, stranded: Stranded, now_ms: i
     down = {service: users for service, (by, users) in stranded.items() if by == fault}
     evidence = [Evidence(kind=EvidenceKind.RUNTIME, text=one) for one in alert.quotes[:1]]
     for service, users in down.items():
-        text = f"{display_name(service)} was on {fault.host.name} and has no ready replica"
+        text = f"{display_name(service)} was on {fault.host.name} and has no replica that is known to be ready"
         text += f"; it is used by {listed([display_name(one) for one in users])}" if users else ""
         evidence.append(Evidence(kind=EvidenceKind.DEPENDENCY, text=text))
     if fault.kind is CauseKind.NETWORK_BLOCKED:

@@ -70,7 +70,7 @@ def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
     elif alert.rule is AlertRule.NODE_FAILED:
         symptom = f"Node {symptom}"
     if alert.root_node and alert.affected:
-        symptom += f", which breaks {_listed(alert.affected)}"
+        symptom += f", which affects {_listed(alert.affected)}"
     first = alert.causes[0]
     return Brief(
         opening=f"{symptom}, {'probably' if alert.root_node and len(alert.causes) == 1 else 'possibly'} because",

@@ -7,7 +7,7 @@ from node.alerts.diagnosis.evidence import RECENT_MS, recent_secrets
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
 from node.core.alert_rules import SPECS
-from node.core.redaction import quotable
+from node.core.redaction import quotable_actor
 from orca.model.alert import AlertView, CauseKind, TimelineEntry
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId, display_name
@@ -58,11 +58,11 @@ def timeline_of(
 
 def _changes(incident: AlertView, seen: Observation | None, events: Sequence[NodeEvent]) -> Iterator[tuple[int, str]]:
     for secret in () if seen is None else recent_secrets(seen):
-        yield secret.at_ms, f"{quotable(secret.actor)} changed the secret {secret.name}"
+        yield secret.at_ms, f"{quotable_actor(secret.actor)} changed the secret {secret.name}"
     for one in events:
         is_creation = one.kind is EventKind.SERVICE_DEPLOYED and one.revision == 1
         is_recent = incident.since_ms - RECENT_MS <= one.at_ms <= (incident.resolved_at_ms or one.at_ms)
         if one.kind in _CHANGES and one.service is not None and is_recent and not is_creation:
             change = _CHANGES[one.kind].format(name=display_name(one.service), revision=one.revision)
-            actor = "Orca" if not one.actor or "a secret was changed" in one.message else quotable(one.actor)
+            actor = "Orca" if not one.actor or "a secret was changed" in one.message else quotable_actor(one.actor)
             yield one.at_ms, f"{actor} {change}"

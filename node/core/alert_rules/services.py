@@ -9,6 +9,7 @@ from orca.model.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
 from orca.model.remedy import RemedyAction
 
 ERROR_STREAK: Final = "error_streak"
+STALL_STREAK: Final = "stall_streak"
 SERVICE_BLOCKED: Final = "blocked_replicas"
 OOM_KILL: Final = "oom_kill"
 """The `figure` of the event about a killed process whose replica lives on."""
@@ -193,6 +194,16 @@ RULES: Final = (
                 clear=1.0,
                 error=10.0,
                 text="{duration} p95 latency in the last minute, on its worst route",
+            ),
+            # A service that hangs has no latencies to measure.
+            ThresholdRule(
+                figure=STALL_STREAK,
+                warn=5.0,
+                clear=1.0,
+                hold_s=10.0,
+                calm_s=10.0,
+                severity=Severity.ERROR,
+                text="{number} requests in a row got no response",
             ),
         ),
         headline="{name} has high latency, measured by the proxy on {where}.",

@@ -6,10 +6,10 @@ from typing import Final, Protocol
 import structlog
 import trio
 
-from node.core.alert_rules.services import ERROR_STREAK
+from node.core.alert_rules.services import ERROR_STREAK, STALL_STREAK
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
-from node.monitoring.timeseries.request_rates import STEP_S, ErrorStreaks, TrafficMetrics
+from node.monitoring.timeseries.request_rates import STEP_S, FailureStreaks, TrafficMetrics
 from node.monitoring.timeseries.series_names import NODE, read_subject, replica_subject, service_subject
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.thresholds import Exceeded, ThresholdMonitor, threshold_message
@@ -103,7 +103,11 @@ class MetricsCollector:
         self._watch = ThresholdMonitor()
         self._custom_rules = own_rules
         self._own = CustomRules(name)
-        self._traffic, self._streaks = TrafficMetrics(), ErrorStreaks()
+        self._traffic = TrafficMetrics()
+        self._streaks = {
+            ERROR_STREAK: FailureStreaks(lambda one: one.answers[5]),
+            STALL_STREAK: FailureStreaks(lambda one: one.stalled),
+        }
         self._faults = faults
         self._shares: dict[ServiceId, tuple[float, float]] = {}
         self._slow: Mapping[str, float] = {}
@@ -158,7 +162,8 @@ class MetricsCollector:
             if one.memory_bytes_max:
                 memory[subject] = one.memory_bytes / one.memory_bytes_max
         answers = watched.setdefault("answers_per_s", {})
-        for service, rate in self._traffic.rates(self._proxy.services()).items():
+        traffic = self._proxy.services()
+        for service, rate in self._traffic.rates(traffic).items():
             subject = service_subject(service)
             values[f"answers_per_s {subject}"] = answers[subject] = rate
         errors, latency = watched.setdefault("error_share", {}), watched.setdefault("latency_p95_s", {})
@@ -170,8 +175,8 @@ class MetricsCollector:
         queues = watched["queue_share"] = {}
         for service, share in self._proxy.queues().items():
             queues[service_subject(service)] = share
-        streaks = self._streaks.step(self._proxy.services())
-        watched[ERROR_STREAK] = {service_subject(service): count for service, count in streaks.items()}
+        for figure, streaks in self._streaks.items():
+            watched[figure] = {service_subject(service): count for service, count in streaks.step(traffic).items()}
         return values, watched | self._faults()
 
     def _check_thresholds(self, watched: Mapping[str, Mapping[str, float]], now: Instant) -> bool:

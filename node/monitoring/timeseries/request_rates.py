@@ -1,7 +1,7 @@
 """Derive request rates, error rates and latency percentiles from the proxy's counters. No I/O."""
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from node.proxy.request_metrics import BOUNDS_S, ServiceTraffic
@@ -80,17 +80,18 @@ def _percentile(buckets: list[int], total: int) -> float:
     return 2 * BOUNDS_S[-1]
 
 
-class ErrorStreaks:
-    """Counts each service's consecutive 5xx responses. A streak ends with another response, or an idle minute."""
+class FailureStreaks:
+    """Counts each service's consecutive `failures`. A streak ends with a response below 500, or an idle minute."""
 
-    def __init__(self) -> None:
+    def __init__(self, failures: Callable[[ServiceTraffic], int]) -> None:
+        self._failures = failures
         self._last: dict[ServiceId, tuple[int, int, int, int]] = {}
 
     def step(self, now: Mapping[ServiceId, ServiceTraffic]) -> dict[ServiceId, int]:
         """Return the current streaks. Call it every second."""
         before, self._last = self._last, {}
         for service, traffic in now.items():
-            others, errors = sum(traffic.answers[:5]), traffic.answers[5]
+            others, errors = sum(traffic.answers[:5]), self._failures(traffic)
             had_others, had_errors, streak, idle_s = before.get(service, (0, 0, 0, 0))
             idle_s = idle_s + 1 if errors == had_errors else 0
             is_over = others != had_others or errors < had_errors or idle_s >= WINDOW_S

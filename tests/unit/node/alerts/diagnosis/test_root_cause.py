@@ -263,14 +263,14 @@ def test_limit_is_blamed_on_the_service_that_has_it(line, root, cause):
 
 @pytest.mark.parametrize(("changed", "root"), [({"api"}, "api"), ({"db"}, "db"), ({"api", "db"}, "api")])
 def test_rejected_login_is_blamed_on_the_side_whose_secret_changed(changed, root):
-    secrets = (SecretChange(name="password", at_ms=1000, actor="admin"),)
+    secrets = (SecretChange(name="password", at_ms=1000, actor="token:ci"),)
     services = [
         replace(one, view=replace(one.view, revision=2), since_ms=9000, secrets=secrets if one.name in changed else ())
         for one in (api("OperationalError: password authentication failed"), service("db", 5432))
     ]
     found = diagnose("default/api", project_of(*services))
     assert (found.root, found.causes[0].command) == (f"default/{root}", "orca secrets ls")
-    assert f"admin changed the secret password, which {root} uses" in [one.text for one in found.evidence]
+    assert f"token:ci changed the secret password, which {root} uses" in [one.text for one in found.evidence]
 
 
 def test_killed_child_process_outranks_the_error_that_its_parent_logs():

@@ -4,7 +4,7 @@ import pytest
 
 from node.core.alert_rules import THRESHOLD_RULES
 from node.core.alert_rules.spec import ThresholdRule
-from node.monitoring.timeseries.request_rates import ErrorStreaks
+from node.monitoring.timeseries.request_rates import FailureStreaks
 from node.monitoring.timeseries.series_names import (
     Subject,
     read_subject,
@@ -111,7 +111,7 @@ def changes_of(figure, values):
 
 @pytest.mark.parametrize(("statuses", "fired"), [((500,) * 5, [(3, Severity.ERROR)]), ((500,) * 9 + (200,), [])])
 def test_service_that_returns_only_errors_fires_within_seconds(statuses, fired):
-    streaks, traffic = ErrorStreaks(), ServiceTraffic()
+    streaks, traffic = FailureStreaks(lambda one: one.answers[5]), ServiceTraffic()
 
     def second():
         for one in statuses:
