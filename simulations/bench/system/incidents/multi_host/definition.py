@@ -8,6 +8,11 @@ from orca.model.alert import CauseKind
 from simulations.bench.system.incidents.multi_host.site import Site
 from simulations.bench.system.incidents.services import Service
 
+SETS = {
+    "development": "simulations.bench.system.incidents.multi_host.development.incidents",
+    "held_out": "simulations.bench.system.incidents.multi_host.held_out.incidents",
+}
+
 
 @dataclass(frozen=True, kw_only=True)
 class Incident:
@@ -45,5 +50,5 @@ def on(node, service):
 
 def load_set(name):
     """Return the incidents of a set, and the images that they use."""
-    module = importlib.import_module(f"{__package__}.{name}.incidents")
+    module = importlib.import_module(SETS[name])
     return module.INCIDENTS, module.apps.IMAGES
