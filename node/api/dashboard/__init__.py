@@ -1,6 +1,6 @@
 """The web dashboard: a static client of the public API, served at `/ui`.
 
-*Files* (`assets.py`): `static/` holds plain ES modules, which need no build step. Vue, D3 and xterm.js are read from
+*Files* (`assets.py`): `static/` holds plain ES modules, which need no build step. Vue and xterm.js are read from
 installed Python distributions. Nothing is loaded before the first request, and no file is kept in memory.
 
 *Sessions* (`sessions.py`): `orca web` asks for a one-time login code and puts it in the fragment of a URL. The page

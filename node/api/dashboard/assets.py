@@ -22,7 +22,6 @@ LIBRARIES: Final = {
     "vue.js": Library("trame-client", "trame_client", "module/vue3-www/vue.global.js"),
     "xterm.js": Library("trame-xterm", "trame_xterm", "module/serve/trame-xterm.umd.js"),
     "xterm.css": Library("trame-xterm", "trame_xterm", "module/serve/style.css"),
-    "d3.js": Library("xstatic-d3", "xstatic.pkg.d3", "data/d3.js"),
 }
 """The files under `/ui/lib/`."""
 STATIC: Final = Path(__file__).parent / "static"
