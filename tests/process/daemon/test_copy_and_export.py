@@ -9,7 +9,8 @@ import pytest
 
 from orca.errors import InvalidRequestError, NotFoundError
 from tests.support.daemon import running_node
-from tests.support.images import WEB_IMAGE, docker
+from tests.support.http_client import fetch
+from tests.support.images import WEB_IMAGE, busybox_tar, docker
 from tests.support.local_cluster import Peer
 from tests.support.orca.cli.in_process import invoke
 from tests.support.paths import ROOT
@@ -81,6 +82,33 @@ async def test_export_deploys_as_unchanged(here, capsys):
     module = (ROOT / "orca" / "examples" / "hello" / "hello.wat").read_bytes()
     assert module in [path.read_bytes() for path in (here / "saved" / "blobs").iterdir()]
     assert not await invoke("plan", "saved")
+
+
+def test_api_export_deploys_as_unchanged_after_its_tag_has_moved(nodes):
+    node = nodes[0]
+    tag = f"moved-{node.cluster}"
+    docker("tag", WEB_IMAGE, tag)
+    spec = node.get("/v1/services/shop/built").json()["spec"]
+    spec |= {"name": "moved", "source": {**spec["source"], "image": tag}, "ports": [{"port": 80}]}
+    spec["routes"] = [{"path": "/a", "new_path": "/b"}]  # a file would also set strip_path
+    deployed = node.post("/v1/deploys", {"specs": [spec]})
+    assert deployed.status == 202, deployed.text
+    docker("import", "--change", "ENV MOVED=1", "-", tag, stdin=busybox_tar())
+
+    def send(service, path):
+        exported = node.get(f"/v1/services/{service}/export").json()
+        assert "hunter2" not in exported["text"]
+        headers = {"content-type": exported["media_type"]}
+        return fetch(node.api, "POST", path, body=exported["text"].encode(), headers=headers).json()
+
+    try:
+        assert node.get("/v1/services/shop/moved/export").json()["inexact"] == ["routes"]
+        assert send("shop/moved", "/v1/plan")["services"][0]["action"] == "update"
+        for service in ("shop/app", "shop/built", "shop/moved", "default/hello"):
+            assert [one["action"] for one in send(service, "/v1/deploys?keep_images=true")["changes"]] == ["nothing"]
+    finally:
+        fetch(node.api, "DELETE", "/v1/services/shop/moved")
+        docker("rmi", tag)
 
 
 async def test_directory_keeps_its_modes_and_links_in_both_directions(here):

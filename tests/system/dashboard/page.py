@@ -3,10 +3,15 @@
 import contextlib
 
 from selenium.common.exceptions import WebDriverException
+from selenium.webdriver.common.keys import Keys
 
 from tests.support.waiting import WaitTimeoutError, until
 
 HAS_STARTED = "return Boolean(window.recoverFromLoadFailure)"
+SELECT_TEXT = """const field = document.querySelector(arguments[0]), at = field.value.indexOf(arguments[1]);
+field.focus();
+field.setSelectionRange(at, at + arguments[1].length);
+return at >= 0"""
 TEXTS = "return [...document.querySelectorAll(arguments[0])].map((element) => element.innerText)"
 
 
@@ -64,11 +69,16 @@ class Page:
     def type(self, selector, text):
         def attempt():
             field = self.driver.find_element("css selector", selector)
-            field.clear()
-            field.send_keys(text)
+            # `clear` sends no input event, so a re-render could bring the old text back.
+            field.send_keys(Keys.CONTROL, "a", Keys.NULL, text)
             return True
 
         self.wait(attempt, f"{selector} accepts text")
+
+    def replace(self, selector, old, new):
+        """Select `old` in a text field and type `new` over it."""
+        self.wait(lambda: self.driver.execute_script(SELECT_TEXT, selector, old), f"{selector} contains {old}")
+        self.press(new)
 
     def press(self, keys):
         self.driver.switch_to.active_element.send_keys(keys)

@@ -136,6 +136,17 @@ def deploy_in_browser(page, text, *planned):
     page.confirm("Deploy")
 
 
+def add_and_change_secret(page, name, value):
+    page.click("Secrets", within="aside")
+    page.click("Add secret")
+    page.type("dialog [name=name]", name)
+    page.type("dialog textarea", "first")
+    page.confirm("Add")
+    page.click("Change")
+    page.type("dialog textarea", value)
+    page.confirm("Change")
+
+
 def test_login_link_works_once_and_signing_out_ends_the_session(bed, page):
     link = bed.first.cli("web", "--no-open").good().out.strip()
     page.load(link)
@@ -171,7 +182,9 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     deploy_in_browser(page, bed.service_file("shop", crash, settings), "Update", "DATABASE_URL")
     page.see(".page-header", "Degraded")
     page.click("Overview", within="aside")
+    page.see(".tile", "Replicas", "2/3", "1 failing")
     page.click("Crash loop: shop")
+    page.see(".card", "Impact", "shop")
     page.see(".headline", "shop")
     page.see(".card", "Evidence", "DATABASE_URL is not set")
     page.see(".fix", "revision 1")
@@ -182,6 +195,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
 
     page.go("/services/default/shop/revisions")
     page.see(".diff ins", "DATABASE_URL")
+    page.see(".card", "Revision 2", "by token:dana")
     page.click("Roll back")
     page.click("Cancel", within="dialog")
     page.see_none("dialog")
@@ -201,9 +215,113 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     changes = {"sign_in", "put_services", "silence_alerts", "rollback_service", "scale_service"}
     assert {("token:dana", action, "ok") for action in changes} <= bed.audit()
 
+    page.go("/alerts?resolved=1")
+    page.see(".alert-list li", "Crash loop: shop", "Resolved")
+    page.click("Crash loop: shop")
+    page.see(".page-header", "Resolved")
+    page.see(".headline", "DATABASE_URL")
+    page.see(".timeline", "revision 2")
+
+    page.go("/services/default/shop")
     page.click("Remove")
     page.confirm("Remove")
     page.see("h1", "Services")
+
+
+def test_limited_deployer_manages_a_project_its_secrets_and_its_toml(bed, page):
+    value = "p\u00e4ss-4711\nsecond line"
+    bed.first.cli("secrets", "set", "other/hidden", stdin=b"x").good()
+    sign_in(page, bed.token("bea", "deployer", "--project", "blog"))
+    add_and_change_secret(page, "key", value)
+    page.see("tr", "key", "blog", "by token:bea")
+    assert "hidden" not in page.see("table")
+
+    settings = 'stop_timeout = 0\nenv = { KEY = "${secrets.key}", MODE = "draft" }\nfiles."/motd".text = "hello"'
+    services = [
+        bed.service_file("site", "sleep 999", settings),
+        bed.service_file("feed", "sleep 999", "stop_timeout = 0"),
+        bed.service_file("seed", "true", 'restart = "never"'),
+    ]
+    bed.first.cli("deploy", bed.first.file("blog.toml", "".join(services)), "--project", "blog").good()
+    page.go("/services/blog/site/spec")
+    page.see("pre", "[[service]]", "${secrets.key}")
+    assert "ss-4711" not in page.driver.page_source
+    page.click("Edit")
+    page.click("Preview plan")
+    page.see(".plan", "Unchanged")
+    page.replace("textarea", "draft", "live")
+    page.click("Preview plan")
+    page.see(".plan", "Update", "live")
+    assert page.texts(".change .key") == ["env.MODE"]
+    page.click("Deploy")
+    page.confirm("Deploy")
+    page.see(".card", "Rollout", "Completed", "Revision 2")
+    shown = bed.first.cli("exec", "blog/site", "--", "sh", "-c", 'echo "$MODE $KEY"; cat /motd').good().out
+    assert shown == f"live {value}\nhello"
+
+    page.click("Spec")
+    page.click("Edit")
+    page.replace("textarea", "live", "stale")
+    page.click("blog")
+    page.see(".page-header", "3 services", "Healthy")
+    page.see("tr", "key", "blog/site")
+    page.click("Stop all")
+    page.see("dialog", "feed, site", "Jobs are left")
+    page.confirm("Stop")
+    page.see(".page-header", "Stopped")
+    page.go("/services/blog/site/spec")
+    page.click("Preview plan")
+    page.see("[role=alert]", "stop", "token:bea")
+
+    page.click("Projects", within="aside")
+    page.see("tr", "blog", "Stopped")
+    page.click("blog")
+    page.click("Start all")
+    page.confirm("Start")
+    page.see("button:disabled", "Start all")
+    page.click("Restart all")
+    page.confirm("Restart")
+    found = {one["name"]: one["revision"] for one in bed.first.read("ls", "--project", "blog")["services"]}
+    assert found == {"feed": 2, "seed": 1, "site": 3}
+    page.click("Remove")
+    page.confirm("Remove")
+    page.see(".empty", "No projects yet")
+    page.click("Secrets", within="aside")
+    page.click("Delete")
+    page.confirm("Delete")
+    page.see(".empty", "No secrets")
+    page.go("/projects/other")
+    page.see(".empty", "No access")
+    page.click("Backups", within="aside")
+    page.see(".empty", "Requires the admin role")
+
+
+def test_line_from_before_two_deploys_and_a_restart_is_found_from_another_node(bed, admin):
+    line = f"order 4711 failed (card) {MARKUP}"
+    for output in (f"echo '{line}'", "seq 600", "echo third"):
+        bed.deploy("orders", f"{output}; {SERVE}", 'port = 8080\nstop_timeout = 0\nplacement.node = "n2"')
+    assert bed.nodes[1].stop() == 0
+    admin.go("/logs?scope=default/orders&q=4711")
+    admin.see(".notice", "n2")
+    admin.see(".empty", "in the logs that could be searched")
+    bed.nodes[1].start()
+
+    found = until(lambda: bed.first.cli("logs", "orders", "--since", "1h", "--grep", "4711").out, "n2 responds")
+    assert [one.endswith(line) for one in found.splitlines()] == [True]
+    admin.type("input[type=search]", "FAILED (\n")
+    admin.see(".log-line", "orders.1", "revision 1", line)
+    assert admin.texts("mark") == ["failed ("]
+    assert not admin.driver.execute_script(IS_INJECTED)
+
+    admin.go("/logs?scope=default/orders&regex=1&q=(")
+    admin.see("[role=alert]", "(")
+    admin.type("input[type=search]", "^[0-9]+$\n")
+    admin.see(".pager", "The newest 500 lines")
+    admin.click("Load older")
+    admin.see(".pager", "600 lines")
+    assert admin.texts(".log-line .text") == [str(number) for number in range(1, 601)]
+    admin.go("/logs?scope=default/orders&hours=custom&from=1000&to=2000")
+    admin.see(".empty", "No lines found")
 
 
 def test_canary_is_promoted(bed, admin):
@@ -249,9 +367,28 @@ def test_markup_stays_text_and_exec_works(bed, admin):
 
     admin.go("/volumes")
     admin.see("tr", "notes", "In use", "noisy", "/notes")
+    admin.see("td.number", "B")
     admin.go("/services/default/<img src=x>")
     admin.see(".empty", "<img src=x>", "not found")
     assert not admin.driver.execute_script(IS_INJECTED)
+
+
+def test_backup_is_made_and_a_failure_is_shown(bed, admin, tmp_path):
+    admin.click("Backups", within="aside")
+    admin.see(".empty", "No backup repository")
+    key, disk = bed.first.file("key", bed.first.cli("backup", "key", "--new").good().out), tmp_path / "disk"
+    disk.mkdir()
+    options = ("--recovery-key-file", key, "--every", "0", "--verify-every", "0")
+    bed.first.cli("backup", "repository", str(disk), *options).good()
+    admin.click("Back up now")
+    admin.confirm("Back up")
+    admin.see("tr", "Complete")
+
+    disk.rename(tmp_path / "unmounted")
+    admin.click("Back up now")
+    admin.click("Back up", within="dialog")
+    admin.see("dialog [role=alert]", "repository")
+    bed.first.cli("backup", "repository", "off").good()
 
 
 def test_viewer_is_denied_changes_and_signed_out_when_revoked(bed, page):
@@ -270,6 +407,9 @@ def test_viewer_is_denied_changes_and_signed_out_when_revoked(bed, page):
     assert [one["replicas"] for one in bed.first.read("status")["services"] if one["name"] == "docs"] == [0]
     page.click("Exec")
     page.see(".empty", "Requires the deployer role")
+    page.go("/projects/default")
+    page.see("button:disabled", "Add secret")
+    assert page.texts(".actions button:disabled") == ["Restart all", "Stop all", "Start all", "Remove"]
     page.go("/nodes/n1")
     page.see(".actions button:disabled", "Drain")
 
@@ -292,7 +432,7 @@ def test_keyboard_theme_and_phone_width(admin):
     phone = {"width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": False}
     admin.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", phone)
     try:
-        for title in ("Overview", "Services", "Nodes", "Routes", "Volumes", "Deploy"):
+        for title in ("Overview", "Projects", "Services", "Nodes", "Routes", "Volumes", "Secrets", "Logs", "Deploy"):
             admin.click("Menu", within="header")
             admin.click(title, within="aside")
             admin.see("h1", title)
@@ -330,6 +470,9 @@ def test_drain_a_lost_node_and_a_lost_connection_are_shown(bed, admin):
     admin.see(".node-card", "n3", "Failed")
     admin.see(".tile", "Voters", "2/3")
     admin.see(".alert-list", "Node failed: n3")
+    admin.click("Node failed: n3")
+    admin.see(".card", "Impact", "Root node", "n3")
+    admin.click("Overview", within="aside")
 
     bed.first.kill()
     admin.see(".banner", "Connection to n1 lost", "old")

@@ -83,11 +83,13 @@ export async function request(method, path, options = {}) {
 
 export const get = (path) => request("GET", path);
 
-/** Make a change. Its request ID makes the node apply it only once, even if it is retried. */
-export function post(path, fields = {}) {
-  const request_id = crypto.getRandomValues(new Uint32Array(4)).join("-");
-  return request("POST", path, { body: JSON.stringify({ ...fields, request_id }), type: "application/json" });
-}
+// A change has a request ID, which makes the node apply it only once, even if it is retried.
+const withRequestId = (fields) => ({ ...fields, request_id: crypto.getRandomValues(new Uint32Array(4)).join("-") });
+const change = (method, path, fields) => request(method, path, { body: JSON.stringify(withRequestId(fields)), type: "application/json" });
+
+export const post = (path, fields) => change("POST", path, fields);
+export const put = (path, fields) => change("PUT", path, fields);
+export const remove = (path, query) => request("DELETE", withQuery(path, withRequestId(query)));
 
 /** Yield the objects of a JSON lines response in batches, until it ends or `signal` aborts it. */
 export async function* streamLines(path, signal) {

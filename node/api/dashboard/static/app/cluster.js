@@ -12,6 +12,7 @@ export const isWanted = (replica) => replica.desired === "running";
 export const isVoter = (node) => node.role === "leader" || node.role === "voter";
 export const findNode = (id) => cluster.nodes.value.find((node) => node.id === id || node.name === id);
 export const nodeName = (id) => findNode(id)?.name ?? id;
+export const servicesOfAlert = (alert) => [...new Set([alert.root_service, alert.service, ...(alert.affected ?? [])])].filter(Boolean);
 
 /** Keep `cluster` up to date for the lifetime of the calling component. */
 export function useCluster() {

@@ -36,6 +36,8 @@ export function relativeTime(atMs) {
 
 const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+const DAY = new Intl.DateTimeFormat("en-GB", { month: "short", day: "2-digit" });
+export const dayAndTime = (atMs) => `${DAY.format(atMs)} ${CLOCK.format(atMs)}`;
 export const clockTime = (atMs) => CLOCK.format(atMs);
 export const dateTime = (atMs) => DATE.format(atMs);
 

@@ -1,4 +1,4 @@
-// The status label and color of services, replicas and nodes.
+// The status label and color of projects, services, replicas and nodes.
 
 import { capitalize } from "./format.js";
 
@@ -45,6 +45,29 @@ export function replicaHealth(replica) {
   if (replica.phase === "backoff") return state("Restarting", "bad");
   if (replica.health === "unhealthy") return state("Unhealthy", "bad");
   return replica.phase === "running" ? state("Not ready", "warn") : state(capitalize(replica.phase), "info");
+}
+
+/** Count every replica that should run, also those of a failing update beside the old ones, and those of failed jobs. */
+export function replicaCounts(services) {
+  const counts = { total: 0, ready: 0, failing: 0 };
+  for (const service of services) {
+    const tones = service.allocations.filter(({ desired }) => desired === "running").map((replica) => replicaHealth(replica).tone);
+    const counted = tones.filter((tone) => (service.is_job ? tone === "bad" : tone !== "muted"));
+    const unplaced = service.is_job ? 0 : Math.max(0, service.replicas - Math.max(tones.length, service.ready));
+    counts.total += counted.length + unplaced;
+    counts.ready += counted.filter((tone) => tone === "good").length;
+    counts.failing += counted.filter((tone) => tone === "bad").length;
+  }
+  return counts;
+}
+
+/** The health of the most urgent service. A project with a stopped service is not called healthy. */
+export function projectHealth(services) {
+  const [worst] = services.map(({ health }) => health).sort((a, b) => URGENCY[a.tone] - URGENCY[b.tone]);
+  if (needsAttention(worst)) return state("Needs attention", worst.tone);
+  if (worst.tone === "info" || !services.some((service) => service.is_stopped)) return worst;
+  const isIdle = (service) => service.is_stopped || (service.is_job && !service.schedule);
+  return state(services.every(isIdle) ? "Stopped" : "Partly stopped", "muted");
 }
 
 export function nodeHealth(node) {

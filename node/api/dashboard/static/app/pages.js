@@ -15,11 +15,15 @@ function lazy(name) {
 
 export const SECTIONS = [
   { path: "", label: "Overview", icon: "overview", key: "o", page: lazy("overview") },
+  { path: "projects", label: "Projects", icon: "project", key: "p", page: lazy("projects"), detail: lazy("project") },
   { path: "services", label: "Services", icon: "service", key: "s", page: lazy("services"), detail: lazy("service") },
   { path: "nodes", label: "Nodes", icon: "node", key: "n", page: lazy("nodes"), detail: lazy("node") },
   { path: "routes", label: "Routes", icon: "route", key: "r", page: lazy("routes") },
   { path: "volumes", label: "Volumes", icon: "volume", key: "v", page: lazy("volumes") },
+  { path: "secrets", label: "Secrets", icon: "secret", key: "k", page: lazy("secrets") },
+  { path: "backups", label: "Backups", icon: "backup", key: "b", page: lazy("backups") },
   { path: "alerts", label: "Alerts", icon: "alert", key: "a", page: lazy("alerts"), detail: lazy("alert") },
+  { path: "logs", label: "Logs", icon: "log", key: "l", page: lazy("logs") },
   { path: "events", label: "Events", icon: "event", key: "e", page: lazy("events") },
   { path: "deploy", label: "Deploy", icon: "deploy", key: "d", page: lazy("deploy") },
 ];

@@ -33,8 +33,11 @@ export function replaceLocation(link) {
 export const setQuery = (changes) => replaceLocation(withQuery(`#${route.path}`, { ...route.query, ...changes }));
 
 export const serviceLink = (id, tab = "", query = {}) => withQuery(`#/services/${encodeId(id)}${tab && `/${tab}`}`, query);
+export const projectLink = (name) => `#/projects/${encodeURIComponent(name)}`;
+export const logsLink = (query) => withQuery("#/logs", query);
 export const nodeLink = (id) => `#/nodes/${encodeURIComponent(id)}`;
-export const alertLink = (id) => `#/alerts/${encodeURIComponent(id)}`;
+/** `since` selects one occurrence of a recurring alert. */
+export const alertLink = (id, since) => withQuery(`#/alerts/${encodeURIComponent(id)}`, { since });
 
 addEventListener("hashchange", readLocation);
 readLocation();

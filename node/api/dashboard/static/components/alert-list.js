@@ -20,14 +20,14 @@ export function alertBadges(alert) {
   ];
 }
 
-/** The summary, marked if a language model wrote it. An alert without one is described by its first facts. */
+/** The summary, marked if a language model added to it. An alert without one is described by its first facts. */
 export function alertSummary({ summary, facts }) {
   const text = summary?.text ?? facts.slice(0, 2).join(" ");
   return el(
     "p.summary",
     withCode(printable(text)),
     " ",
-    summary?.by === "model" && el("span.tag.model", { title: `Written by ${summary.model}. Check it against the evidence.` }, "Model-written"),
+    summary?.by === "model" && el("span.tag.model", { title: `Details chosen by ${summary.model}` }, "Model-assisted"),
     summary?.is_pending && tag("Model is writing…"),
   );
 }
@@ -37,7 +37,7 @@ export function alertList(alerts) {
     el(
       "li",
       { key: `${alert.id}:${alert.since_ms}`, class: alertTone(alert) },
-      el("div.row", el("a.name", { href: alertLink(alert.id) }, alertTitle(alert)), alertBadges(alert), el("span.push", muted(time(alert.since_ms)))),
+      el("div.row", el("a.name", { href: alertLink(alert.id, alert.state === "resolved" && alert.since_ms) }, alertTitle(alert)), alertBadges(alert), el("span.push", muted(time(alert.since_ms)))),
       alertSummary(alert),
     );
   return el("ul.alert-list", alerts.map(item));

@@ -4,10 +4,14 @@ import { el } from "../app/vue.js";
 
 const PATHS = {
   overview: "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z",
+  project: "M3 5h6l2 3h10v11H3z",
   service: "M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9",
   node: "M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.01M8 16.5h.01",
   route: "M3 12h6l5-6h7M9 12l5 6h7M18 3l3 3-3 3M18 15l3 3-3 3",
   volume: "M5 6c0-4 14-4 14 0s-14 4-14 0v12c0 4 14 4 14 0V6M5 12c0 4 14 4 14 0",
+  secret: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3M12 15v1",
+  backup: "M3 4h18v5H3zM5 9v11h14V9M10 13h4",
+  log: "M5 3h14v18H5zM9 8h6M9 12h6M9 16h3",
   alert: "M12 4l9 16H3zM12 10v4M12 17h.01",
   event: "M3 12h4l3-8 4 16 3-8h4",
   deploy: "M12 16V4M7 9l5-5 5 5M4 15v5h16v-5",

@@ -1,6 +1,6 @@
 // The dialogs that change a service.
 
-import { post, request, servicePath } from "../app/api.js";
+import { post, remove, servicePath } from "../app/api.js";
 import { count, serviceName } from "../app/format.js";
 import { navigate } from "../app/router.js";
 import { el } from "../app/vue.js";
@@ -59,7 +59,7 @@ function confirmRemove(service) {
     done: `Removed ${serviceName(service.id)}`,
     isDestructive: true,
     run: async () => {
-      await request("DELETE", servicePath(service.id));
+      await remove(servicePath(service.id));
       navigate("#/services");
     },
   });

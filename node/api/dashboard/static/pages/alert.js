@@ -1,15 +1,16 @@
-// One alert: its summary, evidence, possible causes and fixes.
+// One alert: its summary, impact, timeline, evidence, possible causes and fixes.
 
 import { withQuery } from "../app/api.js";
-import { cluster, nodeName } from "../app/cluster.js";
-import { capitalize, printable } from "../app/format.js";
+import { cluster, nodeName, servicesOfAlert } from "../app/cluster.js";
+import { capitalize, dateTime, dayAndTime, printable } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
-import { nodeLink, serviceLink } from "../app/router.js";
+import { logsLink, nodeLink, route } from "../app/router.js";
 import { component, computed, el } from "../app/vue.js";
 import { confirmAcknowledge, confirmEndSilence, confirmRemedy, confirmSilence } from "../components/alert-actions.js";
 import { alertBadges, alertSummary, alertTitle, alertTone } from "../components/alert-list.js";
 import { button, card, empty, facts, link, linkToService, loaded, pageHeader, tag, time, withCode } from "../components/basics.js";
 
+const LOG_MARGIN_MS = 300_000;
 const sentence = (text) => withCode(capitalize(printable(text)));
 
 function actions(alert) {
@@ -46,18 +47,40 @@ function fixesCard(alert, remedies) {
   return card("Fix", loaded(remedies, list));
 }
 
+function timelineCard(timeline) {
+  const item = ({ at_ms, text }) => el("li", el("time.muted", { title: dateTime(at_ms) }, dayAndTime(at_ms)), el("span", withCode(printable(text))));
+  return card("Timeline", el("ol.items.timeline", timeline.map(item)));
+}
+
+/** A link to what `service` logged around the time of the alert. */
+function linkToLogs(alert, service, label) {
+  const period = { hours: "custom", from: alert.since_ms - LOG_MARGIN_MS, to: alert.resolved_at_ms && alert.resolved_at_ms + LOG_MARGIN_MS };
+  return link(logsLink({ scope: service, ...period }), label);
+}
+
+function impactCard(alert) {
+  const root = !alert.root_node && alert.root_service;
+  const row = (id) => el("div.row", linkToService(id), el("span.push.small", linkToLogs(alert, id, "Logs")));
+  const services = servicesOfAlert(alert);
+  const list = facts([
+    ["Root node", alert.root_node && link(nodeLink(alert.root_node), alert.root_node)],
+    ["Root service", root && row(root)],
+    ["Affected", services.filter((id) => id !== root).map(row)],
+  ]);
+  return (alert.root_node || services.length > 0) && card("Impact", el("div.card-body", list));
+}
+
 function detailsCard(alert) {
   const nodes = alert.nodes ?? (alert.node ? [alert.node] : []);
   const list = facts([
     ["Started", time(alert.since_ms)],
     ["Last seen", time(alert.last_ms)],
     ["Resolved", alert.resolved_at_ms && time(alert.resolved_at_ms)],
-    ["Service", alert.service && linkToService(alert.service)],
-    ["Root service", alert.root_service && alert.root_service !== alert.service && linkToService(alert.root_service)],
-    ["Also affects", alert.affected?.map((id) => el("div", linkToService(id)))],
     ["Nodes", nodes.length > 0 && el("span.links", nodes.map((id) => link(nodeLink(id), nodeName(id))))],
     ["Acknowledged", alert.acknowledged && [alert.acknowledged.by, alert.acknowledged.reason].filter(Boolean).join(": ")],
     ["Silence ends", alert.silence && time(alert.silence.ends_at_ms)],
+    ["Last change", alert.change && printable(alert.change)],
+    ["Includes", alert.stands_for?.map((id) => el("div.mono", id))],
     ["Notified", alert.told?.join(", ")],
     ["ID", el("span.mono", alert.id)],
   ]);
@@ -65,8 +88,11 @@ function detailsCard(alert) {
 }
 
 export default component(["id"], (props) => {
-  const firing = computed(() => cluster.firing.value.find(({ id }) => id === props.id));
-  const whileFiring = (path) => () => Boolean(firing.value) && withQuery(path, { alert: props.id });
+  const isOccurrence = (alert) => !route.query.since || alert.since_ms === Number(route.query.since);
+  // A link to a symptom leads to the alert that now includes it.
+  const find = (alerts) => alerts.find(({ id }) => id === props.id) ?? alerts.find((alert) => alert.stands_for?.includes(props.id));
+  const firing = computed(() => find(cluster.firing.value.filter(isOccurrence)));
+  const whileFiring = (path) => () => Boolean(firing.value) && withQuery(path, { alert: firing.value.id });
   const diagnosis = usePoll(whileFiring("/v1/alerts/causes"), 5000);
   const remedies = usePoll(whileFiring("/v1/alerts/remedies"), 5000);
   const history = usePoll(() => Boolean(cluster.alerts.data) && !firing.value && "/v1/alerts?resolved=true", 5000);
@@ -74,26 +100,27 @@ export default component(["id"], (props) => {
   function content(alert) {
     if (!alert) return empty("Alert not found", link("#/alerts", "View all alerts"));
     const isFiring = alert.state === "firing";
-    const logs = alert.service && link(serviceLink(alert.root_service ?? alert.service, "logs"), "View logs");
+    const logs = alert.service && linkToLogs(alert, alert.root_service ?? alert.service, "View logs");
     return [
       pageHeader({ title: alertTitle(alert), parent: { href: "#/alerts", label: "Alerts" }, status: alertBadges(alert), actions: isFiring && actions(alert) }),
-      el("section.card.headline", { class: alertTone(alert) }, alertSummary(alert)),
+      el("section.card.headline", { class: alertTone(alert) }, !isFiring && alert.summary && el("p.small", "This alert has resolved. While it fired, the diagnosis was:"), alertSummary(alert)),
       el(
         "div.columns.main-side",
         el(
           "div.stack",
           firing.value && fixesCard(alert, remedies),
+          alert.timeline && timelineCard(alert.timeline),
           evidenceCard(alert),
           alert.causes && causesCard(alert.causes),
           alert.output && card("Replica output", el("pre.code", printable(alert.output.join("\n"))), logs),
         ),
-        el("div.stack", detailsCard(alert)),
+        el("div.stack", impactCard(alert), detailsCard(alert)),
       ),
     ];
   }
 
   return () => {
     if (firing.value) return content(diagnosis.data?.alert ?? firing.value);
-    return cluster.alerts.data ? loaded(history, ({ alerts }) => content(alerts.find(({ id }) => id === props.id))) : loaded(cluster.alerts);
+    return cluster.alerts.data ? loaded(history, ({ alerts }) => content(find(alerts.filter(isOccurrence)) ?? find(alerts))) : loaded(cluster.alerts);
   };
 });

@@ -2,7 +2,7 @@
 
 import { cluster, isVoter, nodeName } from "../app/cluster.js";
 import { count } from "../app/format.js";
-import { URGENCY, needsAttention, nodeHealth } from "../app/health.js";
+import { URGENCY, needsAttention, nodeHealth, replicaCounts } from "../app/health.js";
 import { useNodeUsage } from "../app/metrics.js";
 import { component, el } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
@@ -19,17 +19,18 @@ function tile(href, label, value, note, tone) {
   return el("a.tile.card", { href }, el("span.muted", label), el("strong", value), el("span.note", el("span.dot", { class: tone }), note));
 }
 
-function serviceTiles(services) {
+function serviceTile(services) {
   const troubled = services.filter((service) => needsAttention(service.health)).length;
-  const steady = services.filter((service) => !service.is_job);
-  const wanted = steady.reduce((sum, service) => sum + service.replicas, 0);
-  const ready = steady.reduce((sum, service) => sum + Math.min(service.ready, service.replicas), 0);
-  return [
-    troubled > 0
-      ? tile("#/services?status=attention", "Services", services.length, `${troubled} ${troubled === 1 ? "needs" : "need"} attention`, "bad")
-      : tile("#/services", "Services", services.length, "No problems", "good"),
-    tile("#/services", "Replicas", `${ready}/${wanted}`, ready < wanted ? `${wanted - ready} not ready` : "All ready", ready < wanted ? "warn" : "good"),
-  ];
+  if (troubled === 0) return tile("#/services", "Services", services.length, "No problems", "good");
+  return tile("#/services?status=attention", "Services", services.length, `${troubled} ${troubled === 1 ? "needs" : "need"} attention`, "bad");
+}
+
+function replicaTile(services) {
+  const { total, ready, failing } = replicaCounts(services);
+  const show = (note, tone) => tile("#/services", "Replicas", `${ready}/${total}`, note, tone);
+  if (failing > 0) return show(`${failing} failing`, "bad");
+  if (ready < total) return show(`${total - ready} not ready`, "warn");
+  return total > 0 ? show("All ready", "good") : show("None running", "muted");
 }
 
 function nodeTiles(nodes, leader) {
@@ -61,7 +62,7 @@ export default component([], () => {
     const shownNodes = nodes.toSorted((a, b) => URGENCY[nodeHealth(a).tone] - URGENCY[nodeHealth(b).tone]).slice(0, NODES_MAX);
     const noServices = empty("No services yet", link("#/deploy", "Deploy your first service"));
     return [
-      el("div.tiles", serviceTiles(services), nodeTiles(nodes, status.leader), alertTile(firing)),
+      el("div.tiles", serviceTile(services), replicaTile(services), nodeTiles(nodes, status.leader), alertTile(firing)),
       firing.length > 0 && card("Firing alerts", alertList(firing.slice(0, ALERTS_MAX)), link("#/alerts", "View all")),
       card("Nodes and replica placement", el("div.node-grid", shownNodes.map((node) => nodeCard(node, usageOf(node.id)))), link("#/nodes", "View all")),
       card("Services", serviceTable(byUrgency(services).slice(0, SERVICES_MAX), noServices), link("#/services", "View all")),

@@ -1,35 +1,13 @@
 // Live, searchable logs of a service.
 
-import { clockTime, count, dateTime, replicaName } from "../app/format.js";
+import { count, replicaName } from "../app/format.js";
 import { useLogs } from "../app/log-stream.js";
-import { route } from "../app/router.js";
+import { logsLink, navigate, route } from "../app/router.js";
 import { component, computed, el, h, nextTick, ref, shallowRef, watch } from "../app/vue.js";
 import { button, card, empty, errorBox, filterCheckbox, filterSelect, searchField } from "../components/basics.js";
+import { LogLine, downloadLines, literalPattern } from "../components/log-lines.js";
 
 const SHOWN_MAX = 1000;
-
-function highlight(text, pattern) {
-  return pattern ? text.split(pattern).map((part, index) => (index % 2 ? el("mark", part) : part)) : text;
-}
-
-// A component, so that existing lines are not rendered again when new ones arrive.
-const LogLine = component(["line", "pattern"], (props) => () => {
-  const { line, pattern } = props;
-  return el(
-    "div.log-line",
-    { class: { stderr: line.stream === "stderr" } },
-    el("time", { title: dateTime(line.at_ms) }, clockTime(line.at_ms)),
-    el("span.source", { class: `series-${line.slot % 8}` }, replicaName(line)),
-    el("span.text", highlight(line.text, pattern)),
-  );
-});
-
-function download(name, lines) {
-  const text = lines.map((line) => `${new Date(line.at_ms).toISOString()} ${replicaName(line)} ${line.text}\n`);
-  const href = URL.createObjectURL(new Blob(text, { type: "text/plain" }));
-  Object.assign(document.createElement("a"), { href, download: `${name}.log` }).click();
-  URL.revokeObjectURL(href);
-}
 
 export const LogsTab = component(["service", "spec"], (props) => {
   const logs = useLogs(() => ({
@@ -39,7 +17,7 @@ export const LogsTab = component(["service", "spec"], (props) => {
   const view = ref(null);
   const frozen = shallowRef(null); // the lines on screen while the user has scrolled up or paused
   const search = computed(() => route.query.q ?? "");
-  const pattern = computed(() => (search.value ? new RegExp(`(${search.value.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "i") : null));
+  const pattern = computed(() => literalPattern(search.value));
   const found = computed(() => (frozen.value ?? logs.lines).filter((line) => pattern.value?.test(line.text) ?? true));
   let scrolledTo = 0;
 
@@ -71,11 +49,12 @@ export const LogsTab = component(["service", "spec"], (props) => {
     return card("", [
       el(
         "div.toolbar",
-        searchField("Search logs"),
+        searchField("Filter these lines"),
         filterSelect("replica", "Replica", [["", "All replicas"], ...replicas]),
         filterCheckbox("previous", "Replaced replicas"),
         button(frozen.value ? "Follow" : "Pause", () => (frozen.value = frozen.value ? null : logs.lines)),
-        button("Download", () => download(props.service.name, found.value)),
+        button("Search history", () => navigate(logsLink({ scope: props.service.id, q: search.value }))),
+        button("Download", () => downloadLines(props.service.name, found.value)),
       ),
       logs.error && errorBox(logs.error),
       el(

@@ -8,14 +8,14 @@ import { badge, button, loaded, muted, time } from "../components/basics.js";
 import { diff } from "../components/diff.js";
 import { confirmRollback } from "../components/service-actions.js";
 
-function revisionCard(service, { revision, is_current, created_at_ms, cause, fields, workload }) {
+function revisionCard(service, { revision, is_current, created_at_ms, cause, author, fields, workload }) {
   const rollback = () => confirmRollback(service.id, revision);
   return el(
     "section.card",
     { key: revision },
     el(
       "header",
-      el("div.row", el("h2", `Revision ${revision}`), is_current && badge({ label: "Current", tone: "info" }), muted(`${capitalize(cause)} · `, time(created_at_ms))),
+      el("div.row", el("h2", `Revision ${revision}`), is_current && badge({ label: "Current", tone: "info" }), muted(`${capitalize(cause)} · `, time(created_at_ms), author && ` · by ${author}`)),
       service.earlier_revisions.includes(revision) && button("Roll back to this", rollback, { role: "deployer", kind: "small" }),
     ),
     fields.length > 0 ? diff(fields) : el("div.card-body.mono.muted", workload),

@@ -5,27 +5,22 @@ import { cluster } from "../app/cluster.js";
 import { serviceName } from "../app/format.js";
 import { serviceHealth } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
-import { route, serviceLink } from "../app/router.js";
+import { projectLink, route, serviceLink } from "../app/router.js";
 import { component, el, h } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
-import { badge, button, card, empty, link, loaded, pageHeader } from "../components/basics.js";
+import { badge, card, empty, link, loaded, pageHeader } from "../components/basics.js";
 import { eventTable, useEvents } from "../components/event-table.js";
 import { serviceActions } from "../components/service-actions.js";
-import { editSpec } from "./deploy.js";
 import { ExecTab } from "./service-exec.js";
 import { LogsTab } from "./service-logs.js";
 import { MetricsTab } from "./service-metrics.js";
 import { RevisionsTab } from "./service-revisions.js";
+import { SpecTab } from "./service-spec.js";
 import { SummaryTab } from "./service-summary.js";
 
 const EventsTab = component(["service", "spec"], (props) => {
   const events = useEvents(() => ({ service: props.service.id, limit: 200 }));
   return () => card("", loaded(events, (reply) => eventTable(reply.events)));
-});
-
-const SpecTab = component(["service", "spec"], (props) => () => {
-  const edit = button("Edit", () => editSpec(props.spec), { role: "deployer", kind: "small" });
-  return card(`Revision ${props.service.revision}`, el("pre.code", JSON.stringify(props.spec, null, 2)), edit);
 });
 
 const TABS = [
@@ -49,7 +44,7 @@ function content({ service, spec }) {
       title: serviceName(service.id),
       parent: { href: "#/services", label: "Services" },
       status: badge(serviceHealth(service, alerts.some((alert) => alert.severity === "error"))),
-      subtitle: `${service.workload} · revision ${service.revision}`,
+      subtitle: [`${service.workload} · revision ${service.revision} · project `, link(projectLink(service.project), service.project)],
       actions: serviceActions(service),
     }),
     el("nav.tabs", { "aria-label": "Service" }, TABS.map(tab)),

@@ -1,0 +1,107 @@
+// An editor whose text is deployed after previewing its plan. The node parses the text and reads no files for it.
+
+import { request, withQuery } from "../app/api.js";
+import { capitalize, count, serviceName } from "../app/format.js";
+import { navigate, serviceLink } from "../app/router.js";
+import { component, el, ref, shallowRef, watch } from "../app/vue.js";
+import { badge, button, card, empty, errorBox, notice, withCode } from "./basics.js";
+import { openDialog } from "./dialog.js";
+import { diff } from "./diff.js";
+
+export const JSON_TYPE = "application/json";
+const ACTIONS = {
+  create: { label: "Create", tone: "good" },
+  update: { label: "Update", tone: "warn" },
+  remove: { label: "Remove", tone: "bad" },
+  nothing: { label: "Unchanged", tone: "muted" },
+};
+const EXAMPLE = '[[service]]\nname = "web"\nimage = "nginx:1.27"\nreplicas = 2\nport = 80\ndomain = "web.localhost"';
+
+function submit(path, { text, type, project, options }) {
+  return request("POST", withQuery(path, { ...options, project: type !== JSON_TYPE && project.trim() }), { body: text, type });
+}
+
+function servicePlan({ service, action, fields, placements, replaces_copies, stops_first }) {
+  const placement = ({ node, node_name, copies, reason }) =>
+    node ? el("li", `Places ${count(copies, "replica")} on ${node_name || node}`) : el("li.problem", `Cannot place ${count(copies, "replica")}: ${reason}`);
+  const effects = [
+    replaces_copies && el("li", stops_first ? "Stops each running replica before starting its replacement" : "Replaces the running replicas"),
+    ...placements.map(placement),
+  ].filter(Boolean);
+  return el(
+    "div.plan",
+    el("div.card-body", el("div.row", el("strong", serviceName(service)), badge(ACTIONS[action])), effects.length > 0 && el("ul.effects", effects)),
+    fields.length > 0 && diff(fields),
+  );
+}
+
+function confirmDeploy(source, changes, afterDeploy) {
+  openDialog({
+    title: `Deploy ${count(changes.length, "service")}?`,
+    body: () => el("ul.effects", changes.map(({ service, action }) => el("li", `${ACTIONS[action].label} ${serviceName(service)}`))),
+    confirm: "Deploy",
+    done: "Deploy started",
+    run: async () => {
+      await submit("/v1/deploys", source);
+      afterDeploy?.();
+      navigate(changes.length === 1 && changes[0].action !== "remove" ? serviceLink(changes[0].service) : "#/services");
+    },
+  });
+}
+
+/** `draft` is reactive: `text`, its media `type`, a default `project`, and any further query `options`. */
+export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props) => {
+  const { draft } = props;
+  const result = shallowRef(null); // the `plan` or `error` for the current draft
+  const isPlanning = ref(false);
+  watch(draft, () => (result.value = null));
+
+  async function preview() {
+    const source = { ...draft };
+    isPlanning.value = true;
+    const outcome = await submit("/v1/plan", source).then(
+      (plan) => ({ plan, source }),
+      (error) => ({ error }),
+    );
+    isPlanning.value = false;
+    if (Object.keys(source).every((name) => source[name] === draft[name])) result.value = outcome;
+  }
+
+  function editor() {
+    const disabled = (!draft.text.trim() && "Enter a service file first") || (isPlanning.value && "Planning…");
+    return card("", [
+      el("div.toolbar", props.toolbar()),
+      el("textarea.editor", {
+        "aria-label": "Service file",
+        placeholder: EXAMPLE,
+        spellcheck: false,
+        wrap: "off",
+        value: draft.text,
+        onInput: (event) => (draft.text = event.target.value),
+        onKeydown: (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && !disabled && preview(),
+      }),
+      el("footer.pager", el("span.muted", "For builds and local files, use ", el("code", "orca deploy")), button("Preview plan", preview, { kind: result.value?.plan ? "" : "primary", disabled })),
+    ]);
+  }
+
+  function planCard() {
+    const { plan, source, error } = result.value ?? {};
+    const isStale = error?.status === 409 && draft.options?.ticket > 0;
+    if (error) return card("Plan", [errorBox(error), isStale && notice("info", "To start from the current spec, discard this edit and edit again.")]);
+    if (!plan) return card("Plan", isPlanning.value ? empty("Planning…") : empty("No plan yet", "Preview the plan to see what would change."));
+    const changes = plan.services.filter(({ action }) => action !== "nothing");
+    const disabled = (plan.refusal && "The cluster would reject this deploy") || (changes.length === 0 && "Nothing would change");
+    return card("Plan", [
+      plan.refusal && errorBox({ message: plan.refusal }),
+      plan.warnings.map((warning) => notice("warn", withCode(capitalize(warning)))),
+      plan.services.map(servicePlan),
+      el(
+        "footer.pager",
+        el("span.muted", `${count(changes.length, "service")} to change`),
+        button("Deploy", () => confirmDeploy(source, changes, props.afterDeploy), { role: "deployer", kind: "primary", disabled }),
+      ),
+    ]);
+  }
+
+  return () => el("div.columns.top-aligned", editor(), planCard());
+});
