@@ -21,7 +21,12 @@ from orca.model.job_derivation import CRON_ACTOR
 CHANGED_S: Final = 86_400
 CHANGES_MAX: Final = 12
 AUTHORS_MAX: Final = 4
-_REVISING: Final = (EventKind.SERVICE_DEPLOYED, EventKind.SERVICE_ROLLED_BACK, EventKind.SERVICE_RESTARTED)
+_REVISING: Final = (
+    EventKind.SERVICE_DEPLOYED,
+    EventKind.SERVICE_ROLLED_BACK,
+    EventKind.SERVICE_RESTARTED,
+    EventKind.SERVICE_SCALED,
+)
 _NODE_EVENTS: Final = (
     *(EventKind.MEMBER_JOINED, EventKind.MEMBER_FAILED, EventKind.MEMBER_LEFT),
     *(EventKind.NODE_REMOVED, EventKind.NODE_STARTED, EventKind.RUNTIME_DOWN),
@@ -40,7 +45,6 @@ _EVENTS: Final = {
     EventKind.CERTIFICATE_ISSUED: ChangeKind.OTHER,
 }
 _SERVICE_ACTIONS: Final = {
-    "scale_service": (ChangeKind.SCALING, "{} was scaled"),
     "stop_service": (ChangeKind.STOP, "{} was stopped"),
     "start_service": (ChangeKind.OTHER, "{} was started"),
     "remove_service": (ChangeKind.REMOVAL, "{} was removed"),
@@ -160,7 +164,7 @@ def _of_events(facts: Facts) -> Iterator[_Change]:
 
 
 def _is_made_by(revision: RevisionView, event: NodeEvent) -> bool:
-    """Return whether `event` made `revision`. Later events, such as scaling, carry the same number."""
+    """Return whether `event` made `revision`. Later events, such as a stop, carry the same number."""
     return event.revision == revision.revision and event.kind in _REVISING
 
 

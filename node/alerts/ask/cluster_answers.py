@@ -67,7 +67,9 @@ def _node(facts: Facts, member: MemberView) -> list[Statement]:
     replicas.sort(key=lambda one: not one.endswith(")"))
     more = f" and {len(replicas) - NODES_MAX} more" if len(replicas) > NODES_MAX else ""
     text = (
-        f"Assigned replicas: {', '.join(replicas[:NODES_MAX])}{more}." if replicas else "It has no assigned replicas."
+        f"Replicas on {member.name}: {', '.join(replicas[:NODES_MAX])}{more}."
+        if replicas
+        else f"{member.name} has no replicas."
     )
     found.append(state_statement(facts, text, f"replicas on {member.name}", "orca ps"))
     return found

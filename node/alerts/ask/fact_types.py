@@ -10,7 +10,7 @@ from node.alerts.ask.sources import Source
 from node.alerts.ask.topics import Topic
 from node.core.service_references import dependencies_of
 from orca.model._run_names import owner_of
-from orca.model.alert import AlertState, AlertView
+from orca.model.alert import AlertRule, AlertState, AlertView
 from orca.model.backup import BackupsReply
 from orca.model.certificate_view import CertificatesReply
 from orca.model.core_api_view import NodeView, RevisionView, ServiceView
@@ -111,8 +111,14 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         return next((one for one in self.services if one.id == service), None)
 
     def alerts_of(self, service: ServiceId) -> tuple[AlertView, ...]:
-        """Return the firing alerts of `service` and its runs, and of incidents that it causes or suffers from."""
-        return tuple(one for one in self.firing if service in (*one.services, *map(owner_of, one.services)))
+        """Return the firing alerts of `service`, its runs and its hosts, and of incidents that it is part of."""
+        lost = {one.id: one.root_node or one.subject for one in self.firing if one.rule is AlertRule.NODE_FAILED}
+        hosts = self.nodes_of([service]) if lost and (view := self.service(service)) and not view.is_job else []
+        return tuple(
+            one
+            for one in self.firing
+            if service in (*one.services, *map(owner_of, one.services)) or lost.get(one.id) in hosts
+        )
 
     @property
     def firing(self) -> tuple[AlertView, ...]:

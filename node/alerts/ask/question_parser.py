@@ -21,9 +21,10 @@ from node.alerts.ask.topics import (
     Topic,
     change_kinds_of,
     phrase_words,
-    things_of,
     topic_of,
+    topics_in,
 )
+from orca.model._run_names import owner_of
 from orca.model.ids import AllocationId, SecretId, ServiceId, display_name
 from orca.model.units import format_duration, parse_duration_s
 
@@ -149,7 +150,10 @@ def _more_topics(topic: Topic | None, rest: str, named: Sequence[str], names: Na
     """Return the other things to check, as in "are disks and backups ok?" or "is example.com up?"."""
     if topic is Topic.CHANGES and "happen" in rest:
         return (Topic.DOWN,)
-    found = things_of(rest) if topic in THINGS or topic is Topic.FIX else []
+    mentioned = topics_in(rest) if topic in THINGS or topic is Topic.FIX else []
+    found = [one for one in mentioned if one in THINGS]
+    if named:  # in "why does api crash on bad data?", the thing may be beside the point
+        found += [one for one in mentioned if one in TROUBLE - {Topic.HEALTH}][:1]
     if topic in TROUBLE:
         found += [Topic.DOMAINS for one in named if one in names.domains]
         found += [Topic.STORAGE for one in named if one in names.volumes]
@@ -165,10 +169,10 @@ def not_found(words: Sequence[str], known: KnownNames) -> str:
     shown = ", ".join(repr(one[:60]) for one in words)
     near = list(dict.fromkeys(name for one in words for name in names.near(one) if one not in DESCRIPTIONS))
     if all(one in DESCRIPTIONS for one in words):
-        shown += ", and none there looks like one, so it was not checked"
+        shown += " or recognizable as one"
     if near:
         return f"no service, replica or node named {shown}; did you mean {' or '.join(near[:3])}?"
-    every = sorted({display_name(one.id) for one in known.services})
+    every = sorted({display_name(one.id) for one in known.services if owner_of(one.id) == one.id})
     if not every:
         return f"no service, replica or node named {shown}; no services are deployed"
     more = " …" if len(every) > 8 else ""

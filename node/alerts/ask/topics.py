@@ -103,6 +103,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             r"(?:did|any|last|latest|recent)\b.*\b(?:change|rollback|scaling)",
             rf"(?:any|some)(?:one|body)\b.*\b(?:{_ACTIONS})\w*",
             r"(?:was|were|been|got|get|did)\b.*\b(?:scaled?|removed|deleted|added|join(?:ed)?|drained|cordoned|updated)",
+            "what (?:was|got) restarted",
             *(r"(?:did|have) (?:i|we) (?:roll|revert)\w*", "rolled back", "joined"),
         ),
     ),
@@ -155,11 +156,12 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         Topic.DOMAINS,
         (
             "dns",
+            "resolv(?:es?|ing)",
             "ingress",
             "proxy",
             "load balancer",
             "floating ips?",
-            r"(?:domains?|routes?|urls?)(?=.* (?:ok|fine|up|down|work|reachable|resolv|broken|healthy))",
+            r"(?:domains?|routes?|urls?)(?=.* (?:ok|fine|up|down|work|reachable|broken|healthy))",
         ),
     ),
     (
@@ -268,6 +270,7 @@ _PLAIN_TEXT: Final = """
     project projects container containers valid safe happy normal normally properly correct correctly sync next new back
     accept accepts accepting writes through anywhere whole overall actually set fully almost nearly filling behind night
     connect respond responding answering serving start starting returning throwing giving time lose worry worried
+    nightly daily weekly hourly usage renew renewed daemon
 """
 STOP_WORDS: Final = frozenset(_PLAIN_TEXT.split())
 """Stop words, which say nothing about the topic."""
@@ -285,9 +288,9 @@ KEYWORDS: Final = tuple(
 """The longer keywords, for correcting typos."""
 
 
-def things_of(text: str) -> list[Topic]:
-    """Return every thing that lower-case `text` mentions."""
-    return [topic for topic, pattern in _PATTERNS if topic in THINGS and pattern.search(text)]
+def topics_in(text: str) -> list[Topic]:
+    """Return every topic that lower-case `text` mentions."""
+    return [topic for topic, pattern in _PATTERNS if pattern.search(text)]
 
 
 def change_kinds_of(text: str) -> tuple[ChangeKind, ...]:

@@ -38,6 +38,20 @@ async def test_question_is_answered_from_node_state() -> None:
         assert (done.returncode, done.stdout[:9]) == (3, b"no answer")
 
 
+async def test_checks_use_the_permissions_of_the_caller() -> None:
+    control = await crashing_node()
+    admin, limited = control.access.add("a", ApiRole.ADMIN).text, control.access.add("b", ApiRole.VIEWER, "bank").text
+    privileged = ("backups", "changes", "disks", "network", "clocks", "dns", "notifications")
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        for thing in (*privileged, "volumes", "certificates", "secrets", "jobs", "replication", "redundancy"):
+            for token in (admin, limited):
+                path = f"/v1/ask?question={thing}"
+                answer = await ask(addresses.tcp[0], "GET", path, None, authorization=f"Bearer {token}")
+                text = " ".join(one["text"] for one in msgspec.json.decode(answer.body)["statements"])
+                assert ("may not read" in text) == (token == limited and thing in privileged), text
+                assert token == admin or "web" not in text
+
+
 async def test_project_token_gets_no_answers_about_other_projects() -> None:
     control = await crashing_node()
     token = control.access.add("ci", ApiRole.VIEWER, "bank").text
