@@ -12,9 +12,10 @@ if TYPE_CHECKING:
 
 _ACTIONS: Final = ("ls", "get [REPOSITORY[@REVISION] [FILE] | FOLDER]")
 _MORE: Final = (
-    "The model is optional. It writes alert summaries, classifies unknown error messages and interprets questions "
-    "for `orca ask`. Nothing is downloaded automatically.\n\n`get` downloads SmolLM2 from Hugging Face and converts it "
-    "for llama.cpp: 1.7B (a 3.4 GB download) if the host has about 3 GiB of memory or more, otherwise 360M (720 MB). "
+    "The model is optional. It finds the log line that explains an unfamiliar failure, and interprets questions "
+    "for `orca ask`. Nothing is downloaded automatically.\n\n`get` downloads a model from Hugging Face and converts it "
+    "for llama.cpp: SmolLM3-3B (a 6.2 GB download) if the host has about 5 GiB of memory or more, SmolLM2-1.7B "
+    "(3.4 GB) from about 3 GiB, otherwise SmolLM2-360M (720 MB). "
     "To use another model, give a Hugging Face REPOSITORY (OWNER/NAME) and optionally one of its GGUF files, or a "
     'local FOLDER (starting with "/" or ".") with the published model files, or a local GGUF file.\n\n'
     "`get` offers to install llama.cpp into the environment of Orca and, if the current context uses SSH, to --share. "
@@ -134,18 +135,14 @@ def _offer_packages(console: "Console", names: list[str], is_confirmed: bool, *,
 
 
 def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
-    from orca.weights.download import Source, default_source, get_model, import_file, import_folder
+    from orca.weights.download import default_source, get_model, import_file, import_folder, named_source
     from orca.weights.model_paths import models_dir
 
     folder = models_dir(console.environ)
     if (path := _local_path(names)) is not None:
         (import_folder if path.is_dir() else import_file)(path, folder, memory_bytes_max)
         return
-    if names:
-        repository, _, revision = names[0].partition("@")
-        source = Source(repository=repository, revision=revision or "main", file="".join(names[1:]))
-    else:
-        source = default_source(memory_bytes_max)
+    source = named_source(*names) if names else default_source(memory_bytes_max)
     if console.as_json or console.is_quiet or not console.err.isatty():
         from huggingface_hub.utils import disable_progress_bars
 

@@ -35,6 +35,16 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     digests: Mapping[str, str] = {}
 
 
+LARGE: Final = Source(
+    repository="HuggingFaceTB/SmolLM3-3B",
+    revision="fcdab600285a1a9288ed2b08a38e2499bb9cca79",
+    digests={
+        CONFIG: "c72b1031274ff4626e434d0019e88e95a767460135db9ee492eb80652b786af1",
+        TOKENIZER: "7b6a500b662a34eb3f0374db856ba4ad7de4c81040571d78dc0d357238930005",
+        "model-00001-of-00002.safetensors": "e5eed4113a925264c33e3cdf76cd9f547c06a207ef2270914a7274a2bf685ffd",
+        "model-00002-of-00002.safetensors": "6c3ad90646457295723e4da5ee8afac47006e20407b122df5174693dd8d68a43",
+    },
+)
 DEFAULT: Final = Source(
     repository="HuggingFaceTB/SmolLM2-1.7B-Instruct",
     revision="31b70e2e869a7173562077fd711b654946d38674",
@@ -44,7 +54,7 @@ DEFAULT: Final = Source(
         "model.safetensors": "f55217be716b6a997b97b9d8d7eb6fad02e00858f5010ec24f64603c3a98a0e8",
     },
 )
-"""Apache 2.0, like `SMALL`."""
+"""For a host that has no room for `LARGE`. All three are licensed under Apache 2.0."""
 SMALL: Final = Source(
     repository="HuggingFaceTB/SmolLM2-360M-Instruct",
     revision="a10cc1512eabd3dde888204e902eca88bddb4951",
@@ -54,7 +64,7 @@ SMALL: Final = Source(
         "model.safetensors": "e6bffe7435d7ddc10fd3b9a9efd429dafbacb1cb17015fb5562664e7532bf86e",
     },
 )
-_CONVERTED_BYTES: Final = ((DEFAULT, 1_016_000_000), (SMALL, 387_000_000))
+_CONVERTED_BYTES: Final = ((LARGE, 1_870_000_000), (DEFAULT, 1_016_000_000), (SMALL, 387_000_000))
 
 
 def default_source(memory_bytes_max: int) -> Source:
@@ -63,6 +73,13 @@ def default_source(memory_bytes_max: int) -> Source:
         if needed_bytes(size) <= memory_bytes_max:
             return source
     raise _too_large(SMALL.repository, _CONVERTED_BYTES[-1][1], memory_bytes_max)
+
+
+def named_source(name: str, file: str = "") -> Source:
+    """Return the source for `REPOSITORY[@REVISION]`. The bare name of a built-in model means its verified revision."""
+    repository, _, revision = name.partition("@")
+    built_in = (one for one, _ in _CONVERTED_BYTES if one.repository == name and not file)
+    return next(built_in, Source(repository=repository, revision=revision or "main", file=file))
 
 
 def _too_large(name: str, size: int, memory_bytes_max: float) -> InvalidRequestError:

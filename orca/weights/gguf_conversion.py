@@ -1,7 +1,7 @@
 """Convert a model in the transformers format to a quantized GGUF file.
 
-Supports Llama-style models with byte-pair encoding, such as SmolLM2. Anything unrecognized is rejected, because a
-wrongly converted model still runs but produces nonsense.
+Supports Llama-style models with byte-pair encoding, such as SmolLM2 and SmolLM3. Anything unrecognized is rejected,
+because a wrongly converted model still runs but produces nonsense.
 """
 
 from pathlib import Path
@@ -18,7 +18,10 @@ CONFIG: Final = "config.json"
 TOKENIZER: Final = "tokenizer.json"
 TENSORS: Final = "model*.safetensors"
 """One file or several numbered shards."""
-_KIND: Final = "LlamaForCausalLM"
+_ARCHITECTURES: Final = {"LlamaForCausalLM": "llama", "SmolLM3ForCausalLM": "smollm3"}
+"""Their names in llama.cpp. Both have the same tensors."""
+_NO_ROPE_INTERVAL: Final = 4
+"""llama.cpp omits RoPE from every fourth layer of SmolLM3, whatever the file says."""
 _LAYER_TENSORS: Final = 9
 _BLOCK: Final = 32
 """Number of weights that share a scale."""
@@ -48,6 +51,7 @@ class _Config(msgspec.Struct, frozen=True, kw_only=True):
     rope_theta: float = 10_000.0
     rope_scaling: dict[str, Any] | None = None
     rope_parameters: _Rope | None = None
+    no_rope_layers: tuple[int, ...] = ()
     bos_token_id: int | None = None
     eos_token_id: int | tuple[int, ...] | None = None
 
@@ -60,7 +64,7 @@ def convert(folder: Path, target: Path, name: str) -> None:
     tokenizer = read_tokenizer(folder / TOKENIZER, config.vocab_size)
     files = sorted(folder.glob(TENSORS))
     is_four_bit = sum(one.stat().st_size for one in files) >= FOUR_BIT_FROM_BYTES
-    writer: Any = gguf.GGUFWriter(target, "llama")
+    writer: Any = gguf.GGUFWriter(target, _ARCHITECTURES[config.architectures[0]])
     try:
         writer.add_name(name)
         writer.add_file_type(gguf.LlamaFileType.MOSTLY_Q4_0 if is_four_bit else gguf.LlamaFileType.MOSTLY_Q8_0)
@@ -82,11 +86,16 @@ def _read_config(file: Path) -> _Config:
     except UNREADABLE as error:
         raise InvalidRequestError(f"{file} does not describe a Llama-style model: {error}", hint=_HINT) from error
     rope = config.rope_parameters or _Rope(config.rope_theta)
-    if _KIND not in config.architectures:
-        raise InvalidRequestError(f"{file} describes a {', '.join(config.architectures)}, not a {_KIND}", hint=_HINT)
+    known = tuple(one for one in config.architectures if one in _ARCHITECTURES)
+    if not known:
+        raise InvalidRequestError(
+            f"{file} describes a {', '.join(config.architectures)}, not a {' or '.join(_ARCHITECTURES)}", hint=_HINT
+        )
+    if any(bool(uses) != bool(layer % _NO_ROPE_INTERVAL) for layer, uses in enumerate(config.no_rope_layers, 1)):
+        raise InvalidRequestError(f"{file}: no_rope_layers must omit exactly every fourth layer", hint=_HINT)
     if config.rope_scaling is not None or rope.rope_type != "default":
         raise InvalidRequestError(f"{file}: models with RoPE scaling cannot be converted", hint=_HINT)
-    return msgspec.structs.replace(config, rope_theta=rope.rope_theta)
+    return msgspec.structs.replace(config, architectures=known, rope_theta=rope.rope_theta)
 
 
 _HINT: Final = "use a repository that provides this model as a GGUF file"

@@ -10,8 +10,16 @@ from orca.errors import UNREADABLE, InvalidRequestError
 NORMAL, CONTROL, USER_DEFINED, UNUSED = 1, 3, 4, 5
 """GGUF token types."""
 _BYTES: Final = {"type": "ByteLevel", "add_prefix_space": False, "use_regex": True}
+_LLAMA_WORDS: Final = (
+    r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|\p{N}{1,3}| ?[^\s\p{L}\p{N}]+[\r\n]*|\s*[\r\n]+|"
+    r"\s+(?!\S)|\s+"
+)
 _SPLITS: Final[dict[str, list[dict[str, Any]]]] = {
     "gpt-2": [_BYTES],
+    "llama-bpe": [
+        {"type": "Split", "pattern": {"Regex": _LLAMA_WORDS}, "behavior": "Isolated", "invert": False},
+        _BYTES | {"use_regex": False},
+    ],
     "smollm": [{"type": "Digits", "individual_digits": True}, _BYTES],
 }
 """Supported pre-tokenizers, by their llama.cpp name."""

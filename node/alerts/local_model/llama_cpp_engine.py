@@ -68,11 +68,14 @@ class Engine:
         self._api.llama_set_n_threads(self._context, threads, threads)
 
     def complete(self, request: Completion) -> Answer:
-        """Generate the likeliest text that the grammar allows. Raises NotAvailableError."""
+        """Generate the likeliest text that the grammar allows, or compare the labels. Raises NotAvailableError."""
         self._evaluated = 0
         prefix, prompt = self._tokenize(request.prefix, is_first=True), self._tokenize(request.prompt, is_first=False)
         if not prompt or len(prefix) + len(prompt) + request.tokens_max > CONTEXT_TOKENS:
             raise NotAvailableError("the prompt does not fit the model's context")
+        if request.labels is not None:
+            self._start_with(prefix, request.prefix)
+            return Answer(log_odds=self._log_odds(request.prompt, request.labels), tokens=self._evaluated)
         grammar = self._api.llama_sampler_init_grammar(self._vocabulary, request.grammar.encode(), b"root")
         if not grammar:
             raise NotAvailableError(f"invalid grammar: {self._reason()}")
@@ -83,6 +86,16 @@ class Engine:
         finally:
             self._api.llama_sampler_free(grammar)
         return Answer(text=text, tokens=self._evaluated)
+
+    def _log_odds(self, prompt: str, labels: tuple[str, str]) -> float:
+        """Compare the first tokens in which the two continuations differ."""
+        first, second = (self._tokenize(prompt + one, is_first=False) for one in labels)
+        shared = next((at for at, (a, b) in enumerate(zip(first, second, strict=False)) if a != b), 0)
+        if not shared:
+            raise NotAvailableError("the model cannot tell the labels apart")
+        self._decode(first[:shared])
+        logits = self._api.llama_get_logits_ith(self._context, -1)
+        return float(logits[first[shared]] - logits[second[shared]])
 
     def _generate(self, grammar: Any, tokens_max: int) -> str:
         text, piece = b"", ctypes.create_string_buffer(256)

@@ -21,13 +21,15 @@ class LoadRequest(msgspec.Struct, frozen=True, kw_only=True):
 class Completion(msgspec.Struct, frozen=True, kw_only=True):
     """A request to continue `prefix + prompt` with text that matches the GBNF `grammar`.
 
-    `prefix` is the part that many requests share.
+    `prefix` is the part that many requests share. With `labels`, nothing is generated: the response only compares
+    these two continuations.
     """
 
     prefix: str
     prompt: str
-    grammar: str
-    tokens_max: int
+    grammar: str = ""
+    tokens_max: int = 0
+    labels: tuple[str, str] | None = None
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -35,5 +37,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     text: str = ""
     problem: str = ""
+    log_odds: float = 0.0
+    """Of the request's first label against its second."""
     tokens: int = 0
     """The number of tokens evaluated, without those that were cached."""

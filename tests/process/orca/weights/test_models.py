@@ -17,7 +17,7 @@ from node.alerts.local_model.messages import Completion
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.weights.download import DEFAULT, SMALL, Source, choose_files, default_source
+from orca.weights.download import DEFAULT, LARGE, SMALL, Source, choose_files, default_source, named_source
 from orca.weights.gguf_conversion import convert
 from orca.weights.model_paths import find_model, list_models
 from tests.process.orca.weights.hub import COMMIT, running_hub
@@ -29,9 +29,12 @@ LETTERS = "cdefghijklmnopqrstuvwxyz"
 
 
 @pytest.mark.model
-async def test_converted_model_matches_the_reference_formulas(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("architecture", ["Llama", "SmolLM3"])
+async def test_converted_model_matches_the_reference_formulas(tmp_path, monkeypatch, architecture):
     rng, tiny = random.Random(1), TinyModel()
-    convert(tiny.write(tmp_path / "published"), tmp_path / "tiny.gguf", "tiny")
+    config = tiny.write(tmp_path / "published") / "config.json"
+    config.write_text(config.read_text().replace("Llama", architecture))
+    convert(config.parent, tmp_path / "tiny.gguf", "tiny")
     monkeypatch.setenv("ORCA_MODELS_DIR", str(tmp_path))
     llama = LocalModel(AiSection(), SystemClock(), random.Random(1))
     async with trio.open_nursery() as nursery:
@@ -41,6 +44,8 @@ async def test_converted_model_matches_the_reference_formulas(tmp_path: Path, mo
             chosen = (await llama.complete(request, PATIENCE_S)).text
             best = max(tiny.score(context, one) for one in LETTERS)
             assert tiny.score(context, chosen) == pytest.approx(best, abs=0.3)
+            rated = await llama.complete(Completion(prefix="", prompt=context, labels=("xc", "xd")), PATIENCE_S)
+            assert rated.log_odds == pytest.approx(tiny.score(context, "xc") - tiny.score(context, "xd"), abs=0.5)
         nursery.cancel_scope.cancel()
 
 
@@ -51,6 +56,7 @@ async def test_converted_model_matches_the_reference_formulas(tmp_path: Path, mo
         ("config.json", '"LlamaForCausalLM"', '"GPT2LMHeadModel"', "describes a GPT2LMHeadModel"),
         ("config.json", '"rope_scaling": null', '"rope_scaling": {"factor": 8}', "RoPE scaling"),
         ("config.json", '"num_hidden_layers": 2', '"num_hidden_layers": 3', "only 20 of the model's tensors"),
+        ("config.json", '"rope_scaling": null', '"no_rope_layers": [1, 0]', "every fourth layer"),
         ("tokenizer.json", '"Digits"', '"Punctuation"', "unsupported pre-tokenizer"),
         ("tokenizer.json", '"BPE"', '"Unigram"', "only byte-pair encoding"),
         ("tokenizer.json", "{", "", "invalid tokenizer"),
@@ -133,12 +139,17 @@ def test_failed_model_download_is_reported_in_one_line(tmp_path: Path, hub: str)
         assert "Traceback" not in done.stderr
     done = model(tmp_path, "http://127.0.0.1:1", "get")
     assert done.returncode == 5, done.stderr
-    assert "cannot download HuggingFaceTB/SmolLM2-" in done.stderr
+    assert "cannot download HuggingFaceTB/SmolLM" in done.stderr
     assert "no model installed" in model(tmp_path, hub).stdout
 
 
+def test_built_in_model_is_verified_when_it_is_requested_by_name():
+    assert named_source(DEFAULT.repository) == DEFAULT
+    assert named_source(f"{DEFAULT.repository}@main") == Source(repository=DEFAULT.repository)
+
+
 def test_default_model_is_the_best_that_fits():
-    assert [default_source(one << 20) for one in (2048, 1024)] == [DEFAULT, SMALL]
+    assert [default_source(one << 20) for one in (4096, 2048, 1024)] == [LARGE, DEFAULT, SMALL]
     with pytest.raises(InvalidRequestError, match=r"360M-Instruct needs 904.* allows its model 512 MiB"):
         default_source(512 << 20)
 
