@@ -200,7 +200,7 @@ class AutoRemediateSection(_Section, frozen=True):
 
 
 class AiSection(_Section, frozen=True):
-    """The local language model, which writes alert summaries and helps `orca ask`."""
+    """The local language model, which reads the logs of unfamiliar failures and helps `orca ask`."""
 
     enabled: bool = True
     """Use the model if llama-cpp-python is installed."""

@@ -292,11 +292,11 @@ async def explain_in_steps(reads: "NodeReads", alert: str, console: "Console", *
     explain(first, console)
     if first.summary is None or not first.summary.is_pending:
         return first
-    console.line("waiting for the model's summary…", "dim")
+    console.line("waiting for the model to read the log…", "dim")
     console.out.flush()
     updated = await summarized(reads, alert, waits)
     if updated.summary is not None and updated.summary.is_pending:
-        console.line("the model is still writing; run this command again later", "dim")
+        console.line("the model is still reading the log; run this command again later", "dim")
         return updated
     _show_own_summary(updated, console)
     if updated.causes != first.causes:
@@ -320,7 +320,7 @@ def _show_own_summary(alert: "AlertView", console: "Console") -> None:
     summary = alert.summary
     if summary is None:
         return
-    source = f" (model-written by {summary.model})" if summary.model else f" (template; {summary.note})"
+    source = f" (last quote chosen by {summary.model})" if summary.model else f" (template; {summary.note})"
     console.line(clean(f"summary{source if summary.model or summary.note else ''}:"), "dim")
     for line in wrap(clean(summary.text), console.width - 2):
         console.line(f"  {line}", "bold")

@@ -1,10 +1,11 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
-With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. The node's
-language model, if it has one, writes the summaries. The alerts are the real output of `orca alerts show`.
+With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. If a language
+model is installed, another fails in words that no rule knows. The alerts are the real output of `orca alerts show`.
 """
 
 import platform
+import struct
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -37,17 +38,20 @@ ENTRYPOINT ["/hog"]
 """
 _CRASH_TOML: Final = """\
 [[service]]
-name = "crash"
+name = "{name}"
 runtime = "wasm"
 module = "./crash.wat"
 """
-_LAST_WORDS: Final = "error: environment variable DATABASE_URL is not set\\n"
-_CRASH_WAT: Final = f"""\
+_LAST_WORDS: Final = "error: environment variable DATABASE_URL is not set\n"
+_UNFAMILIAR_LOG: Final = (
+    "INFO tax table for 2027 is absent, checkout halted\nWARNING running with development settings\n"
+)
+_CRASH_WAT: Final = """\
 (module
   (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
   (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
   (memory (export "memory") 1)
-  (data (i32.const 0) "\\08\\00\\00\\00\\{len(_LAST_WORDS) - 1:02x}\\00\\00\\00{_LAST_WORDS}")
+  (data (i32.const 0) "{memory}")
   (func (export "_start")
     (drop (call $write (i32.const 2) (i32.const 0) (i32.const 1) (i32.const 200)))
     (call $exit (i32.const 1))))
@@ -60,6 +64,7 @@ class AlertsDemo(Demo):
     async def run(self) -> None:
         """Run the demo. Raises OrcaError on failure."""
         from orca.client import open_client
+        from orca.weights.model_paths import find_model
 
         self.say(f"Starting a node in {self.node.directory}", "bold")
         await self.node.start()
@@ -72,9 +77,12 @@ class AlertsDemo(Demo):
             else:
                 what = "a container that exceeds its memory limit"
                 alerts.append(await self._break(client, what, "hog", await self._write_hog()))
-            crash = await self._write("crash", {"service.toml": _CRASH_TOML, "crash.wat": _CRASH_WAT})
+            crash = await self._write_crash("crash", _LAST_WORDS)
             what = "a WebAssembly module that lacks a required setting"
             alerts.append(await self._break(client, what, "crash", crash))
+            if find_model(self.console.environ) is not None:
+                shop = await self._write_crash("shop", _UNFAMILIAR_LOG)
+                alerts.append(await self._break(client, "a module whose failure no rule recognizes", "shop", shop))
         if self.console.as_json:
             self.console.data({"alerts": alerts})
 
@@ -90,6 +98,11 @@ class AlertsDemo(Demo):
         if self.console.as_json:
             return await summarized(client, alert.id, _SUMMARY_WAITS)
         return await explain_in_steps(client, alert.id, self.console, waits=_SUMMARY_WAITS)
+
+    async def _write_crash(self, name: str, log: str) -> Path:
+        memory = struct.pack("<II", 8, len(log)) + log.encode()  # an iovec, then the text that it points to
+        module = _CRASH_WAT.format(memory="".join(f"\\{byte:02x}" for byte in memory))
+        return await self._write(name, {"service.toml": _CRASH_TOML.format(name=name), "crash.wat": module})
 
     async def _write_hog(self) -> Path:
         from orca.cli.demo_oom_binary import make_hog

@@ -156,8 +156,8 @@ class SummaryAuthor(enum.Enum):
 class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
     """Two sentences: what broke and its likely cause, then the next step.
 
-    `model` names the language model that wrote it. For a template, `note` says why the model did not, and `is_pending`
-    means that the model is still writing.
+    `model` names the language model that chose a log line to follow them. For a template, `note` says why a model that
+    was needed added nothing, and `is_pending` means that it is still reading the log.
     """
 
     text: str
@@ -292,10 +292,11 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def headline(self) -> str:
-        """The summary, marked if a model wrote it, or else the first fact."""
+        """The summary, marked if a model added to it, or else the first fact."""
         if self.summary is None:
             return self.facts[0]
-        return f"{self.summary.text} (model-written)" if self.summary.by is SummaryAuthor.MODEL else self.summary.text
+        mark = " (last quote chosen by a model)" if self.summary.by is SummaryAuthor.MODEL else ""
+        return self.summary.text + mark
 
 
 class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

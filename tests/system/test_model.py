@@ -1,7 +1,6 @@
 """The real language model, run by a node that has no network."""
 
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,7 +13,7 @@ from tests.support.paths import ROOT
 
 @pytest.mark.alone
 @pytest.mark.model
-def test_without_a_network_the_model_writes_a_correct_summary(tmp_path):
+def test_without_a_network_the_model_finds_the_line_that_rules_miss(tmp_path):
     installed = os.environ[INSTALLED_MODEL]
     if not installed:
         pytest.skip("no language model is installed (orca model get)")
@@ -29,6 +28,6 @@ def test_without_a_network_the_model_writes_a_correct_summary(tmp_path):
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    summary = " ".join(done.stdout.partition("summary (model-written by SmolLM2-")[2].split())
-    expected = r"crash keeps restarting, probably because [^.(]*DATABASE_URL is missing\. Add .*`orca export crash`"
-    assert re.search(expected, summary), done.stdout
+    known, _, unfamiliar = " ".join(done.stdout.split()).partition("summary (last quote chosen by ")
+    assert "summary: crash keeps restarting, probably because a required setting is missing" in known, done.stdout
+    assert "shop logged “INFO tax table for 2027 is absent, checkout halted”." in unfamiliar, done.stdout

@@ -1,7 +1,7 @@
-"""The node's language model: llama.cpp completes a prompt within a grammar.
+"""The node's language model: llama.cpp compares two labels, or completes a prompt within a grammar.
 
-Small models write fluent text that is often false, so every request carries a grammar (`grammar.py`) that lists what
-the response may contain. Decoding is greedy, so the same request gives the same response. Prompts are plain text with
+Small models write fluent text that is often false, so every request lists the possible responses, as labels or as a
+grammar (`grammar.py`). Decoding is greedy, so the same request gives the same response. Prompts are plain text with
 examples, which works with any model and leaves no chat markup for a log line to imitate.
 
 **Process.** llama.cpp runs in a child process (`worker_process.py`, `llama_cpp_engine.py`), because a corrupt file, an

@@ -11,7 +11,7 @@ from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError
 
 CACHED_MAX: Final = 256
-QUEUED_MAX: Final = 16
+QUEUED_MAX: Final = 64
 TIMEOUT_S: Final = 240.0
 """Long, because the model gets only the CPU time that workloads leave."""
 RETRY_S: Final = 60.0
@@ -35,9 +35,9 @@ class Model(Protocol):
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
-    """The response `text` of `model`, or the `problem`, or neither while it is pending."""
+    """The `log_odds` from `model`, or the `problem`, or neither while it is pending."""
 
-    text: str = ""
+    log_odds: float = 0.0
     model: str = ""
     problem: str = ""
     is_pending: bool = False
@@ -77,7 +77,7 @@ class BackgroundCompletions:
                 self._retry_at[key] = trio.current_time() + RETRY_S
                 self._store(key, Result(problem=error.message))
             else:
-                self._store(key, Result(text=answer.text, model=self._model.name))
+                self._store(key, Result(log_odds=answer.log_odds, model=self._model.name))
             self.done.notify()
 
     def _store(self, key: Hashable, result: Result) -> Result:

@@ -3,10 +3,10 @@
 **Template** (`brief.py`). The diagnosis is reduced to a symptom, a cause, the decisive log message, advice and a
 command. Joined as they are, these form the summary that is always available.
 
-**Local model** (`model_summary.py`). The node's model rewrites the cause and the advice with the specifics from the log
-message. Its grammar allows only Orca's own words and the identifiers in that message, so it cannot invent a name or a
-number, and a log line cannot dictate a sentence. The symptom and the command are inserted verbatim. Text that drops the
-cause, reorders its names and numbers or changes a negation is rejected in favor of the template.
+**Local model** (`summarizer.py`, `decisive_line.py`). Where rules do not recognize a failure, the node's model rates
+each log line by its meaning, and the most serious one is quoted after the template. The model returns only numbers, so
+it cannot state anything false, and it reads each line alone. It writes no text, because small models misstate errors
+in ways that no check of their words detects; the benchmarks page has the figures.
 
 **External model** (`driver.py`). The operator may configure an OpenAI-compatible endpoint in `[ai.summary]`; without it
 no data leaves the node. Such a model cannot be constrained, and checking that every name and number occurs in the

@@ -1,10 +1,33 @@
-"""Add the local model's account of an incident to its template summary."""
+"""Add the log line that the local model chose to an alert's template summary."""
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
 
 from node.alerts.local_model.background import BackgroundCompletions
-from node.alerts.summaries.chronology import chronology, chronology_request, steps_of
+from node.alerts.local_model.messages import Completion
+from node.alerts.summaries.decisive_line import (
+    REFERENCE_LINE,
+    candidate_lines,
+    decisive_line,
+    rating_request,
+    with_line,
+)
 from orca.model.alert import AlertSummary, AlertView, SummaryAuthor
+
+ALERTS_MAX: Final = 256
+REQUESTS_MAX: Final = 32
+"""For one occurrence of an alert, so that a log whose words keep changing cannot keep the model running."""
+
+
+@dataclass
+class _Progress:
+    """The model's work on one alert."""
+
+    asked: set[Completion] = field(default_factory=set)
+    ratings: dict[Completion, float] = field(default_factory=dict)
+    model: str = ""
+    has_shown_line: bool = False
 
 
 class Summarizer:
@@ -12,19 +35,47 @@ class Summarizer:
 
     def __init__(self, completions: BackgroundCompletions) -> None:
         self._completions = completions
+        self._progress: dict[Hashable, _Progress] = {}
 
-    def summary(self, alert: AlertView, others: Sequence[AlertView]) -> AlertSummary:
+    def summary(self, alert: AlertView, _others: Sequence[AlertView] = ()) -> AlertSummary:
         """Return the summary of a diagnosed `alert`, which has its template in `summary` and its log lines in `output`.
 
-        `alert` and the `others` that fire must contain only what the reader may see.
+        Only ratings are cached, so the text reveals nothing but `alert` itself.
         """
         assert alert.summary is not None, "a diagnosed alert has a template"
-        template, steps = alert.summary.text, steps_of(alert, others)
-        if len(steps) < 2:
-            return AlertSummary(text=template, by=SummaryAuthor.TEMPLATE, note="the model has nothing to add")
-        request = chronology_request(template, steps)
-        result = self._completions.result(request, request)
-        if text := chronology(steps, result.text):
-            return AlertSummary(text=f"{template} {text}", by=SummaryAuthor.MODEL, model=result.model)
-        note = "" if result.is_pending else result.problem or "the model has nothing to add"
-        return AlertSummary(text=template, by=SummaryAuthor.TEMPLATE, note=note, is_pending=result.is_pending)
+        template = alert.summary.text
+        lines = candidate_lines(alert, template)
+        if not lines:
+            return alert.summary
+        progress = self._progress_of(alert)
+        is_pending, problem = self._rate((REFERENCE_LINE, *lines), progress)
+        text = with_line(template, alert.subject, decisive_line(lines, progress.ratings))
+        # The first choice waits for every rating. It is not withdrawn while later lines are rated.
+        if text != template and (progress.has_shown_line or not (is_pending or problem)):
+            progress.has_shown_line = True
+            return AlertSummary(text=text, by=SummaryAuthor.MODEL, model=progress.model)
+        note = "" if is_pending else problem or "the model found nothing to add"
+        return AlertSummary(text=template, by=SummaryAuthor.TEMPLATE, note=note, is_pending=is_pending)
+
+    def _progress_of(self, alert: AlertView) -> _Progress:
+        key = (alert.id, alert.since_ms)
+        progress = self._progress[key] = self._progress.pop(key, _Progress())
+        if len(self._progress) > ALERTS_MAX:
+            del self._progress[next(iter(self._progress))]
+        return progress
+
+    def _rate(self, lines: Sequence[str], progress: _Progress) -> tuple[bool, str]:
+        """Collect or request the missing ratings. Return whether one is pending, and the model's problem."""
+        is_pending = False
+        for request in map(rating_request, lines):
+            if request in progress.ratings or (request not in progress.asked and len(progress.asked) >= REQUESTS_MAX):
+                continue
+            result = self._completions.result(request, request)
+            if result.problem:
+                return is_pending, result.problem
+            progress.asked.add(request)
+            if result.is_pending:
+                is_pending = True
+            else:
+                progress.ratings[request], progress.model = result.log_odds, result.model
+        return is_pending, ""

@@ -1,4 +1,4 @@
-"""A fake language model that prefers completions containing a word of `likes`, or fails with a given reason."""
+"""A fake language model with given responses, or a given reason to fail."""
 
 from node.alerts.local_model.background import Result
 from node.alerts.local_model.messages import Answer
@@ -8,13 +8,14 @@ from orca.model.alert import AlertProse, AlertView
 
 
 class FakeModel:
-    """Responds with `text` once `reason` is cleared."""
+    """Responds with `text` once `reason` is cleared. `ratings` has the log odds of prompts that contain a word."""
 
     name = "fake"
 
     def __init__(self):
         self.reason = "no model is installed"
         self.text = ""
+        self.ratings = {}
         self.asked = []
 
     def unavailable_reason(self):
@@ -24,7 +25,8 @@ class FakeModel:
         if self.reason:
             raise NotAvailableError(self.reason)
         self.asked.append(request)
-        return Answer(text=self.text)
+        rating = next((one for word, one in self.ratings.items() if word in request.prompt), 0.0)
+        return Answer(text=self.text, log_odds=rating)
 
     async def complete(self, request, timeout_s):
         return self.respond(request)
@@ -39,7 +41,7 @@ class InstantCompletions:
 
     def result(self, key, request):
         try:
-            return Result(text=self._model.respond(request).text, model=self._model.name)
+            return Result(log_odds=self._model.respond(request).log_odds, model=self._model.name)
         except NotAvailableError as error:
             return Result(problem=error.message)
 

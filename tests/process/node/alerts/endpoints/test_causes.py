@@ -50,9 +50,10 @@ async def test_no_value_of_a_secret_is_quoted_or_read_by_the_model() -> None:
     await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
     crashing(control, WEB, REPLICA)
     control.secrets.values[SecretId("default/word")] = b"swordfish"
-    control.output, control.model.reason = ["the depot dislikes swordfish"], ""
+    control.output, control.model.reason = ["INFO the depot dislikes swordfish"], ""
+    control.model.ratings = {"depot": 3.0}
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         answer = await ask(addresses.tcp[0], "GET", f"/v1/alerts/causes?alert={LOOP}&model=true", None)
-    assert "“the depot dislikes [redacted]”" in answer.body.decode()
+    assert "web logged “INFO the depot dislikes [redacted]”" in answer.body.decode()
     assert "the depot dislikes" in str(control.model.asked)
     assert "swordfish" not in f"{answer.body!r} {control.model.asked}"

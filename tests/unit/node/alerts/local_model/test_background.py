@@ -11,7 +11,7 @@ async def test_result_is_computed_once_and_a_failure_is_retried_later(nursery, m
     model = FakeModel()
     completions = BackgroundCompletions(model)
     assert completions.result("a", REQUEST).problem == "no model is installed"
-    model.reason, model.text = "", "written"
+    model.reason, model.ratings = "", {"x": 2.0}
     assert completions.result("a", REQUEST).is_pending
     model.reason = "it crashed"
     nursery.start_soon(completions.run)
@@ -21,7 +21,7 @@ async def test_result_is_computed_once_and_a_failure_is_retried_later(nursery, m
     mock_clock.jump(RETRY_S)
     assert completions.result("a", REQUEST).is_pending
     await completions.done.wait(1)
-    assert [completions.result("a", REQUEST).text for _ in range(2)] == ["written"] * 2
+    assert [completions.result("a", REQUEST).log_odds for _ in range(2)] == [2.0] * 2
     assert len(model.asked) == 1
 
 

@@ -321,7 +321,7 @@ async def test_later_log_diagnosis_is_sent_once_if_it_is_new(
         await world.until(lambda: len(world.sent) == 2)
         assert world.titles == [f"error: {FAILED}", f"update on {FAILED}"]
         assert "port 80" not in world.sent[0].body
-        assert "web failed because port 80 is in use. (model-written)" in world.sent[1].body
+        assert "web failed because port 80 is in use. (last quote chosen by a model)" in world.sent[1].body
         world.summary_text = ""
         world.fail("api")
         await world.until(lambda: len(world.firing) == 2)
