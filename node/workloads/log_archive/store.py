@@ -245,10 +245,16 @@ class LogStore:
         self._save_ledger()  # there may have been no space before
 
     def _save_ledger(self) -> None:
-        if self.ledger != self._saved:
-            with contextlib.suppress(OSError):
-                self._replace(_LEDGER, msgspec.json.encode(self.ledger))
-                self._saved = self.ledger
+        if self.ledger == self._saved:
+            return
+        content = msgspec.json.encode(self.ledger)
+        with contextlib.suppress(OSError):
+            try:
+                self._replace(_LEDGER, content)
+            except OSError:  # on a full disk, the file's own block still has room; a torn ledger is reported as a gap
+                with os.fdopen(self._open(_LEDGER, 0), "wb") as file:
+                    file.truncate(file.write(content))
+            self._saved = self.ledger
 
     def _disk(self) -> tuple[int, int]:
         """Return the free and the total bytes. If they are unknown, writing will show whether there is space."""

@@ -74,6 +74,14 @@ def test_lines_are_searchable_on_a_full_disk_and_written_when_there_is_space(arc
     assert "its disk was full" in notices
 
 
+def test_period_of_a_full_disk_survives_a_restart_although_no_file_can_be_created(archive):
+    (archive.directory / "partial").mkdir()
+    archive.others_bytes = archive.total_bytes
+    archive.store.sweep()
+    archive.restart()
+    assert "its disk was full" in archive.search()[1]
+
+
 @pytest.mark.parametrize(
     ("damage", "left"),
     [(lambda one: one[:-1], 2), (lambda one: b"", 0), (lambda one: one[:60_000] + b"flip" + one[60_004:], 2)],
