@@ -51,13 +51,7 @@ def alerts_feature(
     channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open)
     model = LocalModel(config, clock, context.rng(), cache_dir=context.data_path / "model-cache")
     completions = BackgroundCompletions(model)
-    state = ClusterReader(
-        state=lambda: cluster.replica.state,
-        members=membership.members,
-        facts=lambda: context.observed.nodes,
-        tunnels=lambda: tunnels.reachable,
-        voters=lambda: cluster.replica.raft.membership.voters,
-    )
+    state = _cluster_reader(context, cluster, tunnels)
     collector = Collector(services, state, workloads.replicas, ConfigFiles(cluster.blob_sharing, context.blobs).read)
     diagnoser = Diagnoser(services, collector, completions, DiagnosisHistory())
     queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
@@ -105,4 +99,14 @@ def alerts_feature(
             ),
         },
         counters={"model_questions": model.counts},
+    )
+
+
+def _cluster_reader(context: NodeContext, cluster: ClusterServices, tunnels: Tunnels) -> ClusterReader:
+    return ClusterReader(
+        state=lambda: cluster.replica.state,
+        members=cluster.membership.members,
+        facts=lambda: context.observed.nodes,
+        tunnels=lambda: tunnels.reachable,
+        voters=lambda: cluster.replica.raft.membership.voters,
     )

@@ -46,7 +46,7 @@ def test_incident_gives_one_notification_that_names_its_root(cluster, messages, 
         ]
 
     def notified(*types):
-        return [one for one in messages if one["type"] in types and subject.search(one["title"] + one["message"])]
+        return [one for one in messages if one["type"] in types and subject.search(f"{one['title']} {one['message']}")]
 
     def with_app_errors():
         found = alerts()

@@ -153,6 +153,8 @@ class DependencyCheck:
         if named is None:
             return self._unknown_host(address.host)
         used = self._project.observed[named.id]
+        if used.view.is_job and not used.spec.is_job:
+            return self._down(used, "has exited, and has no restart policy", f"orca restart {used.name}")
         found = self._first_failing([used]) or self._wrong_port(used, address.port) or self._recovered([used])
         return found or self._unresponsive(used) or self._with_state_of(used)
 

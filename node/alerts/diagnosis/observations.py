@@ -98,7 +98,9 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         """Whether it has no ready replica although it should have one, or no primary that accepts writes."""
         if self.view.postgres is not None and not self.view.postgres.accepts_writes:
             return True
-        return bool(self.view.replicas) and not (self.view.ready or self.view.sleeps or self.spec.may_complete)
+        return bool(self.view.replicas) and not (
+            self.view.ready or self.view.sleeps or self.view.is_job or self.spec.is_job
+        )
 
     @property
     def is_shielded(self) -> bool:

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-_FIXES: Final = ("orca start ", "orca scale ")
+_FIXES: Final = ("orca start ", "orca scale ", "orca restart ")
 
 
 class Brief(msgspec.Struct, frozen=True, kw_only=True):

@@ -36,7 +36,7 @@ class FaultMetrics:
         replica, observed = self._cluster.replica, self._observed
         for service in replica.blocked if replica.is_leader else ():
             record = replica.state.services.get(service)
-            if record is None or record.spec.may_complete or record.rollout.state is not RolloutState.COMPLETED:
+            if record is None or record.spec.is_job or record.rollout.state is not RolloutState.COMPLETED:
                 continue
             statuses = (observed.statuses.get(one.id) for one in replica.state.allocations_of(service))
             if not any(one and one.is_ready and not one.is_unknown and one.node in observed.nodes for one in statuses):

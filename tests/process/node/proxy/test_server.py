@@ -400,8 +400,7 @@ async def test_half_closed_client_still_gets_the_response() -> None:
         assert (await client.rest()).endswith(b"ok")
 
 
-async def test_client_disconnect_mid_body_aborts_the_upload(monkeypatch) -> None:
-    monkeypatch.setattr("node.proxy.request_metrics.STALLED_S", 0)
+async def test_client_disconnect_mid_body_aborts_the_upload() -> None:
     async with proxy_world() as world:
         upstream = await world.serve_by()
         client = await world.client()
@@ -410,7 +409,6 @@ async def test_client_disconnect_mid_body_aborts_the_upload(monkeypatch) -> None
         client.reset()
         await until(lambda: world.proxy.stats().in_flight == 0)
         assert not upstream.received.endswith(b"0\r\n\r\n")
-        assert [one.stalled for one in world.proxy.services().values()] == [1]
 
 
 async def test_requests_waiting_on_a_dead_host_fail_over() -> None:

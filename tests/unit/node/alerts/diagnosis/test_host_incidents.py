@@ -12,6 +12,7 @@ from node.alerts.rule_engine import evaluate
 from node.core.open_alerts import with_alerts
 from orca.model.alert import CauseKind
 from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.spec import RestartPolicy, RestartSpec
 from tests.unit.node.alerts.diagnosis.test_root_cause import (
     BAD_CONFIG,
     LOOP,
@@ -128,3 +129,10 @@ def test_status_names_no_service_of_another_project_to_a_limited_reader():
     (limited,) = with_alerts(views, (shared,), ("default",))
     assert (limited.degraded, limited.alert) == (True, shared.id)
     assert "other/" not in str(limited)
+
+
+def test_compose_service_without_a_restart_policy_is_down_like_any_other():
+    db = on("n", service("db", 5432, ready=0, restart=RestartSpec(policy=RestartPolicy.NEVER, may_finish=True)))
+    assert blamed(fault(K.NODE_DOWN), db)
+    finished = replace(db, view=replace(db.view, is_job=True, ready=1))
+    assert "db has exited" in diagnose("default/api", project_of(api(DB_REFUSED), finished)).causes[0].cause
