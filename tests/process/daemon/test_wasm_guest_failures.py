@@ -145,7 +145,10 @@ def test_failed_job_reports_its_exit_reason(guests: Node, name: str) -> None:
         reason,
         0,
     )
-    failed = [one for one in guests.events(service=f"default/{name}") if one["kind"] == "allocation.failed"]
+    failed = until(
+        lambda: [one for one in guests.events(service=f"default/{name}") if one["kind"] == "allocation.failed"],
+        "the event is stored",
+    )
     assert [one["message"] for one in failed] == [f"{name}.1 failed permanently: {reason}"]
     assert failed[0]["severity"] == "error"
 
