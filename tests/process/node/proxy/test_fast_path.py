@@ -329,7 +329,9 @@ async def test_truncated_response_resets_the_client() -> None:
         assert world.proxy.stats().broken == 1
 
 
-async def test_timeout_and_drain_apply_to_fast_path_requests() -> None:
+async def test_timeout_and_drain_apply_to_fast_path_requests(monkeypatch) -> None:
+    monkeypatch.setattr("node.proxy.request_metrics.STALLED_S", 0)
+
     async def silent(peer: Peer) -> None:
         await peer.head()
         await trio.sleep_forever()
@@ -339,6 +341,7 @@ async def test_timeout_and_drain_apply_to_fast_path_requests() -> None:
         client = await warm(world)
         await client.send(GET)
         assert (await client.head()).startswith(b"HTTP/1.1 504 ")
+        assert [one.stalled for one in world.proxy.services().values()] == [1]
     async with proxy_world() as world:
         upstream = await world.serve_by(after_warming_up(silent))
         client = await warm(world)
