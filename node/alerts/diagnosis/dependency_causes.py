@@ -75,6 +75,9 @@ class DependencyCheck:
             servers = [one for one in (*self._used, seen) if is_server_of(limit.product, one.spec)]
         server = servers[0] if servers else seen
         text = f"{'it' if servers else 'its database'} {limit.state}"
+        is_new = seen.view.revision > 1 and changed_ms(seen) > max(changed_ms(server), seen.since_ms - FOLLOW_MS)
+        if is_new and limit.kind is _K.CONNECTION_LIMIT:
+            server, text = seen, f"its new revision holds too many connections, and its database {limit.state}"
         command = f"orca export {server.name}"
         cause = PossibleCause(cause=text, because="the server's error says so", command=command, kind=limit.kind)
         found = own_diagnosis(server, [cause], logs if server is seen else None)

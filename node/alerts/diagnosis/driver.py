@@ -83,7 +83,7 @@ class Diagnoser:
         grouped = merge_by_host(grouped, by_alert, found.faults, stranded, situation.now_ms)
         firing = [_completed(one, by_alert.get(one.id), found) for one in grouped if one.state is AlertState.FIRING]
         if uses_model:
-            firing = await self._with_accounts(firing)
+            firing = [replace(one, summary=self._summarizer.summary(one)) for one in firing]
         if not projects:
             self.history.note(firing)
         if not has_output:
@@ -109,15 +109,6 @@ class Diagnoser:
         return DiagnosisReply(
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
-
-    async def _with_accounts(self, firing: Sequence[AlertView]) -> list[AlertView]:
-        """Status shows a summary to everyone who may see its alert, so the model learns of no further project."""
-        scopes, found = [one.projects for one in firing], []
-        for alert, scope in zip(firing, scopes, strict=True):
-            others = [one for one, its in zip(firing, scopes, strict=True) if one is not alert and its <= scope]
-            found.append(replace(alert, summary=self._summarizer.summary(alert, others)))
-            await trio.lowlevel.checkpoint()
-        return found
 
     async def _findings(
         self, services: Sequence[ServiceId], alerts: Mapping[ServiceId, AlertView], situation: Situation

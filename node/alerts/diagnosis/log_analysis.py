@@ -81,11 +81,6 @@ _SPECIFIC: Final = frozenset(
 )
 """Their messages also match a more general cause."""
 _NUMBERS: Final = re.compile(r"\b[0-9a-f]{8,}\b|\d+")
-_LOG_PREFIX: Final = re.compile(
-    r"^(?:\s|\[[^\]]{0,60}\]:?|\d+:[MCSX] \d+ \w+ |\d{4}[-/]\d\d[-/]\d\d[T ]?|\d{4} |\d\d:\d\d:\d\d[\d.,]*Z?|"
-    r"(?:UTC|GMT)\b|\d+#\d+:|\*\d+ |[#*] )+"
-)
-_REQUEST_CONTEXT: Final = re.compile(r", client: .*")
 
 
 class CauseMatch(msgspec.Struct, frozen=True, kw_only=True):
@@ -144,11 +139,6 @@ def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None
         if weight >= ERROR_WEIGHT:
             age *= _AGE_FACTOR
     return tuple(sorted(found.values(), key=lambda one: -one.score)[:INFORMATIVE_MAX])
-
-
-def message_of(line: str) -> str:
-    """Return a log line without its timestamp, process ID and request context."""
-    return _REQUEST_CONTEXT.sub("", _LOG_PREFIX.sub("", line)) or line
 
 
 def is_same_message(line: str, other: str) -> bool:

@@ -19,7 +19,8 @@ from node.alerts.diagnosis.replica_causes import (
     setting_causes,
     start_causes,
 )
-from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
+from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project, own_diagnosis
+from node.alerts.diagnosis.server_limits import server_limit
 from node.alerts.possible_causes import usual_causes
 from node.core.redaction import quotable
 from orca.model.alert import AlertRule, CauseKind, EvidenceKind, PossibleCause
@@ -48,7 +49,7 @@ def _diagnose(
     root, kind = project.observed.get(found.root), found.causes[0].kind if found.causes else None
     if found.fault is not None or root is None:
         return found
-    if kind in SERVER_FAULTS and kind is not None and not found.advice:
+    if kind is _K.DISK_FULL or (kind is _K.OUT_OF_MEMORY and not server_limit(found.line)):
         fault = exhausted_host(root, kind, project.faults)
     elif kind in CONNECTION_ERRORS or found.is_recovering or not (found.is_clear or found.line):
         used = [project.observed[one] for one in seen.dependencies if one in project.observed]

@@ -28,6 +28,8 @@ _LIMITS: Final = (
     ServerLimit(r"against a read only (?:replica|slave)", "redis", _K.PERMISSION_DENIED, "is read-only", _WRITABLE),
     ServerLimit(r"not enough good (?:replicas|slaves)", "redis", _K.INVALID_CONFIG,
                 "has fewer replicas than min-replicas-to-write", "Start its replicas or lower the setting"),
+    ServerLimit(r"\bMISCONF (?:Redis is configured to save|Errors writing)", "redis", _K.DISK_FULL,
+                "cannot write its data to disk", "Check its free space and permissions"),
     ServerLimit(r"is busy running a script", "redis", _K.LOCKED, "is blocked by a script", "Send it SCRIPT KILL"),
     ServerLimit(r"too many clients already|remaining connection slots", "postgres", _K.CONNECTION_LIMIT,
                 "has reached max_connections", _POOL),

@@ -4,8 +4,8 @@ import re
 from typing import Final
 
 from node.alerts.diagnosis.host_incidents import is_quorum_loss
-from node.alerts.diagnosis.log_analysis import message_of
 from node.alerts.diagnosis.result import Diagnosis
+from node.alerts.log_message import message_of
 from node.alerts.summaries.brief import Brief, listed
 from node.core.alert_rules import SPECS
 from orca.model.alert import AlertRule, AlertView, CauseKind

@@ -37,7 +37,7 @@ class Summarizer:
         self._completions = completions
         self._progress: dict[Hashable, _Progress] = {}
 
-    def summary(self, alert: AlertView, _others: Sequence[AlertView] = ()) -> AlertSummary:
+    def summary(self, alert: AlertView) -> AlertSummary:
         """Return the summary of a diagnosed `alert`, which has its template in `summary` and its log lines in `output`.
 
         Only ratings are cached, so the text reveals nothing but `alert` itself.

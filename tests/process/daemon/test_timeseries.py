@@ -34,6 +34,7 @@ def test_service_errors_raise_an_alert_and_its_metrics_are_charted(wasm_node: No
     assert node.through_proxy("/bad").status == 500
     with constant_requests(node, "/bad", pause_s=SPARSE_S):
         until(lambda: "error-surge:default/bad" in node.cli("alerts").out, "the alert fires", PATIENCE_S)
+        until(lambda: "100% of responses" in node.cli("events").out, "the error rate is reported", PATIENCE_S)
         until(lambda: "bad was autoscaled from 1 to 2" in node.cli("events").out, "the service scales up", PATIENCE_S)
     assert "(target 1 per replica)" in node.cli("why", "bad").good().out
     shown = node.cli("alerts", "show", "error-surge:default/bad").good().out

@@ -28,7 +28,7 @@ export function alertSummary({ summary, facts }) {
     withCode(printable(text)),
     " ",
     summary?.by === "model" && el("span.tag.model", { title: `Details chosen by ${summary.model}` }, "Model-assisted"),
-    summary?.is_pending && tag("Model is writing…"),
+    summary?.is_pending && tag("Model is reading the log…"),
   );
 }
 

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from node.alerts.diagnosis.cause_ranking import log_causes
-from node.alerts.diagnosis.log_analysis import informative_lines, message_of
+from node.alerts.diagnosis.log_analysis import informative_lines
+from node.alerts.log_message import message_of
 from orca.model.alert import CauseKind
 
 GUNICORN_BOOT = """\

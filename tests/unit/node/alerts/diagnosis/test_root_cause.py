@@ -286,3 +286,12 @@ def test_killed_child_process_outranks_the_error_that_its_parent_logs():
 def test_normal_messages_of_postgres_explain_nothing(message):
     db = service("db", 5432, f"2026-12-26 14:07:01.123 UTC [41] FATAL:  {message}")
     assert diagnose("default/api", project_of(api(), db)).causes == ()
+
+
+def test_connection_limit_is_blamed_on_a_client_that_was_just_deployed():
+    fields = (FieldChange(key="env.POOL", before="5", after="500"),)
+    new = RevisionView(revision=2, created_at_ms=1, cause="", workload="", replicas=1, is_current=True, fields=fields)
+    client = api("error: sorry, too many clients already")
+    client = replace(client, view=replace(client.view, revision=2), revisions=(new,))
+    roots = [first_cause(replace(client, since_ms=ms), service("db", 5432))[0] for ms in (9000, 900_000)]
+    assert roots == ["api", "db"]
