@@ -37,7 +37,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
 
 LARGE: Final = Source(
     repository="HuggingFaceTB/SmolLM3-3B",
-    revision="fcdab600285a1a9288ed2b08a38e2499bb9cca79",
+    revision="main",  # the digests pin its files; mirrors may have other commit IDs
     digests={
         CONFIG: "c72b1031274ff4626e434d0019e88e95a767460135db9ee492eb80652b786af1",
         TOKENIZER: "7b6a500b662a34eb3f0374db856ba4ad7de4c81040571d78dc0d357238930005",
