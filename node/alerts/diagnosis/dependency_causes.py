@@ -206,7 +206,9 @@ class DependencyCheck:
         used = next((one for one in self._used if serves(one.spec, address.port)), None)
         if used is None:
             return None
-        return self._misdirected(f"it connects to {address.host} instead of the service {used.spec.name}", used)
+        is_sibling = used.view.project == self._seen.view.project
+        meant = f"the service {used.spec.name}" if is_sibling else "a service of another project"
+        return self._misdirected(f"it connects to {address.host} instead of {meant}", used)
 
     def _unknown_host(self, host: str) -> Diagnosis | None:
         missing = service_id(self._seen.view.project, ServiceName(host))

@@ -53,9 +53,15 @@ def merge_by_root(alerts: Sequence[AlertView], diagnoses: Mapping[ServiceId, Dia
     current = {service: one for service, one in current_alerts(alerts).items() if service in diagnoses}
     kept = {one.id: one for one in alerts}
     kept.update({one.id: with_diagnosis(one, diagnoses[service]) for service, one in current.items()})
-    # A root service has no affected ones, so its own alert leads. Ties go to the oldest, which was notified first.
+
+    def rank(service: ServiceId) -> tuple[bool, int, int, ServiceId]:
+        """The root's own alert leads, and only its silence covers others. The oldest alert was notified first."""
+        alert, diagnosis = current[service], diagnoses[service]
+        is_root = diagnosis.root == service and diagnosis.fault is None
+        return alert.silence is not None and not is_root, len(diagnosis.affected), alert.since_ms, service
+
     leading: dict[object, str] = {}
-    for service in sorted(current, key=lambda one: (len(diagnoses[one].affected), current[one].since_ms, one)):
+    for service in sorted(current, key=rank):
         alert, diagnosis = current[service], diagnoses[service]
         first = kept[leading.setdefault(diagnosis.fault or diagnosis.root, alert.id)]
         if first.id != alert.id:
@@ -108,7 +114,12 @@ def _of_dependency(cause: PossibleCause, name: str) -> PossibleCause:
 
 
 def _including(alert: AlertView, other: AlertView) -> AlertView:
-    """An acknowledgement or silence of `alert` covers `other` too, as it does for an inhibited alert."""
+    """An acknowledgement or silence of `alert` covers `other` too, unless a mere warning has become an outage."""
+    if alert.severity is not Severity.ERROR and other.severity is Severity.ERROR:
+        if alert.acknowledged is not None and alert.acknowledged.at_ms < other.since_ms:
+            alert = msgspec.structs.replace(alert, acknowledged=other.acknowledged)
+        if alert.silence is not None and alert.silence.rule:
+            alert = msgspec.structs.replace(alert, silence=other.silence)
     severity = Severity.ERROR if other.severity is Severity.ERROR else alert.severity
     return msgspec.structs.replace(
         alert, severity=severity, stands_for=(*alert.stands_for, other.id, *other.stands_for)

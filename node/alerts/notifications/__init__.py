@@ -7,7 +7,8 @@ That record is replicated, so the next leader resumes where this one stopped. Wi
 **Content.** Each occurrence of an alert is notified once when it fires, worsens and resolves. Silenced alerts are not
 sent, and acknowledged ones only when they resolve. An alert that fires and resolves between two evaluations is not
 sent. An alert that disappears without resolving (its node was removed, for example) is reported resolved after
-`GONE_S`, unless some node's events are unavailable.
+`GONE_S`, unless some node's events are unavailable. `lost_reporters.py` lets an alert resolve although a node that
+reported it stays down.
 
 **Delivery** is at least once. A notification is claimed in the Raft log, sent, then settled in the log
 (`consensus.state.handlers.notifications`). No two nodes send at the same time, and a new leader repeats nothing that

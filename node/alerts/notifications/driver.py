@@ -22,6 +22,7 @@ from node.alerts.notifications.delivery_policy import (
     with_unrecorded,
 )
 from node.alerts.notifications.diagnosis_follow_up import FollowUps
+from node.alerts.notifications.lost_reporters import LostReporters
 from node.alerts.notifications.quorum_loss_reporter_election import QUORUM_ALERT, Handover, reporters
 from node.alerts.notifications.templates import Message, format_message
 from node.alerts.notifications.update_policy import ChannelKnowledge, is_gathering
@@ -168,6 +169,7 @@ class Notifier:
         self._unrecorded: dict[ChannelName, dict[str, Notification]] = {}
         """Notifications sent without a leader, by alert, until they are in the log."""
         self._knowledge: dict[ChannelName, ChannelKnowledge] = {}
+        self._lost_reporters = LostReporters()
 
     @property
     def _is_on(self) -> bool:
@@ -283,8 +285,9 @@ class Notifier:
         names = {one.id: one.name for one in members if one.id is not None}
         present = frozenset(one.name for one in members)
         marks, now_ms = dict(self._alerts.marks), self._clock.wall()
+        events = self._lost_reporters.current_events(feed.events, members, now_ms)
         found, wakes_ms = await trio.to_thread.run_sync(
-            evaluate_with_deadline, feed.events, now_ms, names, present, resolutions(marks)
+            evaluate_with_deadline, events, now_ms, names, present, resolutions(marks)
         )
         silences = self._alerts.silences()
         ends = [wakes_ms, *(one.ends_at_ms for one in silences)]

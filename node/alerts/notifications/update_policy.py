@@ -43,6 +43,10 @@ class ChannelKnowledge:
         self._sent: dict[str, _Sent] = {}
         self._covered_ms: dict[str, int] = {}
         """When each alert was last part of an incident that the channel knows."""
+        self._recovering_ms: dict[str, int] = {}
+        """Since when the cause of each alert has been over."""
+        self._waiting_ms: dict[str, int] = {}
+        """The start of each recent alert that the channel has not heard of."""
 
     def observe(self, alerts: Sequence[AlertView], told: Mapping[str, Severity], now_ms: int) -> None:
         """Take in an evaluation."""
@@ -50,6 +54,12 @@ class ChannelKnowledge:
         names = {name for one in firing for name in (one.id, *one.stands_for)}
         self._sent = {name: one for name, one in self._sent.items() if name in names}
         self._covered_ms = {name: at_ms for name, at_ms in self._covered_ms.items() if name in names}
+        self._recovering_ms = {one.id: self._recovering_ms.get(one.id, now_ms) for one in firing if one.is_recovering}
+        self._waiting_ms = {
+            name: at_ms
+            for name, at_ms in (self._waiting_ms | {one.id: one.since_ms for one in firing}).items()
+            if name in names and name not in told and now_ms < at_ms + RETRY_MS
+        }
         for one in (one for one in firing if one.id in told):
             sent = self._sent.setdefault(one.id, _Sent(now_ms, {_cause(one)}, set()))
             if now_ms < sent.at_ms + SPREAD_MS:
@@ -60,7 +70,9 @@ class ChannelKnowledge:
         """Return whether the first notification of `alert` would be premature, or repeat a known incident."""
         if alert.state is not AlertState.FIRING or alert.id in told:
             return False
-        if is_gathering(alert, now_ms):
+        # Once the host is known, a further symptom that takes the lead does not start the wait again.
+        waited_ms = max((now_ms - self._waiting_ms.get(name, now_ms) for name in alert.stands_for), default=0)
+        if is_gathering(alert, now_ms) and not (alert.service and alert.root_node and waited_ms >= GROUP_WAIT_MS):
             return True
         if alert.service is None:
             return False
@@ -69,7 +81,9 @@ class ChannelKnowledge:
             may_recover = _kind(alert) in _MAY_BE_SYMPTOM or alert.is_recovering
             if has_stopped or (may_recover and now_ms < covered_ms + SPREAD_MS):
                 return True
-        return (alert.is_recovering and bool(alert.root_node)) or any(
+        # An alert that does not end by itself, such as that of a job that the fault killed, needs an operator.
+        may_end = SPECS[alert.rule].calm_s is not None or now_ms < self._recovering_ms.get(alert.id, now_ms) + SPREAD_MS
+        return (alert.is_recovering and bool(alert.root_node) and may_end) or any(
             _cause(alert) in self._sent[name].causes and told.get(name) in {alert.severity, Severity.ERROR}
             for name in alert.stands_for
             if name in self._sent

@@ -5,12 +5,12 @@ from msgspec.structs import replace
 
 from node.alerts.diagnosis.host_faults import HostFault, HostState, host_faults, specific_cause
 from node.alerts.diagnosis.host_incidents import merge_by_host
-from node.alerts.diagnosis.incident_grouping import merge_by_root
+from node.alerts.diagnosis.incident_grouping import absorbing, merge_by_root
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief
 from node.alerts.rule_engine import evaluate
 from node.core.open_alerts import with_alerts
-from orca.model.alert import CauseKind
+from orca.model.alert import AlertDeed, CauseKind, SilenceView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.spec import RestartPolicy, RestartSpec
 from tests.unit.node.alerts.diagnosis.test_root_cause import (
@@ -22,6 +22,7 @@ from tests.unit.node.alerts.diagnosis.test_root_cause import (
     api,
     project_of,
     service,
+    stopped,
 )
 
 K = CauseKind
@@ -136,3 +137,28 @@ def test_compose_service_without_a_restart_policy_is_down_like_any_other():
     assert blamed(fault(K.NODE_DOWN), db)
     finished = replace(db, view=replace(db.view, is_job=True, ready=1))
     assert "db has exited" in diagnose("default/api", project_of(api(DB_REFUSED), finished)).causes[0].cause
+
+
+SILENCE = SilenceView(id="s", by="ann", since_ms=0, ends_at_ms=9, reason="")
+
+
+def test_silence_of_one_victim_does_not_cover_another():
+    project = project_of(api(DB_REFUSED), service("blog", 80, DB_REFUSED, rule=SURGE), stopped(service("db", 5432)))
+    alerts = [replace(alert(SURGE, "api"), silence=SILENCE), alert(SURGE, "blog", 5)]
+    (found,) = merge_by_root(alerts, {one.service: diagnose(one.service, project) for one in alerts})
+    assert found.silence is None
+
+
+def test_muted_warning_does_not_cover_a_later_outage():
+    warning = replace(alert(SURGE, "db"), severity=Severity.WARNING, acknowledged=AlertDeed(by="ann", at_ms=5))
+    later = absorbing(replace(warning, silence=replace(SILENCE, rule=SURGE.value)), alert(LOOP, "api", 6))
+    assert (later.acknowledged, later.silence) == (None, None)
+    known = absorbing(replace(warning, silence=SILENCE), alert(LOOP, "api", 4))
+    assert (known.acknowledged, known.silence) == (warning.acknowledged, SILENCE)
+
+
+def test_wrong_host_names_no_service_of_another_project():
+    project = project_of(api(REFUSED.format("localhost", 5432)), service("ledger", 5432, project="other"))
+    found = diagnose("default/api", project)
+    assert "another project" in found.causes[0].cause
+    assert "ledger" not in str(found)

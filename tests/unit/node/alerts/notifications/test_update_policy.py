@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from node.alerts.notifications.update_policy import GROUP_WAIT_MS, SPREAD_MS, ChannelKnowledge
-from orca.model.alert import CauseKind
+from orca.model.alert import AlertRule, CauseKind
 from tests.unit.node.alerts.diagnosis.test_history import diagnosed
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP
 
@@ -47,3 +47,20 @@ def test_service_that_an_old_incident_breaks_later_is_an_update():
 def test_further_symptom_of_the_same_cause_is_not_sent():
     loop = replace(CLEAR, id="crash-loop:default/api", rule=LOOP, stands_for=(CLEAR.id,))
     assert [told_of(one).is_withheld(loop, {one.id: one.severity}, 60_000) for one in (CLEAR, VAGUE)] == [True, False]
+
+
+def test_failure_that_remains_after_its_host_is_back_is_sent():
+    killed = diagnosed("was down", CauseKind.ENGINE_DOWN, rule=AlertRule.COPY_FAILED, root_node="n", is_recovering=True)
+    known = ChannelKnowledge()
+    for at_ms, is_withheld in ((60_000, True), (60_000 + SPREAD_MS, False)):
+        known.observe([killed], {}, at_ms)
+        assert known.is_withheld(killed, {}, at_ms) is is_withheld
+
+
+def test_further_symptom_does_not_prolong_the_wait():
+    known, first = ChannelKnowledge(), diagnosed("down", CauseKind.ENGINE_DOWN, root_node="n")
+    second = replace(first, id="unhealthy:default/db", since_ms=GROUP_WAIT_MS - 1, stands_for=(first.id,))
+    for one in (first, second):
+        known.observe([one], {}, one.since_ms)
+        assert known.is_withheld(one, {}, one.since_ms)
+    assert not known.is_withheld(second, {}, GROUP_WAIT_MS)
