@@ -135,8 +135,8 @@ def _marker_causes(finding: Finding) -> list[PossibleCause]:
         case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE if finding.new_revision in {None, 1}:
             return [msgspec.structs.replace(one, kind=_K.OUT_OF_MEMORY) for one in _common_causes(finding)]
         case AlertRule.SLOW_ANSWERS if "got no response" in finding.words:
-            cause = "it hangs, or waits for a lock or a dependency"
-            return [_cause(cause, "its requests get no response", f"orca logs {finding.name} --tail 50")]
+            text = "it hangs, or waits for a lock or a dependency"
+            return [_cause(text, "its requests get no response", f"orca logs {finding.name} --tail 50")]
         case AlertRule.DISK_PRESSURE if "of the inodes" in finding.words:
             cause = _cause("many small files have used up its inodes", "few inodes are free", "orca doctor")
             return [msgspec.structs.replace(cause, kind=_K.DISK_FULL)]

@@ -192,7 +192,7 @@ class _Case:
 def _rules_of() -> dict[EventKind, tuple[RuleSpec, ...]]:
     found: dict[EventKind, list[RuleSpec]] = {}
     for spec in RULES:
-        success = {EventKind.ALLOCATION_COMPLETED} if spec.spans_runs else set()
+        success = {EventKind.ALLOCATION_COMPLETED, EventKind.ROLLOUT_COMPLETED} if spec.spans_runs else set()
         for kind in sorted(spec.raised_by | spec.clears | spec.clears_copy | success, key=lambda one: one.value):
             found.setdefault(kind, []).append(spec)
     return {kind: tuple(specs) for kind, specs in found.items()}

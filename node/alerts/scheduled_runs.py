@@ -28,7 +28,9 @@ def ends_failure(event: NodeEvent, failed_run: str, clears: frozenset[EventKind]
     """Return whether an event of a run ends the failure of `failed_run`.
 
     The success of another run does, and so does an operator who removes the run. The schedule's clean-up does not.
+    Every node records the end of a rollout, so a success stays known when the node that ran it is down.
     """
-    if event.kind is EventKind.ALLOCATION_COMPLETED:
+    is_recorded_success = event.kind is EventKind.ROLLOUT_COMPLETED and event.exit_code == 0
+    if is_recorded_success or event.kind is EventKind.ALLOCATION_COMPLETED:
         return failed_run != event.service
     return event.kind in clears and event.actor not in {"", CRON_ACTOR} and failed_run == event.service

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import msgspec
 
 from consensus.replica import AppliedCommand
+from consensus.scheduler.job_results import completed_elsewhere
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
@@ -146,15 +147,18 @@ def _rollout_events(state: ClusterState, update: RolloutUpdate) -> Iterator[Even
     else:
         return
     text = Wording(f"{message} (revision {update.revision})", f"{identity} (revision {update.revision})")
+    record, schedule = state.services.get(update.service), usual_run_of(state, update.service)
+    # The rollout of a run that was stopped completes too.
+    has_succeeded = schedule and record is not None and completed_elsewhere(record, ()) >= record.replicas > 0
     yield EventDraft(
         kind=kind,
         message=text,
         severity=severity,
         service=update.service,
         revision=update.revision,
-        subject=usual_run_of(state, update.service),
+        subject=schedule,
+        exit_code=0 if has_succeeded else None,
     )
-    record = state.services.get(update.service)
     if update.state is RolloutState.FAILED and record is not None and record.current.revision != update.revision:
         revision = record.current.revision
         yield EventDraft(

@@ -36,6 +36,8 @@ def states(events):
     ("later", "state"),
     [
         (of_run(6, K.ALLOCATION_COMPLETED), "resolved"),
+        (of_run(6, K.ROLLOUT_COMPLETED, exit_code=0), "resolved"),
+        (of_run(6, K.ROLLOUT_COMPLETED), "firing"),
         (of_run(5, K.SERVICE_REMOVED, actor="admin"), "resolved"),
         (of_run(6, K.ALLOCATION_COMPLETED, service=MANUAL, subject="shop/export"), "resolved"),
         (of_run(6, K.ALLOCATION_COMPLETED, service=MANUAL), "firing"),
