@@ -55,8 +55,13 @@ class NodeAdapter:
 
     def lost_quorum(self) -> QuorumReply | None:
         """Return the Raft group if it has no leader, or gossip sees too few live voters."""
-        is_lost = not self.has_leader() or (self.quorum.failure_tolerance() or 0) < 0
-        return self.quorum.describe(self.reader.observation()) if is_lost else None
+        spare = self.quorum.failure_tolerance()
+        is_lost = not self.has_leader() or (spare or 0) < 0
+        if spare is not None and not is_lost:
+            return None
+        # A node outside the Raft group, such as the second of two, still names its last leader.
+        group = self.quorum.describe(self.reader.observation())
+        return group if is_lost or not group.has_quorum else None
 
     def cluster_name(self) -> str:
         """Return the name that notifications use for the cluster."""

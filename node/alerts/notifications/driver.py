@@ -182,7 +182,8 @@ class Notifier:
                 heard = self._changed.count
                 if not self._is_on and self._lost_quorum() is None:
                     self._knowledge.clear()  # another node notifies now
-                    await self._changed.wait(heard, IDLE_S)
+                    # Losing the only voter changes no state here.
+                    await self._changed.wait(heard, LOST_S if self._replica.state.channels else IDLE_S)
                     await trio.sleep(PAUSE_S)  # coalesce the changes of a busy cluster
                     continue
                 feed = self._host.open_feed()

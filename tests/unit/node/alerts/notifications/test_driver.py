@@ -6,6 +6,7 @@ Alerts are worked out in a thread, which a virtual clock does not wait for: test
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -19,6 +20,7 @@ from consensus.state.records import NotificationClaim, notification_key
 from node.alerts.notifications.driver import Notifier
 from node.alerts.notifications.quorum_loss_reporter_election import HANDOVER_S, QUORUM_ALERT, reporters
 from node.alerts.notifications.templates import Message
+from node.alerts.notifier_data_access import NodeAdapter
 from node.alerts.rule_engine import evaluate
 from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError, NotDeliveredError
@@ -397,3 +399,13 @@ async def test_survivor_keeps_notifying_without_a_quorum(nursery, autojump_clock
         await world.until(lambda: world.firing == ["rollout-failed:default/api"])
         await world.look()
         assert world.titles == [f"error: {FAILED}", "error: rollout-failed:default/api", f"resolved: {FAILED}"]
+
+
+def test_second_of_two_nodes_notices_that_its_last_leader_is_lost():
+    def lost_quorum(group):
+        quorum = SimpleNamespace(failure_tolerance=lambda: None, describe=lambda _: group)
+        return NodeAdapter.lost_quorum(SimpleNamespace(quorum=quorum, reader=FakeControl(), has_leader=lambda: True))
+
+    group = without_quorum({NODE: MemberState.FAILED})
+    assert lost_quorum(group) == group
+    assert lost_quorum(msgspec.structs.replace(group, has_quorum=True)) is None
