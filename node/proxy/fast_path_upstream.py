@@ -425,9 +425,6 @@ class FastExchange:
     # ------------------------------------------------------------------ completion
 
     def _end(self) -> None:
-        if not self._status:
-            waited_s = self._tools.reactor.now - self._begun
-            self._tools.traffic.metrics.unanswered(self._route.service, self._route.name, waited_s)
         self._state = _OVER
         if self.visit is not None:
             self.visit.release()
@@ -477,6 +474,9 @@ class FastExchange:
 
     def drop(self) -> None:
         """Reset the upstream connection after the client has disconnected."""
+        if not self._status:
+            waited_s = self._tools.reactor.now - self._begun
+            self._tools.traffic.metrics.unanswered(self._route.service, self._route.name, waited_s)
         self._end()
         if (log := self._tools.traffic.access_log) is not None:
             log.add(self._access_record())

@@ -71,7 +71,7 @@ class Exchange:
         self._watch_scope = trio.CancelScope()
         self._queue_deadline = math.inf
         self._has_waited = False
-        self._since = traffic.clock.now()
+        self._since: float = traffic.clock.now()
         self.route: Route | None = None
         self.service = ServiceId("")
         """The target service; empty until the request is routed."""
@@ -112,6 +112,7 @@ class Exchange:
             route = begun.route if begun else self._traffic.route_for(self._head)
             self.route, self.service, self.pages = route, route.service, route.pages
             if begun:
+                self._since -= begun.waited_s
                 self._adopt_policy(route.care, begun.visit)
             elif route.to_https or route.care is not None:
                 await self._admit(route)

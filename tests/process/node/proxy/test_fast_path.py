@@ -341,7 +341,7 @@ async def test_timeout_and_drain_apply_to_fast_path_requests(monkeypatch) -> Non
         client = await warm(world)
         await client.send(GET)
         assert (await client.head()).startswith(b"HTTP/1.1 504 ")
-        assert sum(one.stalled for one in world.proxy.services().values()) >= 1, "each attempt counts"
+        assert sum(one.stalled for one in world.proxy.services().values()) == 1
     async with proxy_world() as world:
         upstream = await world.serve_by(after_warming_up(silent))
         client = await warm(world)

@@ -34,7 +34,7 @@ async def test_504_when_the_workload_does_not_respond(monkeypatch) -> None:
             await client.send(request)
             assert (await client.answer()).startswith(b"HTTP/1.1 504 ")
         assert upstream.received.count(b"GET") == 1
-        assert sum(one.stalled for one in world.proxy.services().values()) >= 2, "each attempt counts"
+        assert sum(one.stalled for one in world.proxy.services().values()) == 2
 
 
 async def test_slow_heads_get_408_and_silent_connections_are_closed() -> None:
