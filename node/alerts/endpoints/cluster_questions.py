@@ -8,6 +8,7 @@ import msgspec
 import trio
 
 from node.alerts.ask.answer_builder import answer, unanswered
+from node.alerts.ask.cited_statements import state_statement
 from node.alerts.ask.fact_types import NEEDS, Facts, SeriesNeed
 from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.model_topic import chosen_topic, needs_model, topic_request, with_topic
@@ -102,11 +103,11 @@ class AskEndpoints:
         observation = status.observation
         # In a thread: suggestions compare a word with the names of thousands of services.
         parsed = await trio.to_thread.run_sync(parse_conversation, call.query.earlier, text, known)
-        topic = await self._topic_by_model(text) if needs_model(text, parsed) else None
+        topic, failure = await self._topic_by_model(text) if needs_model(text, parsed) else (None, "")
         question = with_topic(parsed, topic)
         without = await trio.to_thread.run_sync(unanswered, text, question, known, observation)
         if without is not None:
-            return without
+            return msgspec.structs.replace(without, reason=failure or without.reason)
         alerts = await self.queries.evaluate(call.caller, page)
         series, silent = await self._series(call, question)
         whys, revisions = self._service_details(question, status.services)
@@ -129,13 +130,21 @@ class AskEndpoints:
         )
         missing = {one.node: one for one in (*page.silent, *silent)}
         found = await trio.to_thread.run_sync(answer, text, question, facts, observation)
+        if failure:
+            note = state_statement(facts, f"This is only a general check: {failure}.", "language model", "orca model")
+            found = msgspec.structs.replace(found, statements=(note, *found.statements))
         return msgspec.structs.replace(found, silent=tuple(missing.values()), model=self.model.name if topic else "")
 
-    async def _topic_by_model(self, text: str) -> Topic | None:
+    async def _topic_by_model(self, text: str) -> tuple[Topic | None, str]:
+        """Return the model's choice, and the explanation if the request failed."""
+        if self.model.unavailable_reason():
+            return None, ""
         try:
-            return chosen_topic((await self.model.complete(topic_request(text), MODEL_TIMEOUT_S)).text)
-        except NotAvailableError:
-            return None
+            return chosen_topic((await self.model.complete(topic_request(text), MODEL_TIMEOUT_S)).text), ""
+        except NotAvailableError as error:
+            # A model that is still available was only slow or busy.
+            advice = "" if self.model.unavailable_reason() else "; it may still be starting, so ask again in a minute"
+            return None, f"the question was not interpreted ({error.message}){advice}"
 
     async def _read_sources(self, call: Call[Any, Any], question: Question) -> dict[str, Any]:
         """Return the fields of the facts that come from other routes."""

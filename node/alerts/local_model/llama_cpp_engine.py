@@ -132,20 +132,24 @@ class Engine:
             return
         self._prefix = []
         self._api.llama_memory_clear(self._memory, False)
-        if not self._restore(tokens, text):
+        restored = self._restore(tokens, text)
+        if not restored:
             self._api.llama_memory_clear(self._memory, False)
-            self._decode(tokens)
-            self._store(tokens, text)
+        # Store after each batch: on a saturated host the process may be killed as hung before the last one.
+        for start in range(restored, len(tokens), BATCH_TOKENS):
+            self._decode(tokens[start : start + BATCH_TOKENS])
+            self._store(tokens[: start + BATCH_TOKENS], text)
         self._prefix = tokens
 
-    def _restore(self, tokens: list[int], text: str) -> bool:
+    def _restore(self, tokens: list[int], text: str) -> int:
+        """Load the cached start of the prefix, and return its number of tokens."""
         if self._cache is None or not (file := self._cache.path(text)).is_file():
-            return False
+            return 0
         stored, count = (self._api.llama_token * len(tokens))(), ctypes.c_size_t()
         size = self._api.llama_state_seq_load_file(
             self._context, bytes(file), 0, stored, len(tokens), ctypes.byref(count)
         )
-        return bool(size) and stored[: count.value] == tokens
+        return count.value if size and stored[: count.value] == tokens[: count.value] else 0
 
     def _store(self, tokens: list[int], text: str) -> None:
         if self._cache is None or not self._cache.make_room():

@@ -4,6 +4,7 @@ import msgspec
 
 from node.api.server import ApiListen
 from orca.client import NodeAddress, open_client
+from orca.errors import NotAvailableError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import AllocationId
 from orca.model.roles_and_ca_states import ApiRole, Author
@@ -36,6 +37,25 @@ async def test_question_is_answered_from_node_state() -> None:
         assert (done.returncode, b"orca alerts show crash-loop:default/web" in done.stdout) == (0, True)
         done = await orca(f"{host}:{port}", "ask", "tell me a joke")
         assert (done.returncode, done.stdout[:9]) == (3, b"no answer")
+
+
+async def test_slow_model_is_reported_and_a_repeated_question_is_answered(monkeypatch) -> None:
+    async def time_out(request, timeout_s):
+        raise NotAvailableError("the model did not respond within 20s")
+
+    control = await crashing_node()
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        host, port = addresses.tcp[0]
+        async with open_client(NodeAddress(host=host, port=port)) as client:
+            assert (await client.ask("anything yoyoing?")).reason == "the question was not recognized"
+            control.model.reason, control.model.text = "", " restarts"
+            with monkeypatch.context() as patch:
+                patch.setattr(control.model, "complete", time_out)
+                vague, named = await client.ask("anything yoyoing?"), await client.ask("is web yoyoing?")
+            for text in (vague.reason, named.statements[0].text):
+                assert "within 20s); it may still be starting, so ask again" in text
+            assert any("web keeps restarting" in one.text for one in named.statements)
+            assert (await client.ask("anything yoyoing?")).topic == "restarts"
 
 
 async def test_checks_use_the_permissions_of_the_caller() -> None:

@@ -1,13 +1,16 @@
 """llama.cpp in its real process, with a tiny random model: grammars hold and prefixes are cached."""
 
 import random
+import sys
 from contextlib import asynccontextmanager
 
+import msgspec
 import pytest
 import trio
 
-from node.alerts.local_model.driver import LocalModel
+from node.alerts.local_model.driver import COMMAND, LocalModel
 from node.alerts.local_model.grammar import one_of
+from node.alerts.local_model.llama_cpp_engine import BATCH_TOKENS
 from node.alerts.local_model.messages import Completion
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
@@ -18,6 +21,13 @@ from tests.support.llama_model import TinyModel
 pytestmark = pytest.mark.model
 PATIENCE_S = 240.0
 FREE_TEXT = Completion(prefix="some instructions " * 10, prompt="go", grammar="root ::= [a-z]{12}", tokens_max=20)
+DIES_IN_SECOND_BATCH = """
+import os, llama_cpp
+from node.alerts.local_model.worker_process import main
+steps = iter([llama_cpp.llama_decode, lambda *_: os._exit(9)])
+llama_cpp.llama_decode = lambda *arguments: next(steps)(*arguments)
+main()
+"""
 
 
 @pytest.fixture
@@ -27,8 +37,8 @@ def tiny(tmp_path):
 
 
 @asynccontextmanager
-async def running(config, cache_dir=None):
-    model = LocalModel(config, SystemClock(), random.Random(1), cache_dir=cache_dir)
+async def running(config, cache_dir=None, command=COMMAND):
+    model = LocalModel(config, SystemClock(), random.Random(1), cache_dir=cache_dir, command=command)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(model.run)
         yield model
@@ -65,6 +75,17 @@ async def test_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache
     assert first.text == second.text == restarted.text == repaired.text != ""
     assert first.tokens == repaired.tokens == second.tokens + len(FREE_TEXT.prefix)
     assert restarted.tokens == second.tokens
+
+
+async def test_process_that_dies_within_a_prefix_keeps_its_finished_batches(tiny, tmp_path):
+    request = msgspec.structs.replace(FREE_TEXT, labels=("a", "b"))
+    async with running(tiny, tmp_path / "cache", (sys.executable, "-c", DIES_IN_SECOND_BATCH)) as model:
+        with pytest.raises(NotAvailableError, match="code 9"):
+            await model.complete(request, PATIENCE_S)
+    async with running(tiny, tmp_path / "cache") as model, running(tiny) as uncached:
+        resumed, whole = [await one.complete(request, PATIENCE_S) for one in (model, uncached)]
+    assert resumed.tokens == whole.tokens - BATCH_TOKENS
+    assert resumed.log_odds == pytest.approx(whole.log_odds, abs=0.01)
 
 
 async def test_invalid_or_oversized_model_is_reported_in_one_line(tmp_path):
