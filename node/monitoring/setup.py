@@ -82,7 +82,7 @@ class Monitoring:
             monitored.proxy,
             peer_offset_s=PeerClocks(cluster.peers, clock).offset_s,
             own_rules=lambda: replica.state.own_rules,
-            faults=FaultMetrics(cluster, context.observed, monitored.network.tunnels.silent).sample,
+            faults=FaultMetrics(cluster, context.observed, monitored.network.tunnels).sample,
         )
         self.series = SeriesQueries(
             identity.name, SeriesReader(self._recorder.recorder, store), cluster.peers, cluster.reader

@@ -210,6 +210,8 @@ def test_doctor_finds_a_path_that_loses_large_packets(nodes):
     try:
         found = until(lambda: warnings(third, "full-size packets").get("n1"), "doctor reports the MTU")
         assert "reaches n2 over" in found["message"]
+        if transport_of(first) == "wireguard":  # the alert takes 15 s, and is the same for each transport
+            until(lambda: "smaller MTU" in third.orca("alerts", "--json").out, "an alert names the MTU", 60)
     finally:
         second.network.unblock()
 

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from node.core.alert_rules import SPECS
-from node.core.alert_rules.cluster import TUNNEL_DOWN
+from node.core.alert_rules.cluster import TUNNEL_DOWN, TUNNEL_UNDERSIZED
 from orca.model.alert import AlertView, CauseKind, PossibleCause
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import NodeId
@@ -22,6 +22,7 @@ _STATES: Final = {
     _K.NETWORK_BLOCKED: ("the tunnel to node {} is blocked", "the tunnel to node {} was blocked"),
     _K.OUT_OF_MEMORY: ("node {} is out of memory", "node {} was out of memory"),
 }
+_UNDERSIZED: Final = ("the tunnel to node {} loses large packets", "the tunnel to node {} lost large packets")
 
 
 class HostState(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,11 +46,14 @@ class HostFault(msgspec.Struct, frozen=True, kw_only=True):
     until_ms: int | None = None
     alert: str = ""
     peers: tuple[HostState, ...] = ()
+    is_undersized: bool = False
+    """Whether the tunnels lose only large packets."""
 
     @property
     def text(self) -> str:
         """A statement of the fault."""
-        return _STATES[self.kind][self.until_ms is not None].format(self.host.name)
+        states = _UNDERSIZED if self.is_undersized else _STATES[self.kind]
+        return states[self.until_ms is not None].format(self.host.name)
 
     @property
     def cause(self) -> PossibleCause:
@@ -83,9 +87,12 @@ def host_faults(
 def specific_cause(fault: HostFault, now_ms: int) -> PossibleCause | None:
     """Return a cause for the fault's own alert that says more than its rule does."""
     host = fault.host
-    if fault.kind is _K.NETWORK_BLOCKED:
+    between = f"between {host.name} and {', '.join(one.name for one in fault.peers)}"
+    if fault.is_undersized:
+        cause, because = f"the path {between} has a smaller MTU than the hosts", "only large packets are lost"
+    elif fault.kind is _K.NETWORK_BLOCKED:
         port = "the tunnel's UDP port" if host.tunnel_port is None else f"UDP port {host.tunnel_port}"
-        cause = f"a firewall blocks {port} between {host.name} and {', '.join(one.name for one in fault.peers)}"
+        cause = f"a firewall blocks {port} {between}"
         because = "the nodes still exchange gossip"
     elif fault.kind is _K.NODE_DOWN and fault.until_ms is None and host.has_tunnel:
         if now_ms - fault.since_ms < PROBED_MS:
@@ -102,8 +109,9 @@ def _reported(
     by_id = {one.node: one for one in hosts}
     for alert in alerts:
         spec = SPECS[alert.rule]
+        figure = ""
         if spec.host_fault is _K.NETWORK_BLOCKED:
-            ends = _tunnel_ends(alert, events, hosts)
+            figure, ends = _tunnel_ends(alert, events, hosts)
         else:
             ends = [by_id[one] for one in alert.nodes[:1] if one in by_id]
         if spec.host_fault is not None and ends:
@@ -115,23 +123,28 @@ def _reported(
                 until_ms=alert.resolved_at_ms,
                 alert=alert.id,
                 peers=tuple(ends[1:]),
+                is_undersized=figure == TUNNEL_UNDERSIZED,
             )
 
 
-def _tunnel_ends(alert: AlertView, events: Sequence[NodeEvent], hosts: Sequence[HostState]) -> list[HostState]:
-    """Return the host with the most blocked tunnels, then their other ends."""
+def _tunnel_ends(
+    alert: AlertView, events: Sequence[NodeEvent], hosts: Sequence[HostState]
+) -> tuple[str, list[HostState]]:
+    """Return the metric of the worse fault, and the host with the most such tunnels followed by their other ends."""
     by_id, by_name = {one.node: one for one in hosts}, {one.name: one for one in hosts}
     last = {
-        (by_name[one.subject], by_id[one.node]): one.kind
+        (one.figure, (by_name[one.subject], by_id[one.node])): one.kind
         for one in events
-        if one.figure == TUNNEL_DOWN and one.node in by_id and one.subject in by_name
+        if one.figure in {TUNNEL_DOWN, TUNNEL_UNDERSIZED} and one.node in by_id and one.subject in by_name
         if one.at_ms >= alert.since_ms
     }
-    blocked = [pair for pair, kind in last.items() if kind is EventKind.FIGURE_EXCEEDED] or list(last)
-    if not blocked:
-        return []
+    faulty = [key for key, kind in last.items() if kind is EventKind.FIGURE_EXCEEDED] or list(last)
+    if not faulty:
+        return "", []
+    worse = TUNNEL_DOWN if any(figure == TUNNEL_DOWN for figure, _ in faulty) else TUNNEL_UNDERSIZED
     # Tunnels recover one by one, so the ones that already have still show whose firewall it is.
-    counts = Counter(end for pair in last for end in pair)
-    root = max((end for pair in blocked for end in pair), key=counts.__getitem__)
-    peers = {end for pair in last if root in pair for end in pair} - {root}
-    return [root, *sorted(peers, key=lambda one: one.name)]
+    pairs = [pair for figure, pair in last if figure == worse]
+    counts = Counter(end for pair in pairs for end in pair)
+    root = max((end for figure, pair in faulty if figure == worse for end in pair), key=counts.__getitem__)
+    peers = {end for pair in pairs if root in pair for end in pair} - {root}
+    return worse, [root, *sorted(peers, key=lambda one: one.name)]

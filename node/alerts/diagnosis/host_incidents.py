@@ -63,7 +63,7 @@ def with_fault(alert: AlertView, fault: HostFault, stranded: Stranded, now_ms: i
         text = f"{display_name(service)} was on {fault.host.name} and has no replica that is known to be ready"
         text += f"; it is used by {listed([display_name(one) for one in users])}" if users else ""
         evidence.append(Evidence(kind=EvidenceKind.DEPENDENCY, text=text))
-    if fault.kind is CauseKind.NETWORK_BLOCKED:
+    if fault.kind is CauseKind.NETWORK_BLOCKED and not fault.is_undersized:
         text = "new TCP connections between these nodes take the slower relay; UDP and older connections fail"
         evidence.append(Evidence(kind=EvidenceKind.DEPENDENCY, text=text))
     cause = specific_cause(fault, now_ms)

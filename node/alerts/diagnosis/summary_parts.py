@@ -40,7 +40,7 @@ _ADVICE: Final = {
     _K.PROCESS_LIMIT: "Raise the process limit or start fewer processes",
     _K.REGISTRY_DENIED: "Check the image name and the registry login",
     _K.REGISTRY_UNREACHABLE: "Check the registry address and the network",
-    _K.SCHEMA_MISMATCH: "Run the database migrations",
+    _K.SCHEMA_MISMATCH: "Run the missing migrations, or deploy code that fits the schema",
     _K.TIMEOUT: "Find the slow operation",
     _K.UNKNOWN_HOST: "Correct the host name",
     _K.WRONG_ARCHITECTURE: "Rebuild the image for this CPU architecture",
@@ -49,7 +49,7 @@ _ADVICE: Final = {
 _HOST_ADVICE: Final = {
     _K.DISK_FULL: "Free up space on {} or enlarge its disk",
     _K.ENGINE_DOWN: "Start or restart Docker on {}",
-    _K.NETWORK_BLOCKED: "Open that port in the firewalls of {} and its peers",
+    _K.NETWORK_BLOCKED: "Correct that on {} and its peers",
     _K.NODE_DOWN: "Bring {} back",
     _K.OUT_OF_MEMORY: "Free up memory on {} or move services away",
 }
@@ -66,7 +66,7 @@ def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
     elif is_quorum_loss(alert) and alert.root_node:
         symptom = "Quorum is lost and nothing can be rescheduled"
     elif alert.rule is AlertRule.TUNNEL_DOWN and alert.root_node:
-        symptom = f"The tunnel to node {alert.root_node} carries no traffic"
+        symptom = f"The tunnel to node {alert.root_node} drops traffic"
     elif alert.rule is AlertRule.NODE_FAILED:
         symptom = f"Node {symptom}"
     if alert.root_node and alert.affected:

@@ -28,7 +28,7 @@ _FAULTS: Final = {
     CauseKind.ENGINE_DOWN: ("Docker on node {} stopped responding", "Docker on node {} came back"),
     CauseKind.DISK_FULL: ("the disk of node {} ran low on space", "the disk of node {} had space again"),
     CauseKind.OUT_OF_MEMORY: ("node {} ran low on memory", "node {} had free memory again"),
-    CauseKind.NETWORK_BLOCKED: ("the tunnel to node {} stopped working", "the tunnel to node {} worked again"),
+    CauseKind.NETWORK_BLOCKED: ("the tunnel to node {} began to drop traffic", "the tunnel to node {} worked again"),
 }
 
 

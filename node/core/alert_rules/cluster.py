@@ -8,6 +8,7 @@ from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, Severity
 
 TUNNEL_DOWN: Final = "tunnel_down"
+TUNNEL_UNDERSIZED: Final = "tunnel_undersized"
 _K = EventKind
 
 RULES: Final = (
@@ -24,10 +25,19 @@ RULES: Final = (
                 calm_s=3.0,
                 text="no response through the tunnel to {peer}",
             ),
+            ThresholdRule(
+                figure=TUNNEL_UNDERSIZED,
+                is_sparse=True,
+                warn=1.0,
+                clear=0.5,
+                hold_s=10.0,
+                calm_s=3.0,
+                text="full-size packets are lost in the tunnel to {peer}",
+            ),
         ),
         host_fault=CauseKind.NETWORK_BLOCKED,
-        fires="when a live node has not responded through its tunnel for 10s",
-        headline="A tunnel between live nodes carries no traffic; reported by {where}.",
+        fires="when the tunnel to a live node has lost all packets, or all large ones, for 10s",
+        headline="A tunnel between live nodes drops traffic; reported by {where}.",
         causes=(("a firewall blocks the tunnel's UDP port", "the nodes still exchange gossip", "orca doctor"),),
     ),
     RuleSpec(

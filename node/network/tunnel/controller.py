@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 import structlog
@@ -25,6 +26,8 @@ _log = structlog.get_logger("orca.network")
 VERIFY_S: Final = 10.0
 """Interval between checks that nothing else has changed the interface, its routes or its rules."""
 RETRY_S: Final = 1.0
+MTU_CHECK_S: Final = 5.0
+MTU_PROBES_PER_S: Final = 10
 PUBLISH_S: Final = 3.0
 ENGINE_CHECK_S: Final = 60.0
 ENGINE_TIMEOUT_S: Final = 2.0
@@ -59,6 +62,7 @@ class Tunnels:
         """Set once `reachable` includes the peers that the previous daemon routed."""
         self._inherited: set[str] = set()
         self._plan = PeerPlan()
+        self._undersized: set[NodeId] = set()
         self._obstacle: Obstacle | None = None
         self._changing = trio.Lock()
         self._waiting = trio.CancelScope()
@@ -74,6 +78,10 @@ class Tunnels:
         """Return the peers whose tunnel is configured but does not respond."""
         return {one.node for one in self._plan.peers} - self.reachable
 
+    def undersized(self) -> set[NodeId]:
+        """Return the peers that respond to small packets only."""
+        return self._undersized & self.reachable
+
     async def run(self) -> None:
         """Follow the cluster state until cancelled. The tunnels stay up afterwards."""
         try:
@@ -83,6 +91,7 @@ class Tunnels:
         await self._wait_for_replay()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._prober.run)
+            nursery.start_soon(self._watch_mtu)
             await self._follow_state()
 
     async def remove(self) -> None:
@@ -92,12 +101,26 @@ class Tunnels:
 
     async def diagnose(self) -> TunnelReport:
         """Describe the path to each node, after probing the tunnels with full-size packets."""
-        device, reachable, own = self._device, self.reachable, self._context.identity.node
-        undersized = await self._prober.failing_at(device.mtu, reachable) if reachable and device.mtu else set()
+        device, own = self._device, self._context.identity.node
+        undersized = await self._probe_mtu()
         others = (one for one in self._cluster.replica.state.nodes.values() if one.id != own)
         host, obstacle = self._context.config.gossip.advertise, self._obstacle or Obstacle("")
         paths = describe_paths(host, others, self._plan, device.kind, reachable=self.reachable, undersized=undersized)
         return TunnelReport(paths=tuple(paths), mtu=device.mtu, problem=obstacle.reason, fix=obstacle.fix)
+
+    async def _probe_mtu(self) -> set[NodeId]:
+        mtu = self._device.mtu
+        return await self._prober.failing_at(mtu, self.reachable) if self.reachable and mtu else set()
+
+    async def _watch_mtu(self) -> None:
+        await self._prober.has_peers.wait()
+        while True:
+            before = self._undersized
+            with suppress(OSError):  # no free file descriptor
+                self._undersized = await self._probe_mtu()
+            # A new finding is checked again at once, so that one burst of loss raises no alert.
+            if self._undersized <= before:
+                await trio.sleep(max(MTU_CHECK_S, len(self.reachable) / MTU_PROBES_PER_S))
 
     async def _adopt(self) -> None:
         if self.adopted.is_set() or not self._device.is_owned() or not self._device.interface.exists():

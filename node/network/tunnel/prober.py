@@ -25,7 +25,7 @@ class Prober:
         self._nodes: Mapping[str, NodeId] = {}
         self._reachability = Reachability()
         self._waiting = trio.CancelScope()
-        self._is_needed = trio.Event()
+        self.has_peers = trio.Event()
         self.reachable: frozenset[NodeId] = frozenset()
 
     def watch(self, nodes: Mapping[str, NodeId], *, are_reachable: bool = False) -> None:
@@ -35,13 +35,13 @@ class Prober:
         if are_reachable:
             self._reachability.responded(nodes, trio.current_time())
         if nodes:
-            self._is_needed.set()
+            self.has_peers.set()
         self._waiting.cancel()
         self._publish()
 
     async def run(self) -> None:
         """Probe until cancelled."""
-        await self._is_needed.wait()
+        await self.has_peers.wait()
         with EchoSocket(self._interface) as echo:
             existed = True
             while True:

@@ -111,6 +111,16 @@ def test_node_that_all_blocked_tunnels_share_is_the_root_until_the_last_recovers
     assert incidents(events)[0].resolved_at_ms == 5
 
 
+def test_path_that_loses_large_packets_does_not_hide_a_blocked_tunnel():
+    events = [event(EventKind.FIGURE_EXCEEDED, "n", node=one, figure="tunnel_undersized") for one in "mo"]
+    assert "between n and m, o has a smaller MTU" in incidents(events)[0].causes[0].cause
+    events.append(event(EventKind.FIGURE_EXCEEDED, "o", node="m", figure="tunnel_down"))
+    assert "a firewall blocks UDP port 6882 between o and m" in incidents(events)[0].causes[0].cause
+    events.append(replace(events[-1], kind=EventKind.FIGURE_SETTLED, at_ms=5))
+    (found,) = incidents(events)
+    assert (found.root_node, found.resolved_at_ms) == ("n", None)
+
+
 def test_responding_tunnel_tells_a_dead_daemon_from_a_dead_host():
     daemon = replace(fault(K.NODE_DOWN), host=replace(HOSTS["n"], has_tunnel=True))
     assert "while the host is up" in specific_cause(daemon, 15_000).cause
