@@ -50,7 +50,8 @@ CATALOG: Final = (
         cause="an operation timed out",
         command="orca stats {name} --since 1h",
         strong=("timed out", "deadline exceeded", "etimedout", "timeout expired", "timeouterror", "timeout exceeded",
-                "worker timeout", "statement timeout", "readtimeout*", "connecttimeout*", "http error 504"),
+                "worker timeout", "statement timeout", "readtimeout*", "connecttimeout*", "http error 504",
+                "i/o timeout", "timeout reading", "timeout writing", "timeout connecting"),
         weak=("timeout", "slow query", "took too long"),
     ),
     OutputCause(
@@ -72,7 +73,7 @@ CATALOG: Final = (
                 "invalid api key", "invalid token", "authentication required", "permission denied (publickey",
                 "token has expired", "status 401", "error 401", "403 forbidden", "http error 403", "status 403",
                 "authenticationerror", "no password supplied", "no pg_hba.conf entry", "noperm",
-                "called without any password configured", "role … does not exist"),
+                "called without any password configured", "role … does not exist", "unauthenticated"),
         weak=("authentication", "credentials", "password", "accessdenied", "forbidden"),
     ),
     OutputCause(

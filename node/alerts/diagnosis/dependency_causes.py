@@ -29,6 +29,12 @@ _K = CauseKind
 _SERVER_ERROR: Final = re.compile(
     r"(?i)\b(?:error|status|returned|answered|code|http)\W{1,3}5\d\d\b|\b5\d\d server error"
 )
+_OF_SERVER: Final = re.compile(
+    rf"{_SERVER_ERROR.pattern}|\b(?:error|status|returned|answered|code|http)\W{{1,3}}429\b|too many requests|"
+    r"certificate has expired|cert_has_expired"
+)
+"""What a client reports about the state of its server."""
+_NO_RESPONSE: Final = re.compile(r"(?i)socket|i/o timeout|read ?time|upstream|connecting")
 _OF_CLIENT: Final = frozenset({_K.AUTHENTICATION, _K.SCHEMA_MISMATCH, _K.CONNECTION_LIMIT, _K.INVALID_CONFIG})
 """Faults of a client that a running database logs."""
 _OF_CONTRACT: Final = frozenset({_K.AUTHENTICATION, _K.CERTIFICATE, _K.SCHEMA_MISMATCH, _K.APPLICATION_ERROR, _K.OTHER})
@@ -57,13 +63,31 @@ class DependencyCheck:
             return self._connection_error()
         if logs.kind in SERVER_FAULTS and logs.is_clear:
             server = next((one for one in self._used if is_server_of(logs.line, one.spec)), None)
-            return None if server is None else self._server_error(server)
+            return self._failing_server() if server is None else self._server_error(server)
         if logs.is_clear or (
             logs.kind is _K.APPLICATION_ERROR and not addresses_in(logs.line) and self._seen.has_exited
         ):
-            return self._changed_dependency()
+            return self._changed_dependency() or self._failing_server()
         found = self._first_failing(self._used, reads_logs=not self._seen.has_exited)
-        return found or self._changed_dependency() or self._unknown_server_error() or self._recovered(self._used)
+        found = found or self._changed_dependency() or self._unknown_server_error()
+        return found or self._recovered(self._used) or self._failing_server()
+
+    def _failing_server(self) -> Diagnosis | None:
+        """Blame the dependency whose error response or expired certificate the service reports."""
+        logs = self._logs
+        if not logs.is_error or not _OF_SERVER.search(logs.line):
+            return None
+        hosts = [one.host for one in addresses_in(logs.line)[:1]]
+        used = next((one for host in hosts for one in self._used if service_named(host, [one.spec])), None)
+        if used is None:
+            return None
+        if found := self._first_failing([used]) or self._unknown_server_error():
+            return found
+        if logs.is_clear and logs.kind not in CONNECTION_ERRORS:
+            return self._server_error(used)
+        because, command = f"{self._seen.name} logs them", f"orca logs {used.name} --tail 50"
+        cause = PossibleCause(cause="it responds with errors", because=because, command=command)
+        return self._caused_by(used, replace(own_diagnosis(used, [cause]), line=logs.line, is_clear=False))
 
     def _server_limit(self, limit: ServerLimit) -> Diagnosis:
         """Blame the server that refuses work, which may be the service itself or outside the cluster."""
@@ -88,12 +112,15 @@ class DependencyCheck:
         seen = self._seen
         return used.view.revision > 1 and changed_ms(used) > max(changed_ms(seen), seen.since_ms - FOLLOW_MS)
 
-    def _changed_dependency(self) -> Diagnosis | None:
+    def _changed_dependency(self, unreachable: Sequence[Observation] = ()) -> Diagnosis | None:
         """Blame a dependency that changed just before the errors began, while the service did not."""
         seen, logs = self._seen, self._logs
-        used = max((one for one in self._used if self._has_just_changed(one)), key=changed_ms, default=None)
-        if used is None or (logs.is_clear and logs.kind not in _OF_CONTRACT):
+        used = max(filter(self._has_just_changed, unreachable or self._used), key=changed_ms, default=None)
+        if used is None or (logs.is_clear and logs.kind not in _OF_CONTRACT and not unreachable):
             return None
+        if logs.kind in CONNECTION_ERRORS:  # a server that rejects a client may also close the connection
+            reasons = (log_causes(seen.name, [one]) for one in seen.lines if not one.is_background)
+            logs = next((one for one in reasons if one.is_clear and one.kind in _OF_CONTRACT), logs)
         if seen.rule is None and not logs.is_error:
             return None
         effect = f", and now rejects the credentials of {seen.name}" if logs.kind is _K.AUTHENTICATION else ""
@@ -149,7 +176,13 @@ class DependencyCheck:
             if found is None and len(candidates) == 1:
                 found = self._wrong_port(candidates[0], port)
             found = found or self._recovered(candidates) or self._unknown_server_error()
-            return self._unresponsive(exact[0]) if found is None and len(exact) == 1 else found
+            found = found or self._changed_dependency(exact if address else candidates)
+            if found is None and len(exact) == 1:
+                return self._unresponsive(exact[0])
+            if found is None and address is None and len(candidates) == 1 and _NO_RESPONSE.search(self._logs.line):
+                guess = self._unresponsive(candidates[0])  # or a server outside the cluster
+                return guess and replace(guess, is_clear=False)
+            return found
         if address.is_loopback:
             return self._wrong_host(address)
         named = service_named(address.host, [one.spec for one in self._used])
@@ -159,6 +192,7 @@ class DependencyCheck:
         if used.view.is_job and not used.spec.is_job:
             return self._down(used, "has exited, and has no restart policy", f"orca restart {used.name}")
         found = self._first_failing([used]) or self._wrong_port(used, address.port) or self._recovered([used])
+        found = found or self._failing_server() or self._changed_dependency([used])
         return found or self._unresponsive(used) or self._with_state_of(used)
 
     def _first_failing(self, candidates: Sequence[Observation], *, reads_logs: bool = True) -> Diagnosis | None:

@@ -90,7 +90,7 @@ def _describe_change(change: FieldChange) -> str:
     key, before, after = map(quotable, (change.key, change.before, change.after))
     if not after:
         return f"removed {key}"
-    if _SENSITIVE.search(key) or max(len(before), len(after)) > VALUE_CHARACTERS_MAX:
+    if _SENSITIVE.search(f"{key} {before} {after}") or max(len(before), len(after)) > VALUE_CHARACTERS_MAX:
         return f"{'changed' if before else 'set'} {key}"
     return f"changed {key} from {before} to {after}" if before else f"set {key} to {after}"
 

@@ -1,6 +1,6 @@
 """Find the decisive lines in a program's output, and the causes that they match. No I/O.
 
-JSON records are read as plain lines. A line scores by how severe it looks, whether it matches `cause_catalog.py`,
+Structured records are read as plain lines. A line scores by how severe it looks, whether it matches `cause_catalog.py`,
 and how late it is. Stack frames, access logs, warnings and a supervisor's reports of a failure score low, so an unknown
 exception outranks a known warning. So does a line that was common before the failure. A line that addresses its reader
 is dropped: a client can put such text into a log, and no program reports an error that way.

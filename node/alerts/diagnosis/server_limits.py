@@ -40,6 +40,10 @@ _LIMITS: Final = (
                 "Find that session in pg_stat_activity and end it"),
     ServerLimit(r"\b1040\b.*too many connections", "mysql", _K.CONNECTION_LIMIT, "has reached max_connections", _POOL),
     ServerLimit(r"running with the --(?:super-)?read-only", "mysql", _K.PERMISSION_DENIED, "is read-only", _WRITABLE),
+    ServerLimit(r"lock wait timeout exceeded", "mysql", _K.LOCKED, "has a lock that another session does not release",
+                "Find that session with SHOW PROCESSLIST and end it"),
+    ServerLimit(r"mvcc: database space exceeded", "etcd", _K.DISK_FULL, "has reached its storage quota",
+                "Compact and defragment it or raise quota-backend-bytes, then disarm its alarm"),
 )  # fmt: skip
 
 

@@ -100,6 +100,21 @@ def test_json_record_is_read_as_a_plain_line(record, line):
     assert (found.line, found.is_clear) == (line, True)
 
 
+@pytest.mark.parametrize(
+    ("record", "line"),
+    [
+        (r'ts=1 level=error msg="no scan" path=/ err="no column \"a\"\nLINE 1"', '[error] no scan: no column "a"'),
+        ('time="x y" level=ERROR msg=refused addr=db:5432', "[ERROR] refused addr=db:5432"),
+        ('level=error msg="first"level=info msg="second"', "[error] first"),
+        ('level=error msg="cut off', "[error] cut off"),
+        ("msg=x is not a valid setting", "msg=x is not a valid setting"),
+        ("error=5 total=9", "error=5 total=9"),
+    ],
+)
+def test_logfmt_record_is_read_as_a_plain_line(record, line):
+    assert informative_lines([record])[0].text == line
+
+
 def test_ordinary_output_has_no_cause():
     assert causes("INFO timeout is 5 s\nINFO connection pool ready").line == ""
 

@@ -192,13 +192,16 @@ def test_recent_revision_is_evidence_without_its_secret_values():
     fields = (
         FieldChange(key="env.DB_PASSWORD", before='"a"', after='"hunter2"'),
         FieldChange(key="env.MODE", before='"1"', after=""),
+        FieldChange(key="command", before="", after='["redis-server","--requirepass","k3g"]'),
     )
     revision = RevisionView(
         revision=1, created_at_ms=0, cause="", workload="", replicas=1, is_current=True, fields=fields
     )
     seen = replace(api("KeyError: 'MODE'", rule=LOOP), revisions=(revision,))
     recent, old = (diagnose(seen.spec.id, project_of(replace(seen, since_ms=ms))) for ms in (5_000, 5_000_000))
-    assert "revision 1 of api changed env.DB_PASSWORD, removed env.MODE" in [one.text for one in recent.evidence]
+    assert "revision 1 of api changed env.DB_PASSWORD, removed env.MODE, set command" in [
+        one.text for one in recent.evidence
+    ]
     assert [one.causes[0].command for one in (recent, old)] == ["orca rollback api", "orca export api"]
 
 
@@ -295,3 +298,34 @@ def test_connection_limit_is_blamed_on_a_client_that_was_just_deployed():
     client = replace(client, view=replace(client.view, revision=2), revisions=(new,))
     roots = [first_cause(replace(client, since_ms=ms), service("db", 5432))[0] for ms in (9000, 900_000)]
     assert roots == ["api", "db"]
+
+
+@pytest.mark.parametrize(
+    ("line", "root", "kind"),
+    [
+        ("ERROR https://db/: certificate verify failed: certificate has expired", "db", CauseKind.CERTIFICATE),
+        ("ERROR https://example.com/: certificate has expired", "api", CauseKind.CERTIFICATE),
+        ("ERROR https://db/: unable to get local issuer certificate", "api", CauseKind.CERTIFICATE),
+        ("ERROR http://db/put returned 429: etcdserver: mvcc: database space exceeded", "db", CauseKind.DISK_FULL),
+        ("HTTPError: 429 Client Error: Too Many Requests for url: http://db/", "db", CauseKind.CONNECTION_LIMIT),
+        ("ERROR http://db/ returned 507: No space left on device", "db", CauseKind.DISK_FULL),
+        ("ERROR http://db/ returned 500: shard 4 is sealed", "db", CauseKind.OTHER),
+        ("ERROR http://db/: HTTP Error 503", "db", CauseKind.OTHER),
+        ("ERROR http://db/ returned 400: shard 4 is sealed", "api", CauseKind.OTHER),
+        ("ERROR Timeout reading from socket", "db", CauseKind.TIMEOUT),
+        ("[CRITICAL] WORKER TIMEOUT (pid:8)", "api", CauseKind.TIMEOUT),
+    ],
+)
+def test_server_that_logs_nothing_is_blamed_for_what_its_client_reports_about_it(line, root, kind):
+    assert first_cause(api(line), service("db", 5432))[:2] == (root, kind)
+
+
+@pytest.mark.parametrize("last", ["Connection reset by peer", "Broken pipe", "db:5432: Connection reset by peer"])
+def test_changed_server_that_closes_connections_is_blamed_with_its_reason(last):
+    fields = (FieldChange(key="source.command", before="a", after="b"),)
+    new = RevisionView(revision=2, created_at_ms=1, cause="", workload="", replicas=1, is_current=True, fields=fields)
+    db = service("db", 5432)
+    db = replace(db, view=replace(db.view, revision=2), revisions=(new,), since_ms=9000)
+    client = api("ERROR Protocol error: unauthenticated bulk length", f"ERROR {last}")
+    assert first_cause(replace(client, since_ms=9000), db)[:2] == ("db", CauseKind.AUTHENTICATION)
+    assert first_cause(replace(client, since_ms=900_000), db)[0] == "api"
