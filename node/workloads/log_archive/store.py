@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import errno
 import os
 import shutil
 import threading
@@ -75,13 +76,19 @@ class LogStore:
             self._size_bytes = sum(one.size_bytes for log in self._logs.values() for one in log)
             try:
                 self._saved = self.ledger = msgspec.json.decode(self._read_file(_LEDGER), type=Ledger)
-            except UNREADABLE:
+            except (OSError, *UNREADABLE):
                 self.ledger = Ledger(began_ms=0 if is_new_node and not self._logs else self._wall())
             self._save_ledger()
 
     def _recover(self, segment: Segment) -> None:
         """Index an open segment. A torn end is overwritten later, and its lines are copied again."""
-        found, segment.written_bytes = blocks.decode(self._read_file(segment.name))
+        try:
+            found, segment.written_bytes = blocks.decode(self._read_file(segment.name))
+        except OSError:  # it may hold lines of any time, so keep all of it
+            segment.has_content, segment.last_ms = True, self._wall()
+            with contextlib.suppress(OSError):
+                segment.written_bytes = (self._directory / segment.name).stat().st_size
+            return
         segment.first_ms = segment.last_ms = found[0].first_ms if found else self._wall()
         for block in found:
             _include(segment, block)
@@ -106,11 +113,10 @@ class LogStore:
             return self._read(segment) if segment.has_content else []
 
     def _read(self, segment: Segment) -> list[Block]:
-        content = self._read_file(segment.name)[: segment.written_bytes].ljust(segment.written_bytes) + segment.pending
-        found, end = blocks.decode(content)
-        if end < len(content):
-            found.append(blocks.damaged(found[-1].last_ms if found else segment.first_ms, segment.last_ms))
-        return found
+        try:
+            return _blocks_of(segment, self._read_file(segment.name))
+        except OSError:
+            return _blocks_of(segment, b"")
 
     def append(self, origin: Origin, block: Block) -> None:
         """Add a block to a replica's log, deleting older ones if the budget requires it."""
@@ -164,7 +170,7 @@ class LogStore:
 
     def _seal(self, segment: Segment) -> None:
         self._require_space(segment.size_bytes)
-        content = b"".join(map(blocks.encode, blocks.compact(self._read(segment))))
+        content = b"".join(map(blocks.encode, blocks.compact(_blocks_of(segment, self._read_file(segment.name)))))
         self._replace(dataclasses.replace(segment, written_bytes=len(content), is_sealed=True).name, content)
         self._unlink(segment.name)
         self._size_bytes -= segment.size_bytes
@@ -283,14 +289,25 @@ class LogStore:
             self._unlink(_PARTIAL)
 
     def _read_file(self, name: str) -> bytes:
+        """Return nothing for a file that is lost. Raises OSError if a later attempt may succeed."""
         try:
             return (self._directory / name).read_bytes()
-        except OSError:
+        except OSError as error:
+            if error.errno not in {errno.ENOENT, errno.EIO}:
+                raise
             return b""
 
     def _unlink(self, name: str) -> None:
         with contextlib.suppress(OSError):
             (self._directory / name).unlink()
+
+
+def _blocks_of(segment: Segment, stored: bytes) -> list[Block]:
+    content = stored[: segment.written_bytes].ljust(segment.written_bytes) + segment.pending
+    found, end = blocks.decode(content)
+    if end < len(content):
+        found.append(blocks.damaged(found[-1].last_ms if found else segment.first_ms, segment.last_ms))
+    return found
 
 
 def _include(segment: Segment, block: Block) -> None:

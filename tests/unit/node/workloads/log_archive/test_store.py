@@ -1,5 +1,6 @@
 """Retention, disk faults and the files of earlier releases."""
 
+import errno
 import random
 
 import pytest
@@ -96,6 +97,26 @@ def test_damage_costs_only_its_block_and_is_reported(archive, damage, left):
     texts, notices = archive.search()
     assert texts == NOISE * left
     assert "damaged" in notices
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.EACCES])
+def test_file_that_cannot_be_read_for_a_while_is_not_overwritten(archive, monkeypatch, restarts, code):
+    def refuse(_):
+        raise OSError(code, "cannot open")
+
+    archive.add(["before"])
+    archive.now_ms += DAY_MS // 24
+    with monkeypatch.context() as patch:
+        patch.setattr("pathlib.Path.read_bytes", refuse)
+        if restarts:
+            archive.restart()
+        archive.add(["during"], is_closed=True)
+        archive.store.sweep()
+    archive.store.sweep()
+    archive.restart()
+    assert archive.search()[0] == ["before", "during"]
+    assert archive.search(until_ms=archive.now_ms - 60_000)[0] == ["before"]
 
 
 def test_sealing_compresses_a_slow_log_and_survives_an_interruption(archive):
