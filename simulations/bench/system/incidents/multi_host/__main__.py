@@ -11,7 +11,7 @@ from pathlib import Path
 from simulations.bench.system.incidents.bench_node import add_shared_options
 from simulations.bench.system.incidents.multi_host import report, runner
 from simulations.bench.system.incidents.multi_host.bench_cluster import bench_cluster
-from simulations.bench.system.incidents.multi_host.definition import load_set
+from simulations.bench.system.incidents.multi_host.definition import SETS, load_set
 from simulations.bench.system.incidents.multi_host.site import Site
 from tests.support.hosts.webhook import webhook_channel
 
@@ -31,8 +31,9 @@ class SharedPoll:
 
 
 def main():
-    parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
+    parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__, conflict_handler="resolve")
     add_shared_options(parser)
+    parser.add_argument("--set", choices=SETS, default="development")
     parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run only these incidents")
     parser.add_argument("--record", type=Path, metavar="DIR", help="write one JSON file for each incident")
     parser.add_argument("--no-scores", action="store_true", help="only check that the faults take effect")

@@ -11,6 +11,7 @@ from simulations.bench.system.incidents.services import Service
 SETS = {
     "development": "simulations.bench.system.incidents.multi_host.development.incidents",
     "held_out": "simulations.bench.system.incidents.multi_host.held_out.incidents",
+    "validation": "simulations.bench.system.incidents.multi_host.validation.incidents",
 }
 
 
