@@ -6,10 +6,12 @@ from typing import Final
 import msgspec
 
 from node.alerts.diagnosis.cause_catalog import OutputCause
-from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, SUSPECT_WEIGHT, Line
+from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, NEW_WARNING_WEIGHT, SUSPECT_WEIGHT, Line
 from orca.model.alert import CauseKind, PossibleCause, RankedBy
 
 CAUSES_MAX: Final = 2
+_TECHNICAL: Final = frozenset({CauseKind.APPLICATION_ERROR, CauseKind.DEPENDENCY_UNREACHABLE, CauseKind.TIMEOUT})
+"""The weak phrases of other causes, such as "table" or "invalid", are also everyday words of a running application."""
 
 
 class LogCauses(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,10 +44,11 @@ def log_causes(name: str, lines: Sequence[Line], *, has_exited: bool = False) ->
     matches = {one.cause.kind: one for one in reversed((*best.matches[:1], *others))}
     order = dict.fromkeys(one.cause.kind for one in (*best.matches[:1], *others))
     causes = tuple(_cause(matches[kind].cause, f"its log says “{matches[kind].sign}”", name) for kind in order)
-    if best.weight >= ERROR_WEIGHT and not best.matches:
+    is_explained = bool(best.matches) and (is_clear or has_exited or best.matches[0].cause.kind in _TECHNICAL)
+    if not is_explained and (best.matches or best.weight >= ERROR_WEIGHT or best.weight == NEW_WARNING_WEIGHT):
         # The causes of lesser lines must not be presented as the meaning of this one.
         unknown = PossibleCause(
-            cause="it reports an error", because="its log shows it", command=f"orca logs {name} --tail 50"
+            cause="it reports a problem", because="its log shows it", command=f"orca logs {name} --tail 50"
         )
         causes = (unknown, *causes)
     return LogCauses(

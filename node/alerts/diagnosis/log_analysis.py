@@ -69,7 +69,7 @@ _INSTRUCTION: Final = re.compile(
     r"\|\s*(?:ba)?sh\b|<\|\w+\|>"
 )
 _BACKGROUND_FACTOR: Final = 0.35
-_NEW_WARNING_WEIGHT: Final = 0.6
+NEW_WARNING_WEIGHT: Final = 0.6
 _REPEATS_MIN: Final = 3
 """A warning that begins with the failure and keeps recurring may be all that a program says about it."""
 _TOLERATED: Final = re.compile(
@@ -121,7 +121,7 @@ def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None
         if gave_up and weight == _LEVEL_WEIGHTS["warning"]:
             weight = 1.0  # the last attempt, which was only logged as a warning
         elif weight == _LEVEL_WEIGHTS["warning"] and earlier is not None and key not in background:
-            weight = _NEW_WARNING_WEIGHT if repeats[key] >= _REPEATS_MIN else weight
+            weight = NEW_WARNING_WEIGHT if repeats[key] >= _REPEATS_MIN else weight
         gave_up = _GAVE_UP.search(text) is not None
         matches = _matches(quote) if weight >= SUSPECT_WEIGHT else ()
         if _is_dictionary_lookup(text, newest[max(0, number - _FRAME_LINES) : number]):

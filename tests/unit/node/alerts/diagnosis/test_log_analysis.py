@@ -115,6 +115,12 @@ def test_logfmt_record_is_read_as_a_plain_line(record, line):
     assert informative_lines([record])[0].text == line
 
 
+@pytest.mark.parametrize("line", ["WARNING rate table lacks EUR", "WARNING basket is stale", "ERROR invalid voucher"])
+def test_everyday_word_in_the_log_of_a_running_service_is_quoted_but_not_interpreted(line):
+    found = log_causes("api", informative_lines([line] * 3, earlier=[]))
+    assert (found.kind, found.line) == (CauseKind.OTHER, line)
+
+
 def test_ordinary_output_has_no_cause():
     assert causes("INFO timeout is 5 s\nINFO connection pool ready").line == ""
 
