@@ -56,13 +56,19 @@ class LogStore:
         self._saved: Ledger | None = None
         self._budget_bytes = config.disk_bytes_max
         self._is_stalled = False
+        self._first_number = 0
 
     def load(self, *, is_new_node: bool) -> None:
         """Index the files. A node that is not new and has no ledger ran replicas whose logs were not kept."""
         with self._lock:
             names: list[str] = []
-            with contextlib.suppress(OSError):
+            try:
                 names = [path.name for path in self._directory.iterdir()]
+            except FileNotFoundError:
+                pass
+            except OSError as error:
+                _log.warning("cannot list the log archive; restart the daemon to search older lines", error=str(error))
+                self._first_number = self._wall()  # above the number of any existing file, so none is overwritten
             for one in sorted(filter(None, map(parse_name, names)), key=lambda one: (one.number, not one.is_sealed)):
                 log = self._logs.setdefault(one.origin.allocation, [])
                 if log and log[-1].number == one.number:  # sealing it was interrupted
@@ -78,6 +84,8 @@ class LogStore:
                 self._saved = self.ledger = msgspec.json.decode(self._read_file(_LEDGER), type=Ledger)
             except (OSError, *UNREADABLE):
                 self.ledger = Ledger(began_ms=0 if is_new_node and not self._logs else self._wall())
+            if self._first_number:
+                self._saved = self.ledger = msgspec.structs.replace(self.ledger, began_ms=self._wall())
             self._save_ledger()
 
     def _recover(self, segment: Segment) -> None:
@@ -137,7 +145,7 @@ class LogStore:
 
     def _begin_segment(self, origin: Origin, block: Block) -> None:
         log = self._logs[origin.allocation]
-        log.append(Segment(origin, log[-1].number + 1 if log else 0, block.first_ms, block.last_ms))
+        log.append(Segment(origin, log[-1].number + 1 if log else self._first_number, block.first_ms, block.last_ms))
         self._unsealed[log[-1]] = None
 
     def _is_full(self, segment: Segment, at_ms: int) -> bool:

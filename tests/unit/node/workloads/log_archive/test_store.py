@@ -99,18 +99,20 @@ def test_damage_costs_only_its_block_and_is_reported(archive, damage, left):
     assert "damaged" in notices
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("call", "restarts"), [("read_bytes", False), ("read_bytes", True), ("iterdir", True)])
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.EACCES])
-def test_file_that_cannot_be_read_for_a_while_is_not_overwritten(archive, monkeypatch, restarts, code):
+def test_file_that_cannot_be_read_for_a_while_is_not_overwritten(archive, monkeypatch, call, restarts, code):
     def refuse(_):
         raise OSError(code, "cannot open")
 
     archive.add(["before"])
     archive.now_ms += DAY_MS // 24
     with monkeypatch.context() as patch:
-        patch.setattr("pathlib.Path.read_bytes", refuse)
+        patch.setattr(f"pathlib.Path.{call}", refuse)
         if restarts:
             archive.restart()
+        if call == "iterdir":  # the simulated disk lists the directory too
+            patch.undo()
         archive.add(["during"], is_closed=True)
         archive.store.sweep()
     archive.store.sweep()
