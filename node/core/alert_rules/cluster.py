@@ -15,25 +15,12 @@ RULES: Final = (
     RuleSpec(
         rule=AlertRule.TUNNEL_DOWN,
         subject=SubjectKind.CLUSTER,
-        thresholds=(
-            ThresholdRule(
-                figure=TUNNEL_DOWN,
-                is_sparse=True,
-                warn=1.0,
-                clear=0.5,
-                hold_s=10.0,
-                calm_s=3.0,
-                text="no response through the tunnel to {peer}",
-            ),
-            ThresholdRule(
-                figure=TUNNEL_UNDERSIZED,
-                is_sparse=True,
-                warn=1.0,
-                clear=0.5,
-                hold_s=10.0,
-                calm_s=3.0,
-                text="full-size packets are lost in the tunnel to {peer}",
-            ),
+        thresholds=tuple(
+            ThresholdRule(figure=figure, is_sparse=True, warn=1.0, clear=0.5, hold_s=10.0, calm_s=3.0, text=text)
+            for figure, text in (
+                (TUNNEL_DOWN, "no response through the tunnel to {peer}"),
+                (TUNNEL_UNDERSIZED, "full-size packets are lost in the tunnel to {peer}"),
+            )
         ),
         host_fault=CauseKind.NETWORK_BLOCKED,
         fires="when the tunnel to a live node has lost all packets, or all large ones, for 10s",

@@ -17,6 +17,7 @@ from node.network.subnet_plan import tunnel_address
 from node.network.tunnel.diagnosis import describe_paths
 from node.network.tunnel.host_setup import TunnelDevice
 from node.network.tunnel.peer_planning import Obstacle, PeerPlan, host_of, is_remote, plan_peers
+from node.network.tunnel.probe_schedule import mtu_pause_s
 from node.network.tunnel.prober import Prober
 from orca.errors import OrcaError, RuntimeUnavailableError
 from orca.model.doctor import TunnelReport
@@ -26,8 +27,6 @@ _log = structlog.get_logger("orca.network")
 VERIFY_S: Final = 10.0
 """Interval between checks that nothing else has changed the interface, its routes or its rules."""
 RETRY_S: Final = 1.0
-MTU_CHECK_S: Final = 5.0
-MTU_PROBES_PER_S: Final = 10
 PUBLISH_S: Final = 3.0
 ENGINE_CHECK_S: Final = 60.0
 ENGINE_TIMEOUT_S: Final = 2.0
@@ -118,9 +117,7 @@ class Tunnels:
             before = self._undersized
             with suppress(OSError):  # no free file descriptor
                 self._undersized = await self._probe_mtu()
-            # A new finding is checked again at once, so that one burst of loss raises no alert.
-            if self._undersized <= before:
-                await trio.sleep(max(MTU_CHECK_S, len(self.reachable) / MTU_PROBES_PER_S))
+            await trio.sleep(mtu_pause_s(before, self._undersized, len(self.reachable)))
 
     async def _adopt(self) -> None:
         if self.adopted.is_set() or not self._device.is_owned() or not self._device.interface.exists():

@@ -13,6 +13,8 @@ FIRST_RETRY_S: Final = 0.1
 FIRST_RETRIES: Final = 20
 """A new peer configures its end at about the same time, so it is probed rapidly at first."""
 RETRY_S: Final = 0.5
+MTU_CHECK_S: Final = 5.0
+MTU_PROBES_PER_S: Final = 10
 UNANSWERED_MAX: Final = 5
 """With the regular interval of one second, this tolerates about 3 s of silence."""
 
@@ -59,6 +61,11 @@ class Reachability:
             if address in self._targets:
                 self._targets[address] = _Target(due_at=_next_round(now))
                 self.responding.add(address)
+
+
+def mtu_pause_s(failed_before: Collection[str], failed: Collection[str], peers: int) -> float:
+    """Return the pause after a full-size probe. A new failure is rechecked at once, since it may be a burst of loss."""
+    return max(MTU_CHECK_S, peers / MTU_PROBES_PER_S) if all(one in failed_before for one in failed) else 0.0
 
 
 def _next_round(now: float) -> float:

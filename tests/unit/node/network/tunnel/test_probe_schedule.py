@@ -1,6 +1,6 @@
 """When a peer counts as reachable, on a virtual clock."""
 
-from node.network.tunnel.probe_schedule import Reachability
+from node.network.tunnel.probe_schedule import Reachability, mtu_pause_s
 
 PEER = "10.48.16.1"
 
@@ -36,3 +36,7 @@ def test_removed_peer_is_dropped_immediately():
     tracker.watch([])
     assert not tracker.responding
     assert tracker.take_due(200.0) == []
+
+
+def test_only_a_new_loss_of_large_packets_is_rechecked_at_once():
+    assert [mtu_pause_s([], ["a"], 2), mtu_pause_s(["a"], ["a"], 2), mtu_pause_s([], [], 500)] == [0, 5, 50]
