@@ -353,7 +353,8 @@ async def test_timeout_and_drain_apply_to_fast_path_requests(monkeypatch) -> Non
         assert world.proxy.stats().in_flight == 0
 
 
-async def test_client_reset_while_waiting_frees_the_target() -> None:
+async def test_client_reset_while_waiting_frees_the_target(monkeypatch) -> None:
+    monkeypatch.setattr("node.proxy.request_metrics.STALLED_S", 0)
     gone = trio.Event()
 
     async def silent(peer: Peer) -> None:
@@ -371,6 +372,7 @@ async def test_client_reset_while_waiting_frees_the_target() -> None:
         client.reset()
         await gone.wait()
         assert world.proxy.stats().in_flight == 0
+        assert sum(one.stalled for one in world.proxy.services().values()) == 1
 
 
 async def test_plain_and_odd_requests_may_be_pipelined_in_any_order() -> None:
