@@ -34,7 +34,7 @@ _CLIENT_LIBRARIES: Final = (
     (re.compile(r"redis", re.IGNORECASE), 6379, "redis"),
     (re.compile(r"mysql|mariadb", re.IGNORECASE), 3306, "mysql"),
     (re.compile(r"mongo", re.IGNORECASE), 27017, "mongo"),
-    (re.compile(r"etcd", re.IGNORECASE), 2379, "etcd"),
+    (re.compile(r"\betcd", re.IGNORECASE), 2379, "etcd"),
 )
 
 

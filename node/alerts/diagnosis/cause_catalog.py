@@ -197,7 +197,7 @@ CATALOG: Final = (
         strong=("too many connections", "too many clients", "max number of clients", "too many requests",
                 "remaining connection slots", "rate limit*", "connection pool", "status 429", "error 429",
                 "max_connections", "quota exceeded", "throttl*", "worker_connections are not enough",
-                "queuepool limit"),
+                "queuepool limit", "returned 429"),
         weak=("connection slots", "exhausted"),
     ),
     OutputCause(
@@ -220,7 +220,8 @@ CATALOG: Final = (
         command=_LOGS,
         strong=("corrupt*", "malformed", "checksum mismatch", "checksum error", "invalid checksum", "wrong signature",
                 "bad file format", "is not a database", "unexpected eof", "invalid magic", "internal error in rdb",
-                "could not locate a valid checkpoint", "bad magic", "truncated"),
+                "could not locate a valid checkpoint", "bad magic", "truncated", "datacorrupted", "indexcorrupted",
+                "invalid page in block"),
         weak=("checksum", "repair", "rdb"),
     ),
     OutputCause(

@@ -69,7 +69,7 @@ class DependencyCheck:
         ):
             return self._changed_dependency() or self._failing_server()
         found = self._first_failing(self._used, reads_logs=not self._seen.has_exited)
-        found = found or self._changed_dependency() or self._unknown_server_error()
+        found = found or self._changed_dependency() or self._unknown_server_error(self._used)
         return found or self._recovered(self._used) or self._failing_server()
 
     def _failing_server(self) -> Diagnosis | None:
@@ -81,7 +81,7 @@ class DependencyCheck:
         used = next((one for host in hosts for one in self._used if service_named(host, [one.spec])), None)
         if used is None:
             return None
-        if found := self._first_failing([used]) or self._unknown_server_error():
+        if found := self._first_failing([used]) or self._unknown_server_error([used]):
             return found
         if logs.is_clear and logs.kind not in CONNECTION_ERRORS:
             return self._server_error(used)
@@ -119,7 +119,7 @@ class DependencyCheck:
         if used is None or (logs.is_clear and logs.kind not in _OF_CONTRACT and not unreachable):
             return None
         if logs.kind in CONNECTION_ERRORS:  # a server that rejects a client may also close the connection
-            reasons = (log_causes(seen.name, [one]) for one in seen.lines if not one.is_background)
+            reasons = (log_causes(seen.name, [one]) for one in seen.lines)
             logs = next((one for one in reasons if one.is_clear and one.kind in _OF_CONTRACT), logs)
         if seen.rule is None and not logs.is_error:
             return None
@@ -138,10 +138,10 @@ class DependencyCheck:
         )
         return self._caused_by(used, found)
 
-    def _unknown_server_error(self) -> Diagnosis | None:
+    def _unknown_server_error(self, candidates: Sequence[Observation]) -> Diagnosis | None:
         """Blame a dependency that logs a new error, if the service logs none or only passes one on."""
         line = self._logs.line
-        for used in self._used if not self._seen.has_exited else ():
+        for used in candidates if not self._seen.has_exited else ():
             is_named = any(service_named(one.host, [used.spec]) for one in addresses_in(line))
             is_passed_on = not self._logs.is_error or is_named or _SERVER_ERROR.search(line)
             if is_passed_on and log_causes(used.name, used.lines).is_error and not used.is_shielded:
@@ -175,7 +175,7 @@ class DependencyCheck:
             found = self._first_failing(candidates)
             if found is None and len(candidates) == 1:
                 found = self._wrong_port(candidates[0], port)
-            found = found or self._recovered(candidates) or self._unknown_server_error()
+            found = found or self._recovered(candidates) or self._unknown_server_error(self._used)
             found = found or self._changed_dependency(exact if address else candidates)
             if found is None and len(exact) == 1:
                 return self._unresponsive(exact[0])

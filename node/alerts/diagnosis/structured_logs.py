@@ -12,7 +12,8 @@ _NUMBERED_LEVELS: Final = {10: "trace", 20: "debug", 30: "info", 40: "warning", 
 """As in pino and Bunyan."""
 _LOGFMT_CHARACTERS_MAX: Final = 2000
 _FIELD: Final = re.compile(r'\s*([\w.-]+)=(?:"((?:[^"\\]|\\.)*)"?|(\S*))')
-_ESCAPE: Final = re.compile(r'\\(["\\n])')
+_ESCAPE: Final = re.compile(r'\\(["\\nrt])')
+_CONTROLS: Final = str.maketrans("nrt", "\n\r\t")
 _CONTEXT_KEY: Final = re.compile(r"t|ts|time|timestamp|caller|source|logger|pid|method|path|(?:request|trace|span)_?id")
 
 
@@ -34,7 +35,7 @@ def _from_logfmt(text: str) -> str:
         key, quoted, bare = field.groups()
         if key not in (*record, *_LEVEL_KEYS, *_MESSAGE_KEYS, *_ERROR_KEYS) and not _CONTEXT_KEY.fullmatch(key):
             details.append(field[0].strip())
-        record.setdefault(key, bare if quoted is None else _ESCAPE.sub(lambda one: one[1].replace("n", "\n"), quoted))
+        record.setdefault(key, bare if quoted is None else _ESCAPE.sub(lambda one: one[1].translate(_CONTROLS), quoted))
         end = field.end()
     line = "" if text[end:].strip() or not _first(record, _MESSAGE_KEYS) else _from_record(record)
     return line and " ".join((line, *details))

@@ -49,7 +49,7 @@ _ADVICE: Final = {
 _HOST_ADVICE: Final = {
     _K.DISK_FULL: "Free up space on {} or enlarge its disk",
     _K.ENGINE_DOWN: "Start or restart Docker on {}",
-    _K.NETWORK_BLOCKED: "Correct that on {} and its peers",
+    _K.NETWORK_BLOCKED: "Correct the firewall or the MTU of {} and its peers",
     _K.NODE_DOWN: "Bring {} back",
     _K.OUT_OF_MEMORY: "Free up memory on {} or move services away",
 }

@@ -103,7 +103,7 @@ def test_json_record_is_read_as_a_plain_line(record, line):
 @pytest.mark.parametrize(
     ("record", "line"),
     [
-        (r'ts=1 level=error msg="no scan" path=/ err="no column \"a\"\nLINE 1"', '[error] no scan: no column "a"'),
+        (r'ts=1 level=error msg="no scan" path=/ err="no column \"a\"\r\nLINE 1"', '[error] no scan: no column "a"'),
         ('time="x y" level=ERROR msg=refused addr=db:5432', "[ERROR] refused addr=db:5432"),
         ('level=error msg="first"level=info msg="second"', "[error] first"),
         ('level=error msg="cut off', "[error] cut off"),

@@ -312,6 +312,8 @@ def test_connection_limit_is_blamed_on_a_client_that_was_just_deployed():
         ("ERROR http://db/ returned 500: shard 4 is sealed", "db", CauseKind.OTHER),
         ("ERROR http://db/: HTTP Error 503", "db", CauseKind.OTHER),
         ("ERROR http://db/ returned 400: shard 4 is sealed", "api", CauseKind.OTHER),
+        ("ERROR http://db/ returned 429: <html>", "db", CauseKind.CONNECTION_LIMIT),
+        ("psycopg2.errors.DataCorrupted: invalid page in block 0", "db", CauseKind.CORRUPT_DATA),
         ("ERROR Timeout reading from socket", "db", CauseKind.TIMEOUT),
         ("[CRITICAL] WORKER TIMEOUT (pid:8)", "api", CauseKind.TIMEOUT),
     ],
@@ -329,3 +331,8 @@ def test_changed_server_that_closes_connections_is_blamed_with_its_reason(last):
     client = api("ERROR Protocol error: unauthenticated bulk length", f"ERROR {last}")
     assert first_cause(replace(client, since_ms=9000), db)[:2] == ("db", CauseKind.AUTHENTICATION)
     assert first_cause(replace(client, since_ms=900_000), db)[0] == "api"
+
+
+def test_error_response_is_not_blamed_on_another_dependency_that_logs_an_error():
+    client = service("api", 80, "ERROR http://db/: HTTP Error 503", rule=SURGE, env={"A": "http://kv"})
+    assert first_cause(client, service("db", 5432), service("kv", 81, "ERROR shard 4 is sealed"))[0] == "db"
