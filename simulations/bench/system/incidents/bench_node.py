@@ -10,8 +10,8 @@ from tests.support.daemon import running_node
 from tests.support.images import docker
 
 
-def add_shared_options(parser):
-    parser.add_argument("--set", choices=SETS, default="development")
+def add_shared_options(parser, sets=SETS):
+    parser.add_argument("--set", choices=sets, default="development")
     parser.add_argument("--model", type=Path, help="GGUF file of the on-node model (default: no model)")
     parser.add_argument(
         "--ai", action="append", default=[], metavar="KEY=VALUE", help="another line for the node's [ai] table"

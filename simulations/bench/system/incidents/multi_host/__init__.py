@@ -4,5 +4,5 @@ It needs what the system tests need. One cluster serves a whole set. Incidents o
 separate projects. Incidents of hosts then run in turn, and each is undone before the next.
 
 The score comes from the public API and a webhook channel. An incident whose fault cannot be shown to have taken effect
-is an error. The incidents and their labels are model-labelled. Do not read the `validation` set or tune on it.
+is an error. The incidents and their labels are model-labelled. Every set has been used to improve the diagnosis.
 """

@@ -31,9 +31,8 @@ class SharedPoll:
 
 
 def main():
-    parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__, conflict_handler="resolve")
-    add_shared_options(parser)
-    parser.add_argument("--set", choices=SETS, default="development")
+    parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
+    add_shared_options(parser, SETS)
     parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run only these incidents")
     parser.add_argument("--record", type=Path, metavar="DIR", help="write one JSON file for each incident")
     parser.add_argument("--no-scores", action="store_true", help="only check that the faults take effect")

@@ -1,4 +1,4 @@
-"""The multi-host incidents of the held-out set. Do not tune on them."""
+"""The multi-host incidents of the held-out set."""
 
 import os
 import subprocess

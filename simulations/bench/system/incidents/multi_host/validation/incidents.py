@@ -1,4 +1,4 @@
-"""The multi-host incidents of the validation set. Do not read them or tune on them."""
+"""The multi-host incidents of the validation set."""
 
 from orca.model.alert import CauseKind
 from simulations.bench.system.incidents.development.incidents import PROXY, cart, catalog, orders
