@@ -1,9 +1,8 @@
 """Rewrite a JSON or logfmt record as the plain line that it stands for. No I/O."""
 
+import json
 import re
 from typing import Any, Final
-
-import msgspec
 
 _LEVEL_KEYS: Final = ("level", "severity", "levelname", "lvl", "log.level")
 _MESSAGE_KEYS: Final = ("msg", "message", "event")
@@ -22,8 +21,9 @@ def plain_line(text: str) -> str:
     if not text.startswith("{"):
         return _from_logfmt(text[:_LOGFMT_CHARACTERS_MAX]) or text
     try:
-        return _from_record(msgspec.json.decode(text, type=dict[str, Any])) or text
-    except (msgspec.MsgspecError, RecursionError):
+        # Only the first record counts if threads have written several on one line.
+        return _from_record(json.JSONDecoder().raw_decode(text)[0]) or text
+    except (ValueError, RecursionError):
         return text
 
 

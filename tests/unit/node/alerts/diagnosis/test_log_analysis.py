@@ -121,6 +121,11 @@ def test_everyday_word_in_the_log_of_a_running_service_is_quoted_but_not_interpr
     assert (found.kind, found.line) == (CauseKind.OTHER, line)
 
 
+def test_second_record_on_a_line_does_not_take_the_level_of_the_first():
+    found = causes(r'{"level": "error", "msg": "TypeError\ud800"}{"level": "info", "msg": "the disk is full"}')
+    assert (found.kind, found.line) == (CauseKind.APPLICATION_ERROR, "[error] TypeError")
+
+
 def test_ordinary_output_has_no_cause():
     assert causes("INFO timeout is 5 s\nINFO connection pool ready").line == ""
 
