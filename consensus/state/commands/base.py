@@ -8,7 +8,7 @@ from orca import compat
 from orca.model.ids import RequestId
 from orca.model.units import WallMs
 
-SCHEMA: Final = 3
+SCHEMA: Final = 4
 """The latest schema that this release supports; see `consensus.state.schema`."""
 
 
