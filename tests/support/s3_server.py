@@ -12,13 +12,15 @@ from tests.support.scratch import scratch_directory
 from tests.support.waiting import until
 
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": "orca-test-key", "AWS_SECRET_ACCESS_KEY": "orca-test-s3-secret"}
+needs_s3 = pytest.mark.skipif(
+    not (shutil.which("weed") and shutil.which("restic")), reason="needs restic and SeaweedFS's weed"
+)
 
 
 @contextlib.contextmanager
 def running_s3(namespace):
     """Yield the URL of a repository that does not exist yet, in a bucket that restic creates."""
-    if not (shutil.which("weed") and shutil.which("restic")):
-        pytest.skip("needs restic and SeaweedFS's weed")
+    assert shutil.which("weed"), "mark the test with needs_s3, which skips it before it has changed anything"
     with scratch_directory() as directory, (directory / "log").open("wb") as log:
         keys = dict(zip(("accessKey", "secretKey"), CREDENTIALS.values(), strict=True))
         identity = {"name": "orca", "credentials": [keys], "actions": ["Admin", "Read", "Write", "List"]}

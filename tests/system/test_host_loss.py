@@ -15,6 +15,7 @@ from tests.support.hosts.image_layers import EXAMPLE
 from tests.support.hosts.name_server import managed_zone
 from tests.support.hosts.total_loss import back_up_destroy_and_restore
 from tests.support.knot import ZONE, needs_knot
+from tests.support.s3_server import needs_s3
 from tests.system.guestbook import DB
 
 pytestmark = [pytest.mark.steps, pytest.mark.alone, needs_knot]
@@ -139,6 +140,7 @@ def test_site_and_rows_survive_a_power_cut_as_predicted(cluster, zone, visitor, 
     cluster.power_on(host)
 
 
+@needs_s3
 def test_one_restore_brings_back_the_site_and_its_rows_after_all_hosts_are_destroyed(cluster, zone, visitor, floating):
     wait_for_primary(cluster)
     marker = f"guestbook._orca.{ZONE}"

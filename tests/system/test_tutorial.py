@@ -21,7 +21,7 @@ from tests.support.hosts.writer import Writer
 from tests.support.http_client import request
 from tests.support.images import ensure_image
 from tests.support.pebble import running_pebble
-from tests.support.s3_server import CREDENTIALS, running_s3
+from tests.support.s3_server import CREDENTIALS, needs_s3, running_s3
 from tests.system.guestbook import APP, CACHE, DB, WEB
 from tests.system.systemd_host import why_no_systemd_host
 from tests.unit.docs.pages import DOCS, blocks, section
@@ -283,6 +283,7 @@ def test_interrupted_init_continues_in_another_order(cluster, laptop):
     assert [one["name"] for one in laptop.json("nodes")["members"]] == ["n2", "n3"]
 
 
+@needs_s3
 def test_interrupted_init_restores_a_cluster_from_s3(cluster, laptop):
     _, n2, n3 = cluster.hosts
     service = f'image = "{ensure_image(host=n2.docker_url)}"\nreplicas = 2\nvolumes = ["notes:/notes"]\n'
