@@ -8,18 +8,21 @@ node loses its own, with no replacement elsewhere. A new revision rolls out node
 A current allocation never stops because its node is unreachable or reports less hardware: it has nowhere to move.
 """
 
+from collections.abc import Collection, Iterable, Mapping
+
 from consensus.scheduler.allocation_health import is_healthy, is_spent, next_healthy_at
 from consensus.scheduler.context import SchedulingContext, next_change
 from consensus.scheduler.dependencies import pending_prerequisite, unmet_dependency
 from consensus.scheduler.feasible import check_static_fit
+from consensus.scheduler.node_snapshot import NodeSnapshot, snapshot_nodes
 from consensus.scheduler.reconcile import ReconcileResult
 from consensus.scheduler.relocation_policy import PlacementStatus
 from consensus.scheduler.update_order import effective_order
-from consensus.state.cluster import ServiceRecord
+from consensus.state.cluster import ClusterState, ServiceRecord
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId
-from orca.model.node import NodeAvailability
+from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.rollout_settings import UpdateOrder
 
 
@@ -32,7 +35,7 @@ def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> Rec
     stops: list[AllocationId] = []
     forgets: list[AllocationId] = []
     busy: set[NodeId] = set()
-    nodes = _wanted_nodes(situation, record)
+    nodes = _wanted_nodes(record, replicas, situation.places.sites.values())
     for one in sorted(replicas, key=lambda one: -one.created_at_ms):
         ended = (status := statuses.get(one.id)) is not None and status.phase in TERMINAL_PHASES
         standing = situation.places.classify(record, one, may_go=lambda: True)
@@ -76,17 +79,28 @@ def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> Rec
     )
 
 
-def _wanted_nodes(situation: SchedulingContext, record: ServiceRecord) -> list[NodeId]:
+def expected_replicas(
+    state: ClusterState, record: ServiceRecord, placed: Collection[Allocation], alive: Mapping[NodeId, NodeFacts]
+) -> int:
+    """Return the replica count to report. A global service that no node can take still lacks one replica."""
+    if not record.spec.is_global or not record.replicas:
+        return record.replicas
+    running = {allocation.node for allocation in placed if allocation.desired is DesiredStatus.RUNNING}
+    wanted = _wanted_nodes(record, placed, snapshot_nodes(alive, state.nodes))
+    return max(1, len(running.intersection(alive).union(wanted)))
+
+
+def _wanted_nodes(record: ServiceRecord, placed: Iterable[Allocation], sites: Iterable[NodeSnapshot]) -> list[NodeId]:
     """Return the live nodes that should have an allocation. A cordoned node keeps the one it has."""
     if record.is_stopped:
         return []
-    having = {one.node for one in situation.copies.get(record.id) or [] if one.desired is DesiredStatus.RUNNING}
-    return [
-        node
-        for node, site in sorted(situation.places.sites.items())
+    having = {allocation.node for allocation in placed if allocation.desired is DesiredStatus.RUNNING}
+    return sorted(
+        site.id
+        for site in sites
         if check_static_fit(record.spec, site) is None
-        and (site.availability is NodeAvailability.ACTIVE or (not site.is_draining and node in having))
-    ]
+        and (site.availability is NodeAvailability.ACTIVE or (not site.is_draining and site.id in having))
+    )
 
 
 def _next_update_batch(

@@ -4,7 +4,7 @@ Building 1,000 services at once would block the loop for about 60 ms; a batch ta
 enough to need no batching up to about 5,000 services.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import trio
@@ -14,6 +14,7 @@ from node.services.views import Statuses, allocation_view, fence_of, service_vie
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import AllocationView, ServiceView
 from orca.model.ids import NodeId, ServiceId
+from orca.model.node import NodeFacts
 
 BATCH_SIZE: Final = 64
 """Views built per batch."""
@@ -26,9 +27,13 @@ class StateSnapshot:
     """
 
     def __init__(
-        self, state: ClusterState, statuses: Statuses, blocked: Mapping[ServiceId, str], alive: Iterable[NodeId] = ()
+        self,
+        state: ClusterState,
+        statuses: Statuses,
+        blocked: Mapping[ServiceId, str],
+        alive: Mapping[NodeId, NodeFacts] | None = None,
     ) -> None:
-        self._alive = frozenset(alive)
+        self._alive = None if alive is None else dict(alive)
         self._state = state.freeze()
         self._statuses = dict(statuses)
         self._blocked = dict(blocked)

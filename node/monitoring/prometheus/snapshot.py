@@ -7,6 +7,7 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.scheduler.global_services import expected_replicas
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.state.cluster import ServiceRecord
 from node.core.observed_state_watch import WatchedObservedTable
@@ -136,7 +137,7 @@ def _numbers(sources: Sources, record: ServiceRecord) -> ServiceMetrics:
     gone = completed_elsewhere(record, placed)
     return ServiceMetrics(
         name=display_name(record.id),
-        wanted=record.replicas,
+        wanted=expected_replicas(sources.replica.state, record, placed, sources.beliefs.nodes),
         ready=gone + sum(one is not None and (one.is_ready or one.phase is Phase.COMPLETED) for one in statuses),
         restarts=sum(one.restarts for one in statuses if one is not None),
         rollout=record.rollout.state.value,
