@@ -126,6 +126,16 @@ def is_other_run(before: Instance | None, now: Instance) -> bool:
     return before.started_at_ms != now.started_at_ms
 
 
+def is_earlier_exit(before: Instance | None, now: Instance) -> bool:
+    """Return whether an instance that had exited shows no sign of another run.
+
+    Docker gives a container that it fails to start a new exit code, but never 0.
+    """
+    if before is None or before.state is not InstanceState.EXITED or now.state is not InstanceState.EXITED:
+        return False
+    return not is_other_run(before, now) and (now.exit_code != 0 or before.exit_code == 0)
+
+
 def mark_running(replica: AllocationState, *, is_new_run: bool) -> None:
     """Record that a launch or inspection found the instance running."""
     replica.may_have_run = True
