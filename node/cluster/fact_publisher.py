@@ -6,8 +6,10 @@ from typing import Any
 import msgspec
 import structlog
 
-from node.core.event_identity import Record
+from node.core.alert_rules.nodes import STORE_REJECTS_WRITES
+from node.core.event_identity import EventDraft
 from node.core.observed_state_watch import WatchedObservedTable
+from node.store.event_recorder import EventRecorder
 from orca.model.event import EventKind, Severity
 from orca.model.gpu import GpuFacts
 from orca.model.node import NodeFacts, RuntimeState
@@ -23,7 +25,7 @@ class LocalNode:
         self,
         facts: NodeFacts,
         observed: WatchedObservedTable,
-        record: Record,
+        record: EventRecorder,
         publish: Callable[[NodeFacts], None],
         changed: Callable[[], None],
     ) -> None:
@@ -49,16 +51,26 @@ class LocalNode:
         self._record(EventKind.NODE_REMOVED, reason, Severity.ERROR)
 
     def store_failed(self, reason: str) -> None:
-        """Stop accepting work until a write succeeds again."""
+        """Stop accepting work until the store has recovered."""
         if not self.facts.store_problem:  # report once: a leader sends entries several times a second
             _log.error("failed to write to the store", reason=reason)
             self.update(accepts_work=False, refusal=f"its store rejects writes: {reason}", store_problem=reason)
-            self._record(EventKind.STORE_FULL, reason, Severity.ERROR)
+            self.report_store()
 
     def store_succeeded(self) -> None:
         """Accept work again after `store_failed`."""
         if self.facts.store_problem:
             self.update(accepts_work=True, refusal="", store_problem="")
+            self.report_store()
+
+    def report_store(self) -> None:
+        """Record the event that raises or resolves the `store-full` alert."""
+        if self.facts.store_problem:
+            kind, severity, message = EventKind.STORE_FULL, Severity.ERROR, self.facts.store_problem
+        else:
+            kind, severity = EventKind.FIGURE_SETTLED, Severity.INFO
+            message = f"the store on {self.facts.name} accepts writes again"
+        self._record.add(EventDraft(kind=kind, message=message, severity=severity, figure=STORE_REJECTS_WRITES))
 
     def set_gpus(self, gpus: tuple[GpuFacts, ...]) -> None:
         """Publish the host's GPUs."""

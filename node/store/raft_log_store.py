@@ -32,7 +32,7 @@ from node.store.lmdb_environment import Environment
 from node.store.raft_log_file import ID_BYTES, LogFile, encode_change
 from node.store.transaction import Database, WriteView
 from node.store.writer_thread import Job, WriterThread
-from orca.errors import StoreFullError, StoreStalledError
+from orca.errors import StoreCorruptError, StoreFullError, StoreStalledError
 from orca.model.ids import LogIndex
 from orca.model.units import format_bytes
 
@@ -52,6 +52,7 @@ class FileLogStore:
     def __init__(self, environment: Environment, file: LogFile, loaded: LoadedLog) -> None:
         self.environment = environment
         self._file = file
+        self._is_at_limit = False
         self._bytes_max = environment.limit_bytes
         self._lock = threading.Lock()
         self._kept = LoadedLog()
@@ -100,6 +101,12 @@ class FileLogStore:
             raise StoreStalledError(
                 f"the disk did not confirm a log write within {STALLED_S:g} s; it may still complete"
             )
+
+    async def has_space(self) -> bool:
+        """Return whether the log could grow now."""
+        with trio.move_on_after(STALLED_S):
+            return await self._writer.submit(lambda _file: self._has_space())
+        return False
 
     def entries(self, first: LogIndex, last: LogIndex) -> tuple[Entry, ...]:
         """Return the entries `first` to `last` inclusive, which must exist. Reads the whole file."""
@@ -195,8 +202,16 @@ class FileLogStore:
         self._entries = list(loaded.entries)
         self._quiet_bytes = 0
 
+    def _has_space(self) -> bool:
+        try:
+            self._file.check_space()
+        except (StoreFullError, StoreCorruptError):
+            return False
+        return not self._is_at_limit
+
     def _check_capacity(self, after_bytes: int) -> None:
-        if after_bytes > self._bytes_max and after_bytes > self._file.end_bytes:
+        self._is_at_limit = after_bytes > max(self._bytes_max, self._file.end_bytes)
+        if self._is_at_limit:
             raise StoreFullError(
                 f"the log {self._file.path} is full: {format_bytes(self._file.end_bytes)} of "
                 f"{format_bytes(self._bytes_max)} in use",

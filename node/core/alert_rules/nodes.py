@@ -6,6 +6,8 @@ from node.core.alert_rules.spec import MINUTE, RuleSpec, SubjectKind, ThresholdR
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.event import EventKind, Severity
 
+STORE_REJECTS_WRITES: Final = "store_rejects_writes"
+"""The `figure` that pairs a `store.full` event with the event of the recovery."""
 _K = EventKind
 
 RULES: Final = (
@@ -26,6 +28,9 @@ RULES: Final = (
         subject=SubjectKind.NODE,
         severity=Severity.ERROR,
         raised_by=frozenset({_K.STORE_FULL}),
+        clears_copy=frozenset({_K.FIGURE_SETTLED}),
+        needs_error=True,  # the warning about lost events is written after the recovery
+        unit="store",
         calm_s=10 * MINUTE,
         host_fault=CauseKind.DISK_FULL,
         follows=frozenset({CauseKind.DISK_FULL}),

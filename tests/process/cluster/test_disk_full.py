@@ -64,6 +64,7 @@ def refusal(node: Peer) -> str:
 def has_alert(asked: Peer, about: Peer) -> bool:
     """Return whether `asked` reports that the store of `about` rejects writes."""
     alerts = asked.get("/v1/alerts").json()["alerts"]
+    alerts = [alert for alert in alerts if alert["state"] == "firing"]
     return any(one["rule"] == AlertRule.STORE_FULL.value and one["node"] == about.id for one in alerts)
 
 
@@ -118,3 +119,4 @@ def check_disk_fault(cluster: Cluster, fault: Callable[[Peer], Callable[[], None
     assert leader.log.count("disk recovered") == recoveries
     repair()
     until(lambda: not refusal(leader), "the node accepts work again", SETTLE_S)
+    until(lambda: not has_alert(others[0], leader), "the alert resolves", SETTLE_S)

@@ -253,7 +253,7 @@ def test_external_text_is_truncated_printable_and_redacted() -> None:
         history.tell(at_s + 3, K.ALLOCATION_UNHEALTHY, HOSTILE, allocation="d")
         history.tell(at_s + 4, K.ALLOCATION_FAILED, HOSTILE, allocation="e")
         history.tell(at_s + 5, K.ROLLOUT_FAILED, HOSTILE)
-        history.tell(at_s + 6, K.STORE_FULL, HOSTILE, service=None)
+        history.tell(at_s + 6, K.STORE_FULL, HOSTILE, service=None, severity=Severity.ERROR)
     found = history.at(40)
     assert len(found) >= 6
     for alert in found.values():
