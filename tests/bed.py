@@ -30,6 +30,7 @@ import tempfile
 import threading
 from pathlib import Path
 
+from tests.support.apps.images import push_app_images
 from tests.support.hosts.cluster import powered_off_cluster
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.engines import Docker
@@ -137,6 +138,7 @@ def parse_arguments():
         help="run this unpacked Docker, and ufw, instead of the machine's; `current` is that of the system tests",
     )
     parser.add_argument("--containerd-store", action="store_true", help="use the containerd image store")
+    parser.add_argument("--apps", action="store_true", help="also serve the images of tests/support/apps")
     parser.add_argument("--no-cluster", action="store_true", help="boot the hosts but start no daemon")
     arguments = parser.parse_args()
     if arguments.hosts < 1:
@@ -150,6 +152,8 @@ def start_cluster(stack, arguments):
     release = export_commit(arguments.release) if arguments.release else working_tree()
     engines = [Docker(arguments.engine, arguments.containerd_store)] * arguments.hosts
     cluster = stack.enter_context(powered_off_cluster(engines, has_registry=True))
+    if arguments.apps:
+        push_app_images(cluster.registry)
     cluster.provision(cluster.hosts, release)
     if arguments.transport != "wireguard":  # the default, and the first release rejects the key
         for host in cluster.hosts:

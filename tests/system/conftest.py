@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from tests.support.apps.images import app_layers
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.releases import working_tree
@@ -39,6 +40,7 @@ def pytest_collection_finish(session):
             working_tree()
             current_docker_directory()
             image_layers()
+            app_layers()
             server_wheels()
 
 

@@ -29,6 +29,8 @@ SERVER_FILES = (
 """The second layer. The app's image does without it, and so is quicker to copy between hosts."""
 ETCD_FILES = ("usr/bin/etcd*",)
 """A layer that only etcd's image has."""
+ISOLATED = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+"""With its own namespaces, an interrupted installation leaves no mounts or processes behind."""
 
 
 def image_layers():
@@ -42,37 +44,44 @@ def image_layers():
             with scratch_directory() as scratch:
                 root = scratch / "root"
                 _install(root)
-                _pack(root, ["."], UNUSED + SERVER_FILES + ETCD_FILES, layers[0])
+                pack(root, ["."], UNUSED + SERVER_FILES + ETCD_FILES, layers[0])
                 for patterns, layer in zip((SERVER_FILES, ETCD_FILES), layers[1:], strict=True):
                     paths = [f"./{path.relative_to(root)}" for pattern in patterns for path in root.glob(pattern)]
-                    _pack(root, paths, UNUSED, layer)
+                    pack(root, paths, UNUSED, layer)
     return layers
 
 
-def _install(root):
-    # With its own namespaces, an interrupted debootstrap leaves no mounts or processes behind.
-    isolated = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+def bootstrap(root, packages):
+    """Install a minimal Debian with the comma-separated `packages`."""
     mirror = apt_mirror().split()  # empty for debootstrap's default
-    _run(*isolated, "debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", root, *mirror)
-    _run(
+    run(*ISOLATED, "debootstrap", "--variant=minbase", f"--include={packages}", "bookworm", root, *mirror)
+
+
+def install_wheels(root, *requirements):
+    run(
         sys.executable, "-m", "pip", "install", "--target", root / SITE_PACKAGES, "--python-version=3.11",
-        f"--platform=manylinux2014_{platform.machine()}", "--only-binary=:all:", "-r", REQUIREMENTS, "pip",
-        "async-timeout",  # redis needs it on Debian's Python, but pip evaluates markers for the one that runs it
+        f"--platform=manylinux2014_{platform.machine()}", "--only-binary=:all:", *requirements,
     )  # fmt: skip
+
+
+def _install(root):
+    bootstrap(root, PACKAGES)
+    # redis needs async-timeout on Debian's Python, but pip evaluates markers for the one that runs it.
+    install_wheels(root, "-r", REQUIREMENTS, "pip", "async-timeout")
     for name in ("pip", "gunicorn"):
         script = root / "usr/local/bin" / name
         script.write_text(f'#!/bin/sh\nexec python3 -m {name} "$@"\n')
         script.chmod(0o755)
 
 
-def _pack(root, paths, without, layer):
+def pack(root, paths, without, layer):
     partial = layer.with_suffix(".partial")
     excluded = [f"--exclude=./{pattern}" for pattern in without]
-    _run("tar", "-C", root, "--numeric-owner", "--no-wildcards-match-slash", *excluded, "-czf", partial, *paths)
+    run("tar", "-C", root, "--numeric-owner", "--no-wildcards-match-slash", *excluded, "-czf", partial, *paths)
     partial.rename(layer)
 
 
-def _run(*command):
+def run(*command):
     done = subprocess.run(command, capture_output=True, text=True, timeout=1800, check=False, umask=0o022)
     assert done.returncode == 0, f"{command} failed:\n{done.stdout[-2000:]}\n{done.stderr[-2000:]}"
     return done.stdout

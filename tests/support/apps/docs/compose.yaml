@@ -1,0 +1,64 @@
+x-app: &app
+  build: .
+  restart: unless-stopped
+  env_file: .env
+  environment:
+    DATABASE_URL: postgres://docs:${POSTGRES_PASSWORD}@db/docs
+    CELERY_BROKER_URL: redis://:${REDIS_PASSWORD}@redis:6379/0
+  depends_on:
+    db: { condition: service_healthy }
+    redis: { condition: service_started }
+
+services:
+  web:
+    <<: *app
+    expose: ["8000"]
+    volumes:
+      - media:/app/media
+    x-orca:
+      domain: docs.test
+      health: /admin/login/
+      deploy:
+        before: python3 manage.py migrate
+        auto_rollback: true
+
+  api:
+    <<: *app
+    expose: ["8000"]
+    deploy:
+      replicas: 2
+    x-orca:
+      domain: api.docs.test
+
+  worker:
+    <<: *app
+    command: python3 -m celery -A config worker --concurrency 1 --loglevel info
+    volumes:
+      - media:/app/media
+
+  redis:
+    image: redis:7
+    restart: unless-stopped
+    command: redis-server --appendonly yes --requirepass ${REDIS_PASSWORD}
+    volumes:
+      - redis:/data
+
+  db:
+    image: postgres:15
+    restart: unless-stopped
+    environment:
+      POSTGRES_USER: docs
+      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD}
+    healthcheck:
+      test: [CMD-SHELL, pg_isready -U docs]
+      interval: 10s
+      timeout: 5s
+      retries: 5
+    volumes:
+      - pgdata:/var/lib/postgresql/data
+      - ./init.sql:/docker-entrypoint-initdb.d/init.sql:ro
+
+volumes:
+  media:
+  redis:
+  pgdata:

@@ -1,0 +1,4 @@
+from celery import Celery
+
+app = Celery("config")
+app.autodiscover_tasks()
