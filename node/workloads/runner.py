@@ -24,7 +24,7 @@ from node.workloads.finished_job_disk_writer import JobJournal
 from node.workloads.health.machine import HealthTransition
 from node.workloads.health.probation import Probation
 from node.workloads.health.probe_runner import HealthDriver, exec_through
-from node.workloads.health.probe_selection import ProbeSet, probes_of
+from node.workloads.health.probe_selection import ProbeSet, probes_of, with_port_gate
 from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.postgres.driver import MemberDriver
 from node.workloads.postgres.member import Decision
@@ -49,6 +49,7 @@ from node.workloads.start_preparation import WorkloadBuilder
 from node.workloads.storage.transfer.ownership_check import OwnershipCheck
 from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
 from orca.model.event import EventKind, Severity
+from orca.model.healthcheck import Healthcheck
 from orca.model.ids import AllocationId, display_name
 from orca.model.spec import RuntimeKind
 
@@ -250,14 +251,17 @@ class ReplicaRunner:
         def where() -> tuple[Endpoint, ...]:
             return endpoints
 
+        def select(of_image: Healthcheck | None = None) -> ProbeSet:
+            return with_port_gate(probes_of(spec, of_image), spec, self._cluster.replica.state.services.get(spec.id))
+
         async def with_image() -> ProbeSet:
             if docker is None or (image := await docker.running_image(effect.allocation)) is None:
-                return probes_of(spec)
-            return probes_of(spec, (await docker.inventory.with_settings(image)).healthcheck)
+                return select()
+            return select((await docker.inventory.with_settings(image)).healthcheck)
 
         self.health.start(
             effect.allocation,
-            with_image if spec.healthcheck is not None and spec.runtime is RuntimeKind.DOCKER else probes_of(spec),
+            with_image if spec.healthcheck is not None and spec.runtime is RuntimeKind.DOCKER else select(),
             endpoints=where,
             main_port=spec.main_port,
             exec_=exec_through(self._runtimes[spec.runtime], effect.allocation),

@@ -14,6 +14,7 @@ from node.cluster.backup.tar_streams import TarSummary
 from node.core.redaction import Redact
 from node.runtime.interface import ExecRequest
 from node.runtime.volume_tar_validation import FILES
+from node.workloads.health.host_header import HostHeaders
 from node.workloads.health.probe_runner import ExecOutcome, run_check
 from node.workloads.health.probe_selection import ProbeSet
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError, RuntimeFailedError
@@ -102,7 +103,9 @@ class TrialHealth:
 
     async def _probe(self, probe: ProbeSpec) -> None:
         check, main_port = probe.check, self.spec.main_port
-        run = partial(run_check, check, main_port=main_port, redactor=self._redactor)
+        run = partial(
+            run_check, check, main_port=main_port, redactor=self._redactor, hosts=HostHeaders(self.probes.domains)
+        )
         if isinstance(check, ExecCheck):
             result = await run(endpoints=(), timeout_s=probe.timeout_s + _EXEC_START_S, exec_=self._exec)
         else:

@@ -1,17 +1,20 @@
 """State machine that turns probe results into health transitions for one run of an instance. No I/O."""
 
 import enum
+import math
 from typing import Final, TypeAlias
 
 import msgspec
 
-from orca.model.spec import ProbeSpec
+from orca.model.spec import ProbeSpec, TcpCheck
 from orca.model.units import Instant
 
 FIRST_RETRY_S: Final = 0.05
 """Delay after the first failed quick probe; doubles up to the interval."""
 EXPLAIN_AFTER_S: Final = 1.0
 """An instance that is not ready after this long reports why, since a user may be waiting."""
+PORT_PROBE: Final = ProbeSpec(check=TcpCheck(), interval_s=0.5)
+"""The schedule of a `PortGate`."""
 _NEVER: Final = Instant(float("inf"))
 _ROUNDING_S: Final = 1e-6
 
@@ -22,6 +25,18 @@ class ProbeKind(enum.Enum):
     STARTUP = "startup"
     READINESS = "readiness"
     LIVENESS = "liveness"
+    PORT = "port"
+
+
+class PortGate(msgspec.Struct, frozen=True, kw_only=True):
+    """Ports that must accept a connection before the instance is first ready: all if `needs_all`, otherwise any.
+
+    After `patience_s` it is ready without them. They are never checked again, so load cannot take an instance out.
+    """
+
+    ports: tuple[int, ...]
+    needs_all: bool = True
+    patience_s: float = math.inf
 
 
 class StartPeriod(msgspec.Struct, frozen=True, kw_only=True):
@@ -151,7 +166,8 @@ class HealthMonitor:
     result must be passed to `on_result`.
 
     Liveness waits for the first readiness, but at most `boot_s`. A `start_period`, even of zero length, makes readiness
-    a Docker health check: the instance is starting until the first verdict, and then healthy or unhealthy.
+    a Docker health check: the instance is starting until the first verdict, and then healthy or unhealthy. A `gate` is
+    probed last, once the other probes would make the instance ready.
     """
 
     def __init__(
@@ -162,7 +178,9 @@ class HealthMonitor:
         started_at: Instant,
         boot_s: float = 0.0,
         start_period: StartPeriod | None = None,
+        gate: PortGate | None = None,
     ) -> None:
+        self._gate = gate
         self._is_docker_check = start_period is not None
         self._boot_ends_at = Instant(started_at + boot_s)
         self.is_ready = False
@@ -218,18 +236,18 @@ class HealthMonitor:
         changed = probe.record_result(ok=ok, now=now)
         if not ok:
             self.reason = detail
+        if kind is ProbeKind.PORT:
+            return self._on_port_result(ok, now)
         if changed is None:
             return []
         match kind:
             case ProbeKind.STARTUP:
                 return self._pass_startup(now) if changed else self._fail(StartupFailed(reason=detail))
             case ProbeKind.READINESS:
-                was_ready, self.is_ready = self.is_ready, changed
                 if changed:
-                    if not self._was_ever_ready and self._is_booting(now):
-                        self._begin(ProbeKind.LIVENESS, now)
-                    self._was_ever_ready = True
-                    return [BecameReady()]
+                    return self._become_ready(now)
+                self._probes.pop(ProbeKind.PORT, None)
+                was_ready, self.is_ready = self.is_ready, False
                 is_news = was_ready or self._is_docker_check
                 return [BecameUnready(reason=detail, is_unhealthy=self._is_docker_check)] if is_news else []
             case ProbeKind.LIVENESS:
@@ -241,7 +259,7 @@ class HealthMonitor:
         if is_early or self._was_ever_ready or self.has_failed or self.reason == self._explained:
             return []
         self._explained = self.reason
-        if self._is_docker_check:
+        if self._is_docker_check and ProbeKind.PORT not in self._probes:
             return [StillStarting(reason=self.reason)] if self._probes[ProbeKind.READINESS].is_passing is None else []
         return [BecameUnready(reason=self.reason)]
 
@@ -253,8 +271,25 @@ class HealthMonitor:
         self._begin(ProbeKind.LIVENESS, self._boot_ends_at if self._is_booting(now) else now)
         if ProbeKind.READINESS in self._probes:
             return [StillStarting(reason="")] if self._is_docker_check else []
+        return self._become_ready(now)
+
+    def _become_ready(self, now: Instant) -> list[HealthTransition]:
+        if self._gate is not None:
+            self._probes[ProbeKind.PORT] = ProbeState(PORT_PROBE, is_quick=True)
+            self._begin(ProbeKind.PORT, now)
+            return []
+        if not self._was_ever_ready and self._is_booting(now):
+            self._begin(ProbeKind.LIVENESS, now)
         self.is_ready = self._was_ever_ready = True
         return [BecameReady()]
+
+    def _on_port_result(self, ok: bool, now: Instant) -> list[HealthTransition]:
+        assert self._gate is not None, "a port was probed without a gate"
+        if not ok and now - self._started_at < self._gate.patience_s:
+            return []
+        self._gate = None
+        del self._probes[ProbeKind.PORT]
+        return self._become_ready(now)
 
     def _is_booting(self, now: Instant) -> bool:
         """Return whether the instance has a readiness probe and is still within its boot period."""

@@ -20,7 +20,8 @@ from node.core.redaction import Redact
 from node.core.wakeup import Wakeup
 from node.runtime.interface import ExecRequest, ExecSession, Runtime
 from node.runtime.pause_gate import PauseGate
-from node.workloads.health.machine import EXPLAIN_AFTER_S, HealthMonitor, HealthTransition, ProbeKind
+from node.workloads.health.host_header import LOCALHOST, HostHeaders, may_reject_host
+from node.workloads.health.machine import EXPLAIN_AFTER_S, PORT_PROBE, HealthMonitor, HealthTransition, ProbeKind
 from node.workloads.health.probe_selection import ProbeSet
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
@@ -48,6 +49,10 @@ class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
 
     ok: bool
     detail: str
+
+
+class _Rejected(CheckResult, frozen=True, kw_only=True):
+    """An HTTP failure that the Host header may have caused."""
 
 
 class _Refused(CheckResult, frozen=True, kw_only=True):
@@ -135,7 +140,7 @@ def exec_through(runtime: Runtime, allocation: AllocationId) -> ExecCall:
     return _RuntimeExec(runtime, allocation)
 
 
-async def run_check(
+async def run_check(  # noqa: PLR0913 - one parameter per way to reach the instance
     check: HealthCheck,
     *,
     endpoints: Sequence[Endpoint],
@@ -144,9 +149,14 @@ async def run_check(
     exec_: ExecCall | None,
     redactor: Redactor | None = None,
     listeners: FindListeners | None = None,
+    hosts: HostHeaders | None = None,
 ) -> CheckResult:
-    """Run one check for at most `timeout_s`. Never raises: every failure becomes a result."""
-    result = await _attempt(check, endpoints, main_port, timeout_s, exec_)
+    """Run one check, with `timeout_s` for each of `hosts`. Never raises: every failure becomes a result."""
+    attempt = partial(_attempt, endpoints=endpoints, main_port=main_port, timeout_s=timeout_s, exec_=exec_)
+    if isinstance(check, HttpCheck) and check.host is None:
+        result = await _try_hosts(check, hosts or HostHeaders(), attempt)
+    else:
+        result = await attempt(check)
     if isinstance(result, _Refused):
         return CheckResult(ok=False, detail=result.detail + await _describe_listeners(listeners, timeout_s))
     if not isinstance(result, _ResultWithOutput):
@@ -154,6 +164,21 @@ async def run_check(
     # Redact before truncating, and before the text is gossiped or stored in an event.
     words = result.words if redactor is None else (await redactor())(result.words)
     return CheckResult(ok=result.ok, detail=f"{result.detail}: {words[:_DETAIL_CHARACTERS_MAX]}")
+
+
+async def _try_hosts(
+    check: HttpCheck, hosts: HostHeaders, attempt: Callable[[HealthCheck], Awaitable[CheckResult]]
+) -> CheckResult:
+    candidates = hosts.candidates
+    for host in candidates:
+        result = await attempt(msgspec.structs.replace(check, host=host))
+        if not isinstance(result, _Rejected):
+            hosts.on_accepted(host, has_passed=result.ok)
+            return result
+    detail = result.detail
+    if detail.startswith(("HTTP 400 ", "HTTP 403 ", "HTTP 421 ")):
+        detail += f" with the Host header {' or '.join(candidates)}; set health.host if it needs another"
+    return CheckResult(ok=False, detail=detail)
 
 
 async def _describe_listeners(listeners: FindListeners | None, timeout_s: float) -> str:
@@ -182,7 +207,7 @@ async def _attempt(
         if detail.endswith(os.strerror(errno.ECONNREFUSED)):
             return _Refused(ok=False, detail=detail)
     except trio.BrokenResourceError:
-        detail = f"{subject} closed the connection"
+        return _Rejected(ok=False, detail=f"{subject} closed the connection")
     except h11.RemoteProtocolError as error:
         return _ResultWithOutput(ok=False, detail=f"{subject} sent an invalid HTTP response", words=str(error))
     except OrcaError as error:
@@ -250,8 +275,7 @@ async def _check_http(check: HttpCheck, endpoints: Sequence[Endpoint], main_port
     endpoint = _find(endpoints, port)
     if endpoint is None:
         return _no_endpoint(port)
-    # Many frameworks reject unknown Host names; nearly all accept "localhost".
-    headers = [("Host", check.host or "localhost"), ("User-Agent", "orca-health"), ("Accept", "*/*")]
+    headers = [("Host", check.host or LOCALHOST), ("User-Agent", "orca-health"), ("Accept", "*/*")]
     pilot = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
     try:
         request = h11.Request(method="GET", target=check.path, headers=[*headers, ("Connection", "close")])
@@ -263,7 +287,8 @@ async def _check_http(check: HttpCheck, endpoints: Sequence[Endpoint], main_port
         status = await _read_status(stream, pilot)
     finally:
         stream.socket.close()
-    return CheckResult(ok=200 <= status <= 399, detail=f"HTTP {status} from :{port}{check.path}")
+    outcome = _Rejected if may_reject_host(status) else CheckResult
+    return outcome(ok=200 <= status <= 399, detail=f"HTTP {status} from :{port}{check.path}")
 
 
 async def _read_status(stream: trio.SocketStream, pilot: h11.Connection) -> int:
@@ -271,7 +296,10 @@ async def _read_status(stream: trio.SocketStream, pilot: h11.Connection) -> int:
     while True:
         event = pilot.next_event()
         if event is h11.NEED_DATA:
-            pilot.receive_data(await stream.receive_some(4096))
+            received = await stream.receive_some(4096)
+            if not received and not pilot.trailing_data[0]:
+                raise trio.BrokenResourceError  # as nginx does for an unknown Host with `return 444`
+            pilot.receive_data(received)
         elif isinstance(event, h11.Response):
             return event.status_code
         elif not isinstance(event, h11.InformationalResponse):
@@ -304,6 +332,7 @@ class _Watch(msgspec.Struct, frozen=True, kw_only=True):
     listeners: FindListeners | None
     started_at: Instant
     scope: trio.CancelScope
+    hosts: dict[HealthCheck, HostHeaders] = {}
 
 
 class HealthDriver:
@@ -376,7 +405,13 @@ class HealthDriver:
         with watch.scope:
             probes = await self._find_probes(watch)
             monitor = HealthMonitor(
-                probes.startup, probes.readiness, probes.liveness, self._clock.now(), probes.boot_s, probes.start_period
+                probes.startup,
+                probes.readiness,
+                probes.liveness,
+                self._clock.now(),
+                probes.boot_s,
+                probes.start_period,
+                probes.gate,
             )
             self._publish(watch, monitor.on_started())
             answered = Wakeup()
@@ -384,7 +419,7 @@ class HealthDriver:
                 while not monitor.is_over():
                     heard = answered.count
                     for kind in monitor.due(self._clock.now()):
-                        nursery.start_soon(self._probe, watch, monitor, kind, _spec_of(probes, kind), answered)
+                        nursery.start_soon(self._probe, watch, monitor, kind, probes, answered)
                     await answered.wait(heard, monitor.deadline() - self._clock.now())
 
     async def _find_probes(self, watch: _Watch) -> ProbeSet:
@@ -400,27 +435,39 @@ class HealthDriver:
             await trio.sleep(_FIND_RETRY_S)
 
     async def _probe(
-        self, watch: _Watch, monitor: HealthMonitor, kind: ProbeKind, spec: ProbeSpec, answered: Wakeup
+        self, watch: _Watch, monitor: HealthMonitor, kind: ProbeKind, probes: ProbeSet, answered: Wakeup
     ) -> None:
         while True:
             await self._gate.wait(watch.allocation)
             pauses = self._gate.pauses
             async with self._limiter:
-                result = await run_check(
-                    spec.check,
-                    endpoints=watch.endpoints(),
-                    main_port=watch.main_port,
-                    timeout_s=spec.timeout_s,
-                    exec_=watch.exec_,
-                    redactor=watch.redactor,
-                    listeners=watch.listeners if self._clock.now() - watch.started_at >= EXPLAIN_AFTER_S else None,
-                )
+                result = await self._run_probe(watch, kind, probes)
             if result.ok or self._gate.pauses == pauses:  # otherwise a pause may have made it fail
                 break
         self.counts[kind.value, "passed" if result.ok else "failed"] += 1
         now = self._clock.now()
         self._publish(watch, monitor.on_result(kind, result.ok, result.detail, now) or monitor.explain(now))
         answered.notify()
+
+    async def _run_probe(self, watch: _Watch, kind: ProbeKind, probes: ProbeSet) -> CheckResult:
+        spec = _spec_of(probes, kind)
+        run = partial(
+            run_check,
+            endpoints=watch.endpoints(),
+            main_port=watch.main_port,
+            timeout_s=spec.timeout_s,
+            exec_=watch.exec_,
+            redactor=watch.redactor,
+            listeners=watch.listeners if self._clock.now() - watch.started_at >= EXPLAIN_AFTER_S else None,
+        )
+        if kind is not ProbeKind.PORT or probes.gate is None:
+            return await run(spec.check, hosts=watch.hosts.setdefault(spec.check, HostHeaders(probes.domains)))
+        for port in probes.gate.ports:
+            result = await run(TcpCheck(port=port))
+            is_decided = not result.ok if probes.gate.needs_all else result.ok
+            if is_decided:
+                break
+        return result
 
     def _publish(self, watch: _Watch, transitions: Sequence[HealthTransition]) -> None:
         for transition in transitions:
@@ -436,6 +483,8 @@ def _spec_of(probes: ProbeSet, kind: ProbeKind) -> ProbeSpec:
             spec = probes.readiness
         case ProbeKind.LIVENESS:
             spec = probes.liveness
+        case ProbeKind.PORT:
+            spec = PORT_PROBE
         case _:
             assert_never(kind)
     assert spec is not None, f"{kind} is due but has no probe"

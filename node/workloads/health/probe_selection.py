@@ -4,11 +4,18 @@ from typing import Final
 
 import msgspec
 
-from node.workloads.health.machine import StartPeriod
+from consensus.scheduler.update_order import effective_order
+from consensus.state.records import ServiceRecord
+from node.workloads.health.host_header import domains_of
+from node.workloads.health.machine import PortGate, StartPeriod
+from orca.model.core_api_view import RolloutState
 from orca.model.healthcheck import DOCKER_DEFAULTS, Healthcheck
-from orca.model.spec import ExecCheck, ProbeSpec, ServiceSpec
+from orca.model.rollout_settings import UpdateOrder
+from orca.model.spec import ExecCheck, ProbeSpec, Protocol, RuntimeKind, ServiceSpec
 
 _INTERVAL_S_MIN: Final = 0.1
+EXPOSED_PORT_WAIT_S: Final = 30.0
+"""Compose's `expose` is only a note, which a worker may inherit without ever opening the port."""
 
 
 class ProbeSet(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,12 +26,18 @@ class ProbeSet(msgspec.Struct, frozen=True, kw_only=True):
     liveness: ProbeSpec | None = None
     boot_s: float = 0.0
     start_period: StartPeriod | None = None
+    gate: PortGate | None = None
+    domains: tuple[str, ...] = ()
 
 
 def probes_of(spec: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSet:
     """Return the probes of `spec`. Its `healthcheck` applies unless it has a readiness probe."""
     probes = ProbeSet(
-        startup=spec.startup, readiness=spec.readiness, liveness=spec.liveness, boot_s=spec.deploy.deadline_s
+        startup=spec.startup,
+        readiness=spec.readiness,
+        liveness=spec.liveness,
+        boot_s=spec.deploy.deadline_s,
+        domains=domains_of(spec),
     )
     if spec.healthcheck is None or spec.readiness is not None:
         return probes
@@ -46,3 +59,38 @@ def probes_of(spec: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSe
             length_s=check.start_period_s, interval_s=max(check.start_interval_s, _INTERVAL_S_MIN)
         ),
     )
+
+
+def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | None) -> ProbeSet:
+    """Keep traffic from a container of `spec` until it listens. `record` is its service, unless that was removed."""
+    if spec.runtime is not RuntimeKind.DOCKER:
+        return probes
+    is_new = record is not None and record.spec == spec and record.rollout.state is not RolloutState.COMPLETED
+    is_update = is_new and record is not None and record.base is not None
+    gate = None
+    if routed := routed_ports(spec):
+        checks = [probe.check for probe in (probes.startup, probes.readiness) if probe is not None]
+        probed = {check.port or spec.main_port for check in checks if not isinstance(check, ExecCheck)}
+        unprobed = tuple(port for port in routed if port not in probed)
+        # Only a rollout needs every port: one broken route must not cost a deployed service its other routes.
+        if unprobed and (is_new or unprobed == routed):
+            gate = PortGate(ports=unprobed, needs_all=is_new)
+    elif is_update and spec.healthcheck is not None and probes.readiness is None:
+        exposed = tuple(port.port for port in spec.ports if port.protocol is Protocol.TCP)
+        if exposed and effective_order(spec) is UpdateOrder.START_FIRST:
+            patience_s = min(EXPOSED_PORT_WAIT_S, spec.deploy.deadline_s / 2)
+            gate = PortGate(ports=exposed, needs_all=False, patience_s=patience_s)
+    return msgspec.structs.replace(probes, gate=gate)
+
+
+def routed_ports(spec: ServiceSpec) -> tuple[int, ...]:
+    """Return the TCP ports to which the ingress connects."""
+    ports = [route.port or spec.main_port for route in spec.routes if route.redirect is None]
+    ports += [relayed.port for relayed in spec.ingress.tcp]
+    return tuple(port for port in dict.fromkeys(ports) if port is not None)
+
+
+def needs_new_probes(before: ServiceSpec, after: ServiceSpec, *, is_ready: bool) -> bool:
+    """Return whether a running replica must be probed differently now that its spec is `after`."""
+    has_other_routes = (routed_ports(before), domains_of(before)) != (routed_ports(after), domains_of(after))
+    return before.healthcheck != after.healthcheck or (has_other_routes and not is_ready)

@@ -13,6 +13,7 @@ from node.runtime.interface import (
     RuntimeEvent,
     RuntimeStateChanged,
 )
+from node.workloads.health.probe_selection import needs_new_probes
 from node.workloads.reconciler.events_and_effects import (
     Action,
     ActionEnded,
@@ -181,7 +182,11 @@ class Reconciler:
         elif replica.action is None and replica.may_have_run and replica.has_exited:
             # The instance was listed before its assignment arrived.
             self._failures.on_exit(replica, exit_event_of(replica))
-        elif replica.has_probes and before is not None and before.spec.healthcheck != assignment.spec.healthcheck:
+        elif (
+            replica.has_probes
+            and before is not None
+            and needs_new_probes(before.spec, assignment.spec, is_ready=replica.status.is_ready)
+        ):
             self._table.start_probes(replica, replica.status.endpoints)
         self._cancel_obsolete(replica)
         self._advance(replica)

@@ -7,7 +7,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.workloads.health.probe_runner import CheckResult
+from node.workloads.health.host_header import HostHeaders
+from node.workloads.health.probe_runner import CheckResult, run_check
 from orca.model.allocation import Endpoint
 from orca.model.spec import HttpCheck, TcpCheck
 from tests.unit.node.workloads.health.test_probe_runner import ask
@@ -53,7 +54,7 @@ def answering(payload: bytes, seen: list[bytes] | None = None) -> Handler:
         (b"HTTP/1.1 503 Service Unavailable\r\n\r\n", False, "HTTP 503"),
         (b"SSH-2.0-OpenSSH\r\n\r\n", False, "invalid HTTP response"),
         (b"HTTP/1.1 200", False, "invalid HTTP response"),
-        (b"", False, "invalid HTTP response"),
+        (b"", False, "closed the connection"),
         (b"HTTP/1.1 200 OK\r\nX: " + b"x" * 200_000, False, "invalid HTTP response"),
     ],
 )
@@ -98,3 +99,45 @@ async def test_invalid_path_is_a_probe_failure_and_not_an_exception() -> None:
         result = await ask(HttpCheck(path="/a b\r\nX: y"), endpoint)
     assert not result.ok
     assert "not a valid request" in result.detail
+
+
+@asynccontextmanager
+async def virtual_hosts(statuses):
+    """Yield a function that probes a server with a status for each name, and returns the result and the names sent."""
+    hosts, seen = HostHeaders(["a.test", "b.test"]), []
+
+    async def handler(stream):
+        seen.append((await stream.receive_some()).decode().partition("Host: ")[2].split()[0])
+        if status := statuses.get(seen[-1]):
+            await stream.send_all(f"HTTP/1.1 {status} X\r\n\r\n".encode())
+
+    async def probe(host=None):
+        seen.clear()
+        check = HttpCheck(path="/", host=host)
+        return await run_check(check, endpoints=[endpoint], main_port=8080, timeout_s=30, exec_=None, hosts=hosts), seen
+
+    async with workload(handler) as endpoint:
+        yield probe
+
+
+@pytest.mark.parametrize("rejection", [400, 403, 404, 421, None])
+async def test_probe_that_is_rejected_as_localhost_finds_the_domain_and_keeps_it(rejection):
+    async with virtual_hosts({"localhost": rejection, "a.test": rejection, "b.test": 200}) as probe:
+        for expected in (["localhost", "a.test", "b.test"], ["b.test"]):
+            result, sent = await probe()
+            assert (result.ok, sent) == (True, expected)
+
+
+async def test_domain_does_not_hide_a_failure_under_localhost():
+    statuses = {"a.test": 301}
+    async with virtual_hosts(statuses) as probe:
+        for status in (503, 200, 404):
+            statuses["localhost"] = status
+            result, sent = await probe()
+            assert (result.ok, sent) == (status == 200, ["localhost"])
+
+
+async def test_probe_that_is_rejected_under_every_name_points_to_the_setting():
+    async with virtual_hosts(dict.fromkeys(["localhost", "a.test", "b.test", "own.test"], 400)) as probe:
+        assert "localhost or a.test or b.test; set health.host" in (await probe())[0].detail
+        assert (await probe("own.test"))[1] == ["own.test"]

@@ -1,0 +1,82 @@
+"""A container gets no traffic until it listens."""
+
+import pytest
+
+from node.workloads.health.machine import BecameReady, BecameUnready, HealthMonitor, PortGate, ProbeKind, StartPeriod
+from node.workloads.health.probe_selection import needs_new_probes, probes_of, with_port_gate
+from orca.model.healthcheck import Healthcheck
+from orca.model.ingress import IngressSpec, RelayedPort
+from orca.model.spec import ExecCheck, HttpCheck, PortSpec, ProbeSpec, RouteSpec
+from tests.support.consensus.desired_state import make_spec
+from tests.unit.consensus.scheduler.three_nodes import ThreeNodes, volumes
+
+PORTS = (PortSpec(port=80), PortSpec(port=81))
+MAIN, SECOND = RouteSpec(domain="a.test"), RouteSpec(domain="b.test", port=81)
+HTTP, COMMAND = ProbeSpec(check=HttpCheck(path="/")), ProbeSpec(check=ExecCheck(command=("true",)))
+
+
+@pytest.mark.parametrize(
+    ("fields", "in_update", "afterwards"),
+    [
+        ({"routes": (MAIN,)}, (80,), (80,)),
+        ({"routes": (MAIN,), "readiness": COMMAND}, (80,), (80,)),
+        ({"routes": (MAIN,), "readiness": HTTP}, None, None),
+        ({"routes": (SECOND,), "readiness": HTTP}, (81,), (81,)),
+        ({"routes": (MAIN, SECOND)}, (80, 81), (80, 81)),
+        ({"routes": (MAIN, SECOND), "readiness": HTTP}, (81,), None),
+        ({"ingress": IngressSpec(tcp=(RelayedPort(listen=9000, port=81),))}, (81,), (81,)),
+        ({"healthcheck": Healthcheck(), "mounts": volumes("data")}, None, None),
+        ({}, None, None),
+    ],
+)
+def test_update_needs_every_routed_port_and_a_restart_any(fields, in_update, afterwards):
+    assert gates(**fields) == (
+        in_update and PortGate(ports=in_update),
+        afterwards and PortGate(ports=afterwards, needs_all=False),
+    )
+
+
+def test_update_of_a_compose_backend_waits_a_while_for_an_exposed_port():
+    assert gates(healthcheck=Healthcheck()) == (PortGate(ports=(80, 81), needs_all=False, patience_s=30), None)
+
+
+def gates(**fields):
+    """Return the gate of a replica that starts during an update, and of one that starts after it."""
+    cluster, spec = ThreeNodes.running(make_spec()), make_spec(image="web:2", ports=PORTS, **fields)
+    cluster.put(spec)
+    in_update = with_port_gate(probes_of(spec), spec, cluster.record()).gate
+    cluster.settle()
+    return in_update, with_port_gate(probes_of(spec), spec, cluster.record()).gate
+
+
+def transitions(monitor, opens_at):
+    """Run for a minute in which only the port's probe can fail. Return the transitions with their times."""
+    found = [(0, transition) for transition in monitor.on_started()]
+    while (now := monitor.deadline()) < 60:
+        for kind in monitor.due(now):
+            ok = kind is not ProbeKind.PORT or now >= opens_at
+            found += [(now, change) for change in monitor.on_result(kind, ok, "refused", now) or monitor.explain(now)]
+            monitor.check_invariants()
+    return [(int(at), transition) for at, transition in found]
+
+
+@pytest.mark.parametrize(
+    ("startup", "readiness", "period"),
+    [(None, None, None), (COMMAND, None, None), (None, COMMAND, StartPeriod(length_s=0, interval_s=5))],
+)
+def test_replica_says_what_it_waits_for_and_is_ready_when_the_port_opens(startup, readiness, period):
+    found = transitions(HealthMonitor(startup, readiness, None, 0, 120, period, PortGate(ports=(80,))), 15)
+    assert found[-2:] == [(1, BecameUnready(reason="refused")), (15, BecameReady())]
+    assert (0, BecameReady()) not in found
+
+
+def test_gate_with_patience_gives_up_and_probes_no_more():
+    monitor = HealthMonitor(None, None, None, 0, gate=PortGate(ports=(80,), patience_s=30))
+    assert transitions(monitor, 1000)[-1] == (30, BecameReady())
+    assert monitor.is_over()
+
+
+def test_corrected_route_reaches_a_replica_that_waits_for_the_wrong_port():
+    wrong, right = make_spec(ports=PORTS, routes=(SECOND,)), make_spec(ports=PORTS, routes=(MAIN,))
+    assert needs_new_probes(wrong, right, is_ready=False)
+    assert not needs_new_probes(wrong, right, is_ready=True)
