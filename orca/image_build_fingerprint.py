@@ -64,6 +64,11 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
     The digest is empty if the source does not determine the result: the archive is unreadable, the engine fetches a
     URL, or the cache is turned off.
     """
+    return read_context(context, build)[0]
+
+
+def read_context(context: IO[bytes], build: ImageBuild) -> tuple[BuildSource, str]:
+    """Like `read_source`, but also return a digest of the context alone, which all builds of one directory share."""
     entries: dict[str, tuple[bytes, int, str, str]] = {}
     options = build.options
     dockerfile = options.dockerfile_text.encode()
@@ -78,13 +83,14 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
                         dockerfile = dockerfile or chunk
                 entries[path] = (member.type, member.mode & _MODE_MASK, member.linkname, content.hexdigest())
     except (tarfile.TarError, EOFError, zlib.error):
-        return BuildSource("", ())
+        return BuildSource("", ()), ""
+    shared = hashlib.sha256(ascii((options.url, sorted(entries.items()))).encode()).hexdigest()
     bases = images_used(dockerfile, build.args, options)
     downloads = _downloads(dockerfile, build)
     named = [one.decode(errors="replace") for one in _SYNTAX.findall(dockerfile)]
     frontends = (*named, *build.args.get("BUILDKIT_SYNTAX", "").split()[:1])
     if downloads or options.no_cache or options.no_cache_stages:
-        return BuildSource("", bases, downloads, frontends)
+        return BuildSource("", bases, downloads, frontends), shared
     ignored = (".",) if re.search(rb"\bgit\b", dockerfile) else (".", ".git")
     kept = sorted(item for item in entries.items() if item[0].partition("/")[0] not in ignored)
     # The digest is stored in the cluster, so it must reveal nothing about a secret. Docker's cache ignores them too.
@@ -93,7 +99,7 @@ def read_source(context: IO[bytes], build: ImageBuild) -> BuildSource:
     )
     settings = (posixpath.normpath(build.dockerfile), build.target, build.args, public)
     digest = hashlib.sha256(msgspec.json.encode(settings, order="sorted") + ascii(kept).encode())
-    return BuildSource(digest.hexdigest(), bases, frontends=frontends)
+    return BuildSource(digest.hexdigest(), bases, frontends=frontends), shared
 
 
 def chained_digest(digest: str, bases: Collection[str]) -> str:

@@ -53,10 +53,12 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
             continue
         if other is None:
             return UnmetDependency(needed, f"waiting for {dependency.service}, which does not exist")
+        # A dependency that waits for this very job serves it with its old replicas.
+        revision = other.base if other.base is not None and record.id in other.rollout.awaited else other.current
         seen = [
             (one.slot, status)
             for one in situation.copies.get(needed, ())
-            if one.template == other.current.template
+            if one.template == revision.template
             and one.desired is DesiredStatus.RUNNING
             and (status := situation.statuses.get(one.id)) is not None
         ]

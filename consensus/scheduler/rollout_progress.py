@@ -13,6 +13,7 @@ from consensus.scheduler.rollout_pacing import is_promising
 from consensus.scheduler.staged_rollout import describe, desired_new_replicas, promotes_at_ms
 from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import RolloutUpdate
+from consensus.state.handlers.deploy_jobs import BEFORE, is_job_awaited, job_id
 from orca.model.allocation import AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import display_name
@@ -65,9 +66,15 @@ def evaluate_rollout(
 def _evaluate_blocked(
     situation: SchedulingContext, record: ServiceRecord
 ) -> tuple[RolloutUpdate | None, WallMs | None]:
-    """Evaluate a rollout that waits for another service. Only a pre-deploy job has a timeout."""
+    """Evaluate a rollout that waits for another service. Only its own pre-deploy job has a timeout."""
     rollout, deploy = record.rollout, record.spec.deploy
-    if rollout.state is not RolloutState.PROGRESSING or deploy.before is None or rollout.waits_for is None:
+    if rollout.state is not RolloutState.PROGRESSING or rollout.waits_for is None or is_run(record.spec):
+        return None, None
+    lost = [job for job in rollout.awaited if not is_job_awaited(situation.state, job)]
+    if lost and not record.is_stopped:
+        message = f"pre-deploy job {display_name(lost[0])} did not succeed, so this revision was not started"
+        return _update(record, RolloutState.FAILED, 0, rollout.deadline_at_ms, message), None
+    if deploy.before is None or rollout.waits_for != job_id(record.spec, BEFORE):
         return None, None
     at_ms = WallMs(rollout.started_at_ms + round(deploy.before_timeout_s * 1000))
     if situation.now_ms < at_ms:
@@ -237,6 +244,8 @@ def _may_still_be_met(situation: SchedulingContext, record: ServiceRecord, need:
     if other is not None and is_run(record.spec) and is_run(other.spec):
         return True  # it waits for its turn
     if other is None or other.is_stopped or other.rollout.state is RolloutState.FAILED:
+        return False
+    if record.id in other.rollout.awaited:  # its old replicas are not healthy, and the new ones wait for this job
         return False
     awaits_exit = other.spec.restart.may_finish and any(
         one.service == other.spec.name and one.condition is DependencyCondition.COMPLETED

@@ -31,6 +31,7 @@ from consensus.state.records import (
     Outcome,
     QuotaRecord,
     Redemption,
+    ReleaseRecord,
     RemovedSpec,
     RevisionRecord,
     RevokedNode,
@@ -117,6 +118,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     webhooks: dict[WebhookId, WebhookRecord] = {}
     locks: dict[ProjectName, LockRecord] = {}
     deploy_marks: dict[str, DeployMark] = {}
+    releases: dict[ProjectName, ReleaseRecord] = {}
     quotas: dict[ProjectName, QuotaRecord] = {}
     shared_domains: dict[str, tuple[ProjectName, ...]] = {}
     dns_zones: dict[str, ZoneRecord] = {}
@@ -191,6 +193,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_trust()
         self._check_secret_versions()
         assert self.schema > 2 or not self.deploy_marks, "deploy marks need schema 3"
+        assert self.schema > 3 or not self.releases, "releases need schema 4"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"

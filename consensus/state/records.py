@@ -56,6 +56,27 @@ class SecretPin(Record, frozen=True, kw_only=True):
         return f"{self.secret}@{self.version}"
 
 
+class ReleaseRecord(Record, frozen=True, kw_only=True):
+    """The last release of a project; see `releases`. Since schema 4.
+
+    `removed` has the first services that its deploy pruned. If it is a rollback, `stopped` has the working services
+    that it stopped, and `started` those that it started again.
+    """
+
+    number: int
+    removed: tuple[ServiceId, ...] = ()
+    stopped: tuple[ServiceId, ...] = ()
+    started: tuple[ServiceId, ...] = ()
+
+
+class ReleaseStamp(Record, frozen=True, kw_only=True):
+    """The release of a revision, the revision that undoes it, and the digests of its build contexts. Since schema 4."""
+
+    number: int
+    previous: SpecRevision | None = None
+    contexts: tuple[str, ...] = ()
+
+
 class RevisionRecord(Record, frozen=True, kw_only=True):
     """One accepted version of a service's spec, and its cause. For `secrets` (schema 3), see `secret_pins`."""
 
@@ -67,6 +88,7 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
     actor: str = ""
     note: str = ""
     secrets: dict[str, SecretPin] = {}
+    release: ReleaseStamp | None = None
 
 
 class RolloutRecord(Record, frozen=True, kw_only=True):
@@ -77,6 +99,7 @@ class RolloutRecord(Record, frozen=True, kw_only=True):
     automatic rollback. `waits_for` is the service that must complete before a replica starts (`handlers.deploy_jobs`).
     `step` is the number of completed canary steps. For `upcoming` (schema 3), see `scheduler.upcoming_replicas`.
     `is_base_intact` (schema 3) means that `base` was neither stopped nor rolled back, and nothing newer was placed.
+    `then_waits_for` (schema 4) has further pre-deploy jobs, of the services that this one follows.
     """
 
     revision: SpecRevision
@@ -94,6 +117,12 @@ class RolloutRecord(Record, frozen=True, kw_only=True):
     step: int = 0
     upcoming: tuple[Allocation, ...] = ()
     is_base_intact: bool = False
+    then_waits_for: tuple[ServiceId, ...] = ()
+
+    @property
+    def awaited(self) -> tuple[ServiceId, ...]:
+        """Everything that must complete before a replica starts. The service's own job comes first."""
+        return () if self.waits_for is None else (self.waits_for, *self.then_waits_for)
 
 
 class MaintenanceRecord(Record, frozen=True, kw_only=True):
@@ -172,6 +201,11 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
         """The last complete revision, if its template differs from the current one."""
         base = None if self.rollout.base is None else self.find(self.rollout.base)
         return None if base is None or base.template == self.current.template else base
+
+    @property
+    def runnable(self) -> RevisionRecord | None:
+        """The revision that a scheduled run uses: the base, if any, while the current one waits for a job."""
+        return self.base if self.rollout.waits_for is not None and self.current.release is not None else self.current
 
     @property
     def is_staged(self) -> bool:

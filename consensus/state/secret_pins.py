@@ -71,6 +71,8 @@ def inherited_pins(state: ClusterState, spec: ServiceSpec) -> Pins:
         owner = ServiceName(spec.labels.get(DEPLOY_JOB) or spec.labels.get(SCHEDULED) or owner.rpartition("-run-")[0])
     record = state.services.get(service_id(spec.project, owner))
     kept = {} if record is None else record.current.secrets
+    if record is not None and record.runnable is not None and is_run(spec) and SCHEDULED in spec.labels:
+        kept = record.runnable.secrets
     return {name: kept.get(name, pin) for name, pin in present_pins(state, spec).items()}
 
 

@@ -241,10 +241,18 @@ def check_rollback(state: ClusterState, record: ServiceRecord, to: SpecRevision)
     Raises InvalidSpecError if it refers to one of Orca's own secrets.
     """
     target = record.find(to)
-    for name in () if target is None else own_names_in(state, target.spec):
-        raise InvalidSpecError(own_secret_message(f"revision {to} of {display_name(record.id)}", name))
-    if target is not None and (reason := writer_conflict(added_writers(state, [target.spec]))):
+    if target is None:
+        return
+    check_no_own_secrets(state, target)
+    if reason := writer_conflict(added_writers(state, [target.spec])):
         raise ConflictError(reason)
+
+
+def check_no_own_secrets(state: ClusterState, revision: RevisionRecord) -> None:
+    """Raise InvalidSpecError if `revision` refers to one of Orca's own secrets."""
+    subject = f"revision {revision.revision} of {display_name(revision.spec.id)}"
+    for name in own_names_in(state, revision.spec):
+        raise InvalidSpecError(own_secret_message(subject, name))
 
 
 def rollback_warnings(record: ServiceRecord, to: SpecRevision) -> tuple[str, ...]:

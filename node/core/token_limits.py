@@ -128,6 +128,7 @@ LIMITS: Final = (
         routes=f"POST /v1/deploys, POST /v1/plan, POST {_SERVICE}/scale, POST {_SERVICE}/stop, POST {_SERVICE}/start, "
         f"POST {_SERVICE}/accept-empty, POST {_SERVICE}/restart, POST {_SERVICE}/promote, POST {_SERVICE}/pause, "
         f"POST {_SERVICE}/resume, POST {_SERVICE}/maintenance/begin, POST {_SERVICE}/maintenance/end, "
+        "POST /v1/projects/{project}/rollback, "
         f"POST {_SERVICE}/rollback, DELETE {_SERVICE}, POST /v1/removals, GET /v1/git/{{project}}/info/refs, "
         "POST /v1/git/{project}/git-receive-pack, GET /v1/locks, POST /v1/locks, DELETE /v1/locks/{project}",
     ),

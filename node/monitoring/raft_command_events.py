@@ -32,6 +32,7 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from consensus.state.commands.services_and_plans import RollbackProject
 from node.core.event_identity import EventDraft, Wording
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.event import EventKind, Severity
@@ -45,6 +46,7 @@ _CHANGES: dict[type[Command], tuple[EventKind, Wording]] = {
     StartService: (EventKind.SERVICE_STARTED, Wording("was started", "was told to start")),
     RestartService: (EventKind.SERVICE_RESTARTED, Wording("was restarted", "was told to restart")),
     RollbackService: (EventKind.SERVICE_ROLLED_BACK, Wording("was rolled back", "was rolled back")),
+    RollbackProject: (EventKind.SERVICE_ROLLED_BACK, Wording("was rolled back", "was rolled back")),
     PromoteService: (EventKind.ROLLOUT_PROMOTED, Wording("was promoted", "was promoted")),
     PauseService: (EventKind.ROLLOUT_PAUSED, Wording("was paused", "was paused")),
     ResumeService: (EventKind.ROLLOUT_RESUMED, Wording("was resumed", "was resumed")),
@@ -114,6 +116,8 @@ def _plan_events(state: ClusterState, plan: CommitPlan) -> Iterator[EventDraft]:
         yield _eviction_event(state, eviction)
     for update in plan.rollouts:
         yield from _rollout_events(state, update)
+    if any(update.state is RolloutState.FAILED for update in plan.rollouts):
+        yield from _automatic_rollback_events(state, plan)
 
 
 def _eviction_event(state: ClusterState, eviction: Eviction) -> EventDraft:
@@ -159,8 +163,14 @@ def _rollout_events(state: ClusterState, update: RolloutUpdate) -> Iterator[Even
         subject=schedule,
         exit_code=0 if has_succeeded else None,
     )
-    if update.state is RolloutState.FAILED and record is not None and record.current.revision != update.revision:
-        revision = record.current.revision
+
+
+def _automatic_rollback_events(state: ClusterState, plan: CommitPlan) -> Iterator[EventDraft]:
+    """One failure may roll back several services, and that of a pre-deploy job only others."""
+    for record in state.services.values():
+        if not record.rollout.is_way_back or record.current.at_ms != plan.at_ms:
+            continue
+        name, revision = display_name(record.id), record.current.revision
         yield EventDraft(
             kind=EventKind.SERVICE_ROLLED_BACK,
             message=Wording(

@@ -5,9 +5,10 @@ from collections.abc import Collection, Iterator, Sequence
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.handlers.deploy_order import subjects_of
 from consensus.state.handlers.services import pruned_by
+from consensus.state.releases import follower_targets
 from orca.model.connectivity import definition_of, network_id
 from orca.model.core_api_view import DeployRequest
-from orca.model.ids import DEFAULT_PROJECT, ProjectName, display_name
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, SpecRevision, display_name
 from orca.model.job_derivation import is_run
 from orca.model.removal import RemovalRequest
 from orca.model.spec import ServiceSpec
@@ -91,3 +92,11 @@ def unknown_networks(state: ClusterState, specs: Sequence[ServiceSpec]) -> set[s
     for record in state.services.values() if unknown else ():
         unknown -= {network_id(record.spec, one) for one in record.spec.networks}
     return unknown
+
+
+def left_behind_warnings(state: ClusterState, record: ServiceRecord, to: SpecRevision) -> tuple[str, ...]:
+    """Warn about the services that stay on a release from which `record` alone is rolled back."""
+    names = ", ".join(map(display_name, follower_targets(state, record, to)))
+    if not names:
+        return ()
+    return (f"not rolled back, although deployed with {display_name(record.id)}: {names}; see `orca rollback --help`",)

@@ -27,10 +27,11 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.deploy_order import BeginDeploy
-from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.host_ties import HOMES_SCHEMA, host_tie
+from consensus.state.releases import RELEASES_SCHEMA, restored_revisions
 from consensus.state.schema import schema_of_spec
 from consensus.state.secret_pins import PINS_SCHEMA
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
@@ -45,7 +46,13 @@ from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
-from node.services.deploy_warnings import leftover_warnings, protection_warnings, removal_warnings, unknown_networks
+from node.services.deploy_warnings import (
+    left_behind_warnings,
+    leftover_warnings,
+    protection_warnings,
+    removal_warnings,
+    unknown_networks,
+)
 from node.services.host_access_policy import check_nothing_added
 from node.services.placement_preview import with_placements
 from node.services.settings_files import choose_mounts
@@ -219,6 +226,8 @@ class ServiceOperations:
     def _put_command(self, request: DeployRequest, request_id: RequestId, by: Author) -> PutServices:
         state = self._replica.state
         command = request_to_command.put_command(request, request_id, by, self._proposer.clock.wall(), state)
+        if state.schema >= RELEASES_SCHEMA:
+            command = msgspec.structs.replace(command, build_contexts=self._images.build_contexts(request))
         return msgspec.structs.replace(command, node=self._replica.raft.node if state.schema >= HOMES_SCHEMA else None)
 
     def _compare_secrets(
@@ -390,9 +399,33 @@ class ServiceOperations:
             check = self._check_claims if by.actor == REMEDIATION_ACTOR else self._check_reach
             check([target.spec], limited_projects(self._replica.state, by.actor, [target.spec]))
         request_to_command.check_rollback(self._replica.state, record, command.to)
-        reply = await self._change(command)
+        left_behind = left_behind_warnings(self._replica.state, record, command.to)
+        reply = _with_warnings(await self._change(command), left_behind)
         outdated = request_to_command.outdated_secret_warnings(self._replica.state, service)
         return _with_warnings(reply, (*request_to_command.rollback_warnings(record, command.to), *outdated))
+
+    async def rollback_project(self, project: ProjectName, request: ChangeRequest, *, by: Author) -> ChangeReply:
+        """Undo the last deploy of a project, for all of its services or none."""
+        if lag := await wait_for_schema(self._replica, RollbackProject.since):
+            raise UpgradePendingError(
+                f"a whole project can be rolled back when every node is upgraded; {lag}",
+                hint="roll back its services with `orca rollback SERVICE`",
+            )
+        await self.begin_deploy()  # once that is applied, this node knows every earlier deploy
+        state = self._replica.state
+        number = state.releases[project].number if project in state.releases else 0
+        revisions = restored_revisions(state, project, number)
+        specs = [revision.spec for revision in revisions]
+        self._check_reach(specs, limited_projects(state, by.actor, specs))
+        warnings: tuple[str, ...] = ()
+        for revision in revisions:
+            request_to_command.check_no_own_secrets(state, revision)
+            warnings += request_to_command.rollback_warnings(state.services[revision.spec.id], revision.revision)
+        stamp = self._proposer.stamp(by, request.request_id)
+        reply = await self._change(RollbackProject(**stamp, project=project, release=number))
+        for spec in specs:
+            warnings += request_to_command.outdated_secret_warnings(self._replica.state, spec.id)
+        return _with_warnings(reply, warnings)
 
     async def remove(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Remove the service and stop its replicas."""

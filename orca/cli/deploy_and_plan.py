@@ -139,7 +139,7 @@ async def deploy_command(
         finally:
             session.console.interrupt_note = ""  # an interrupted adoption does not continue in the background
 
-    return await run_change(session, change)
+    return await run_change(session, change, is_deploy=True)
 
 
 @subcommand(

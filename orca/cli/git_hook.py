@@ -170,7 +170,7 @@ async def deploy_tree(session: Session, project: ProjectName, tree: Path, option
         check_services(given, project, tree)
         return await deploy_services(client, given, tell, options)
 
-    return await run_change(session, change)
+    return await run_change(session, change, is_deploy=True)
 
 
 def deploy_push(session: Session, updates: Iterable[str]) -> int:

@@ -1,5 +1,7 @@
 """Progress output: redrawn in place on a terminal, one line per update otherwise."""
 
+from collections import Counter
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from orca.cli.response_tables import PHASE_STYLES
@@ -241,8 +243,12 @@ def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> N
         console.note(f"done in {format_duration(elapsed_s)}", "dim")
 
 
-def failures(wait: "WaitOutcome", console: "Console") -> None:
-    """Print the unhealthy replicas with their reasons and last log lines, and the revision still serving."""
+def failures(wait: "WaitOutcome", console: "Console", deployed: Sequence[ServiceChange] = ()) -> None:
+    """Print the unhealthy replicas with their reasons and last log lines, and the revision still serving.
+
+    `deployed` has the changes if they were those of a deploy.
+    """
+    projects = _projects_to_roll_back(wait, deployed)
     for failure in wait.failures:
         console.problem(f"error: {display_name(failure.service)}: {clean(failure.message)}", "red bold")
         for replica in failure.unhealthy[:3]:
@@ -259,5 +265,18 @@ def failures(wait: "WaitOutcome", console: "Console") -> None:
         if failure.serving is not None:
             console.problem(f"  revision {failure.serving} keeps serving")
         name = display_name(failure.service)
-        way_back = f"; orca rollback {name}" if failure.serving is not None else ""
+        is_alone = failure.service.partition("/")[0] not in projects
+        way_back = f"; orca rollback {name}" if failure.serving is not None and is_alone else ""
         console.problem(f"hint: orca ps {name}; orca logs {name}{way_back}")
+    for project in projects:
+        console.problem(f"hint: to undo this deploy for every service: orca rollback {project}/")
+
+
+def _projects_to_roll_back(wait: "WaitOutcome", deployed: Sequence[ServiceChange]) -> list[str]:
+    """Return the projects in which the deploy updated several services, and one that failed is still current."""
+    if any(change.action is ChangeAction.REMOVE for change in deployed):
+        return []
+    revisions = {change.service: change.revision for change in deployed if change.action is ChangeAction.UPDATE}
+    updated = [view for view in wait.services if revisions.get(view.id) == view.revision and not view.is_job]
+    counts, failed = Counter(view.project for view in updated), {failure.service for failure in wait.failures}
+    return sorted({view.project for view in updated if view.id in failed and counts[view.project] > 1})

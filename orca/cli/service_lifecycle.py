@@ -45,6 +45,8 @@ def names_argument() -> click.Argument:
 async def run_change(
     session: Session,
     change: "Callable[[NodeClient, Report], Awaitable[ChangeOutcome]]",
+    *,
+    is_deploy: bool = False,
 ) -> int:
     """Run a change, show its progress and result, and return the exit code."""
     import time
@@ -85,7 +87,7 @@ async def run_change(
     console.out.flush()
     if console.as_json:
         raise error
-    progress.failures(outcome.wait, console)
+    progress.failures(outcome.wait, console, outcome.changes if is_deploy else ())
     return error.exit_code
 
 
@@ -186,7 +188,7 @@ async def resume_command(session: Session, name: str, is_detached: bool, timeout
 
 @subcommand(
     "rollback",
-    argument("name", metavar="SERVICE", shell_complete=complete_service),
+    argument("name", metavar="SERVICE|PROJECT", shell_complete=complete_service),
     option(
         "--to",
         "revision",
@@ -195,12 +197,14 @@ async def resume_command(session: Session, name: str, is_detached: bool, timeout
         shell_complete=complete_revision,
     ),
     *wait_options(),
-    more="The earlier spec is deployed as a new revision. List revisions with: orca history SERVICE",
+    more="The earlier spec is deployed as a new revision. List revisions with: orca history SERVICE\n\n"
+    "For a project, every service that its last deploy changed goes back in one step, and those that it added are "
+    "stopped. Data stays as it is. Write PROJECT/ if a service has the same name.",
 )
 async def rollback_command(
     session: Session, name: str, revision: int | None, is_detached: bool, timeout_s: float | None
 ) -> int:
-    """Roll back a service."""
+    """Roll back a service or project."""
     from orca.commands.rollback import rollback_service
     from orca.model.ids import SpecRevision
 

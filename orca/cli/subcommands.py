@@ -37,7 +37,7 @@ SUBCOMMANDS = (
     Subcommand("promote", "Change", "orca.cli.service_lifecycle", "Promote a canary or blue-green revision."),
     Subcommand("pause", "Change", "orca.cli.service_lifecycle", "Pause a rollout."),
     Subcommand("resume", "Change", "orca.cli.service_lifecycle", "Resume a paused rollout."),
-    Subcommand("rollback", "Change", "orca.cli.service_lifecycle", "Roll back to an earlier revision."),
+    Subcommand("rollback", "Change", "orca.cli.service_lifecycle", "Roll back a service or a project."),
     Subcommand("switchover", "Change", "orca.cli.switchover", "Change the primary of a replicated database."),
     Subcommand("stop", "Change", "orca.cli.service_lifecycle", "Stop all replicas but keep the service."),
     Subcommand("start", "Change", "orca.cli.service_lifecycle", "Start a stopped service."),

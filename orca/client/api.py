@@ -216,6 +216,11 @@ class NodeClient(NodeReads):
         request = RollbackRequest(revision=revision, request_id=self._new_request_id())
         return await self._post(service_path(service, "/rollback"), request, ChangeReply)
 
+    async def rollback_project(self, project: ProjectName) -> ChangeReply:
+        """Undo the last deploy of `project`, for all of its services or none."""
+        request = ChangeRequest(request_id=self._new_request_id())
+        return await self._post(f"/v1/projects/{quote(project, safe='')}/rollback", request, ChangeReply)
+
     async def remove(self, service: ServiceId) -> ChangeReply:
         """Remove the service and its replicas."""
         target = target_of(service_path(service), (("request_id", self._new_request_id()),))

@@ -1,11 +1,13 @@
-"""`orca rollback`: restore an earlier revision."""
+"""`orca rollback`: restore an earlier revision of a service, or undo a project's last deploy."""
 
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome, finish
-from orca.commands.name_resolution import resolve_service
+from orca.commands.name_resolution import named_project, resolve_service
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.rollout_tracker import goals_of
-from orca.model.ids import SpecRevision
+from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
+from orca.model.core_api_view import ChangeReply
+from orca.model.ids import ProjectName, SpecRevision
 
 
 async def rollback_service(
@@ -19,12 +21,33 @@ async def rollback_service(
 ) -> ChangeOutcome:
     """Redeploy `revision` (default: the previous one) as a new revision and wait until it is healthy.
 
+    If `name` is a project, undo its last deploy.
     Raises NotFoundError, AmbiguousNameError or API errors, such as for a revision that is no longer kept.
     """
-    service = resolve_service(name, (await client.services()).services)
-    reply = await client.rollback(service.id, revision)
+    services = (await client.services()).services
+    project = named_project(name, services)
+    if project is None:
+        reply = await client.rollback(resolve_service(name, services).id, revision)
+    elif revision is None:
+        reply = await _roll_back_project(client, project)
+    else:
+        raise InvalidRequestError(
+            f"--to needs a service, but {project} is a project", hint="omit --to to undo the project's last deploy"
+        )
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
     return await finish(
         client, reply.changes, goals_of(reply.changes), report, is_detached=is_detached, timeout_s=timeout_s
     )
+
+
+async def _roll_back_project(client: NodeClient, project: ProjectName) -> ChangeReply:
+    try:
+        return await client.rollback_project(project)
+    except NotFoundError as error:
+        if "/v1/projects/" not in error.message:
+            raise
+        raise UpgradePendingError(
+            f"{client.address} runs an older version of Orca; nothing was rolled back",
+            hint="upgrade it, or name one service at a time",
+        ) from error

@@ -34,6 +34,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     `is_edit` means that the specs are the deployed ones with a small change, so the actor approves nothing in them.
     `node` received the deploy.
     `ticket` is the index of the deploy's `BeginDeploy`, or 0 if it starts with this command.
+    `build_contexts` has the digests of the directories from which each built image comes.
     """
 
     fields_since: ClassVar[dict[str, int]] = {
@@ -43,6 +44,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
         "node": 3,
         "ticket": 3,
         "keep": 3,
+        "build_contexts": 4,
     }
 
     entries: tuple[SpecEntry, ...]
@@ -55,6 +57,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     node: NodeId | None = None
     ticket: int = 0
     keep: tuple[ServiceId, ...] = ()
+    build_contexts: dict[ServiceId, tuple[str, ...]] = msgspec.field(default_factory=dict)
 
 
 class ScaleService(Change, frozen=True, kw_only=True, tag="scale_service"):
@@ -88,6 +91,15 @@ class RollbackService(Change, frozen=True, kw_only=True, tag="rollback_service")
 
     service: ServiceId
     to: SpecRevision
+
+
+class RollbackProject(Change, frozen=True, kw_only=True, tag="rollback_project"):
+    """Undo the last release of `project`, which must still have the number `release`."""
+
+    since: ClassVar[int] = 4
+
+    project: ProjectName
+    release: int
 
 
 class PromoteService(Change, frozen=True, kw_only=True, tag="promote_service"):
@@ -199,6 +211,7 @@ ServiceCommand: TypeAlias = (
     | StartService
     | RestartService
     | RollbackService
+    | RollbackProject
     | PromoteService
     | PauseService
     | ResumeService

@@ -9,6 +9,9 @@ rollbacks do not.
 service. When the awaited rollout succeeds, the waiting one proceeds. When it fails, a waiting service fails with its
 old revision untouched, and a post-deploy job is skipped. All of this happens in `apply`.
 
+The followers of a service wait for its pre-deploy job too (`handlers.releases`), and proceed with it. The scheduler
+fails their rollouts once the service has stopped waiting for any other reason.
+
 A running job is interrupted only by a user (`orca stop web-before`, or a rollback), because it may leave partial work
 behind. For the same reason no other revision can be deployed while the pre-deploy job runs. One that has no replica
 yet is cancelled with its rollout, so that a migration never starts under the old revision after the deploy has failed.
@@ -22,7 +25,8 @@ import msgspec
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
 from consensus.state.handlers.results_and_validation import CommandRejected
-from consensus.state.handlers.revisions import add_revision, auto_rollback, deadline_of, next_revision
+from consensus.state.handlers.revisions import add_revision, deadline_of, next_revision
+from consensus.state.releases import has_been_placed, release_number
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState, ServiceChange
 from orca.model.ids import ServiceId, ServiceName, display_name, service_id
@@ -104,8 +108,7 @@ def _is_unplaced(state: ClusterState, job: ServiceRecord) -> bool:
     """Return whether the latest run of `job` still waits for a dependency or a node."""
     if state.schema < CANCEL_SCHEMA or job.rollout.state is RolloutState.COMPLETED:
         return False
-    templates = [one.template for one in state.allocations_of(job.id)] + [one.template for one in job.results]
-    return job.current.template not in templates
+    return not has_been_placed(state, job)
 
 
 def begin_jobs(
@@ -117,7 +120,7 @@ def begin_jobs(
     if before is not None and before.current.template == present.template:
         return retry_pre_deploy_job(state, before, command)
     end_jobs(state, record, only_waiting=True)
-    _set_wait(state, service, None)
+    set_waits(state, service, ())
     replicas = state.allocation_table.of_service(service).values()
     runs_already = any(one.template == present.template and one.desired is DesiredStatus.RUNNING for one in replicas)
     if runs_already or not record.replicas:
@@ -125,21 +128,28 @@ def begin_jobs(
     changes = []
     if present.spec.deploy.before is not None:
         changes.append(_begin(state, record, present.spec.deploy.before, BEFORE, command))
-        _set_wait(state, service, changes[-1].service)
+        set_waits(state, service, [changes[-1].service])
     if present.spec.deploy.after is not None:
         changes.append(_begin(state, record, present.spec.deploy.after, AFTER, command))
-        _set_wait(state, changes[-1].service, service)
+        set_waits(state, changes[-1].service, [service])
     return changes
 
 
 def retry_pre_deploy_job(state: ClusterState, before: ServiceRecord, command: Change) -> list[ServiceChange]:
-    """Rerun the pre-deploy job that failed the rollout which `command` retries."""
+    """Rerun the pre-deploy job that failed the rollout which `command` retries. Its followers wait again."""
     record = state.services[before.id]
     job = record.spec.deploy.before
     has_failed = before.rollout.state is RolloutState.FAILED and not record.is_stopped
-    if job is None or not has_failed or record.rollout.waits_for is None:
+    name = job_id(record.spec, BEFORE)
+    if job is None or not has_failed or record.rollout.waits_for != name:
         return []
-    present = state.services.get(record.rollout.waits_for)
+    for follower in _held_by(state, name, RolloutState.FAILED):
+        if release_number(follower.current) == release_number(record.current) > 0:
+            rollout = msgspec.structs.replace(
+                follower.rollout, state=RolloutState.PROGRESSING, message="", ended_at_ms=None
+            )
+            state.services[follower.id] = msgspec.structs.replace(follower, rollout=rollout)
+    present = state.services.get(name)
     if present is not None and _is_running(present):
         return []
     return [_begin(state, record, job, BEFORE, command)]
@@ -161,10 +171,24 @@ def _begin(state: ClusterState, record: ServiceRecord, job: JobSpec, when: str, 
     return add_revision(state, new)
 
 
-def _set_wait(state: ClusterState, service: ServiceId, waits_for: ServiceId | None) -> None:
-    record = state.services[service]
-    rollout = msgspec.structs.replace(record.rollout, waits_for=waits_for)
+def set_waits(state: ClusterState, service: ServiceId, awaited: Iterable[ServiceId]) -> None:
+    """Replace what the rollout of `service` waits for."""
+    record, unique = state.services[service], tuple(dict.fromkeys(awaited))
+    rollout = msgspec.structs.replace(
+        record.rollout, waits_for=unique[0] if unique else None, then_waits_for=unique[1:]
+    )
     state.services[service] = msgspec.structs.replace(record, rollout=rollout)
+
+
+def is_job_awaited(state: ClusterState, job: ServiceId) -> bool:
+    """Return whether the service of the pre-deploy `job` still waits for it, so that its followers may too."""
+    owner = state.services.get(ServiceId(job.removesuffix(f"-{BEFORE}")))
+    return owner is not None and owner.rollout.waits_for == job and owner.rollout.state is RolloutState.PROGRESSING
+
+
+def _held_by(state: ClusterState, job: ServiceId, rollout_state: RolloutState) -> list[ServiceRecord]:
+    held = (record for record in state.services.values() if job in record.rollout.awaited)
+    return [record for record in held if record.rollout.state is rollout_state and DEPLOY_JOB not in record.spec.labels]
 
 
 def end_jobs(state: ClusterState, record: ServiceRecord, *, only_waiting: bool = False) -> None:
@@ -175,39 +199,46 @@ def end_jobs(state: ClusterState, record: ServiceRecord, *, only_waiting: bool =
             state.services[job.id] = msgspec.structs.replace(job, is_stopped=True, rollout=rollout)
 
 
-def settle_waiting(state: ClusterState, record: ServiceRecord, at_ms: WallMs, *, is_removed: bool = False) -> None:
-    """Resume or fail the rollouts that wait for `record`, if its own has finished."""
+def settle_waiting(
+    state: ClusterState, record: ServiceRecord, at_ms: WallMs, *, is_removed: bool = False
+) -> list[ServiceRecord]:
+    """Resume or fail the rollouts that wait for `record`, if its own has finished. Return those that failed."""
     rollout = record.rollout
     if not is_removed and rollout.state not in {RolloutState.COMPLETED, RolloutState.FAILED}:
-        return
+        return []
     if rollout.state is RolloutState.FAILED and state.schema >= CANCEL_SCHEMA:
         end_jobs(state, record, only_waiting=True)
     parent = record.spec.labels.get(DEPLOY_JOB)
     names = [job_id(record.spec, AFTER)]
     names += [] if parent is None else [service_id(record.spec.project, ServiceName(parent))]
+    failed = []
     for name in names:
         other = state.services.get(name)
         if other is None or other.rollout.waits_for != record.id or other.rollout.state is not RolloutState.PROGRESSING:
             continue
         if rollout.state is RolloutState.COMPLETED and record.replicas and not is_removed:
-            _resume(state, other, at_ms)
+            _resume(state, name, record.id, at_ms)
+            for follower in _held_by(state, record.id, RolloutState.PROGRESSING):
+                _resume(state, follower.id, record.id, at_ms)
         elif DEPLOY_JOB in other.spec.labels:
             end_jobs(state, record, only_waiting=True)
         else:
             how = "was removed" if is_removed else f"failed: {rollout.message}" if record.replicas else "was stopped"
-            fail_rollout(state, other, f"pre-deploy job {display_name(record.id)} {how}", at_ms)
+            failed.append(_fail(state, other, f"pre-deploy job {display_name(record.id)} {how}", at_ms))
+    return failed
 
 
-def _resume(state: ClusterState, record: ServiceRecord, at_ms: WallMs) -> None:
+def _resume(state: ClusterState, service: ServiceId, finished: ServiceId, at_ms: WallMs) -> None:
+    set_waits(state, service, (awaited for awaited in state.services[service].rollout.awaited if awaited != finished))
+    record = state.services[service]
     rollout = msgspec.structs.replace(
-        record.rollout, waits_for=None, started_at_ms=at_ms, deadline_at_ms=deadline_of(record.spec, at_ms)
+        record.rollout, started_at_ms=at_ms, deadline_at_ms=deadline_of(record.spec, at_ms)
     )
-    state.services[record.id] = msgspec.structs.replace(record, updated_at_ms=at_ms, rollout=rollout)
+    state.services[service] = msgspec.structs.replace(record, updated_at_ms=at_ms, rollout=rollout)
 
 
-def fail_rollout(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
-    """Fail the rollout of `record` and those that wait for it, and roll back if configured."""
+def _fail(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> ServiceRecord:
     rollout = msgspec.structs.replace(record.rollout, state=RolloutState.FAILED, message=message, ended_at_ms=at_ms)
     failed = state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
     settle_waiting(state, failed, at_ms)
-    auto_rollback(state, failed, message, at_ms)
+    return failed

@@ -4,10 +4,9 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan, RolloutUpdate
-from consensus.state.handlers.deploy_jobs import settle_waiting
+from consensus.state.handlers.automatic_rollback import auto_rollback, settle_rollout
 from consensus.state.handlers.postgres import dissolve_group, put_group
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
-from consensus.state.handlers.revisions import auto_rollback
 from consensus.state.handlers.services import promote
 from consensus.state.handlers.volumes import settle_volumes
 from consensus.state.host_ties import HOMES_SCHEMA, settle_home
@@ -139,7 +138,7 @@ def _update_rollout(state: ClusterState, update: RolloutUpdate, at_ms: WallMs) -
         upcoming=record.rollout.upcoming if update.state is RolloutState.PROGRESSING else (),
     )
     changed = state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
-    settle_waiting(state, changed, at_ms)
+    settle_rollout(state, changed, at_ms)
     is_later_exit = record.spec.restart.may_finish and record.rollout.state is RolloutState.COMPLETED
     if update.state is RolloutState.FAILED and not is_later_exit:
         auto_rollback(state, changed, update.message, at_ms)

@@ -1,4 +1,4 @@
-"""Add revisions to a service, including automatic rollbacks."""
+"""Add revisions to a service, and begin their rollouts."""
 
 from typing import Final
 
@@ -7,13 +7,11 @@ import msgspec
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
 from consensus.state.handlers.scaling import as_scaled
-from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.records import RevisionRecord, RolloutRecord
 from consensus.state.secret_pins import PINS_SCHEMA, Pins, inherited_pins
-from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
-from orca.model.ids import SpecRevision
+from orca.model.ids import ServiceId, SpecRevision
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.units import WallMs
 
@@ -51,6 +49,7 @@ def next_revision(
         actor=command.actor,
         note=note,
         secrets=pins if state.schema >= PINS_SCHEMA else {},
+        release=None if record is None else record.current.release,
     )
 
 
@@ -110,7 +109,7 @@ def _rollout_after(
     before = record.rollout
     rollout = new_rollout(new.spec, new.revision, new.at_ms, base)
     if not is_promoted:
-        rollout = msgspec.structs.replace(rollout, waits_for=before.waits_for)
+        rollout = _with_waits_of(before, rollout)
     if new.template == record.current.template:  # same allocations, different count: keep the rollout's progress
         return msgspec.structs.replace(
             rollout, promoted_at_ms=before.promoted_at_ms, is_paused=before.is_paused, step=before.step
@@ -145,28 +144,15 @@ def base_of(record: ServiceRecord) -> SpecRevision | None:
     return record.current.revision if is_complete else record.rollout.base
 
 
-def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
-    """Roll back to the last complete revision, if configured, because the current one failed with `message`.
-
-    A rollback that fails too is not rolled back again, and none returns to a volume that another service took over.
-    """
-    base = record.base
-    if base is None or record.rollout.is_way_back or not record.spec.deploy.auto_rollback:
-        return
-    if state.schema >= WRITERS_SCHEMA and writer_conflict(added_writers(state, [base.spec])):
-        return
-    failed = record.current.revision
-    new = RevisionRecord(
-        revision=SpecRevision(failed + 1),
-        spec=base.spec,
-        template=base.template,
-        at_ms=at_ms,
-        cause=f"automatic rollback to {base.revision}",
-        secrets=base.secrets,
+def set_stopped(state: ClusterState, service: ServiceId, at_ms: WallMs, *, is_stopped: bool) -> ServiceChange:
+    """Stop or start a service. That adds no revision: the spec is unchanged, and must not become a rollback target."""
+    record = state.services[service]
+    rollout = _with_waits_of(record.rollout, new_rollout(record.spec, record.current.revision, at_ms, base_of(record)))
+    state.services[service] = msgspec.structs.replace(
+        record, updated_at_ms=at_ms, is_stopped=is_stopped, rollout=rollout
     )
-    add_revision(state, new, is_promoted=True)
-    restore_versions(state, record.current, new)
-    after = state.services[record.id]
-    why = f"revision {failed} failed: {message}; rolled back to revision {base.revision}"
-    rollout = msgspec.structs.replace(after.rollout, is_way_back=True, message=why)
-    state.services[record.id] = msgspec.structs.replace(after, rollout=rollout)
+    return ServiceChange(service=service, action=ChangeAction.UPDATE, revision=record.current.revision)
+
+
+def _with_waits_of(before: RolloutRecord, rollout: RolloutRecord) -> RolloutRecord:
+    return msgspec.structs.replace(rollout, waits_for=before.waits_for, then_waits_for=before.then_waits_for)

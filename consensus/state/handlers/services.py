@@ -1,6 +1,6 @@
 """Handle service commands: deploy, scale, stop, start, restart, roll back and remove."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Final, assert_never
 
 import msgspec
@@ -24,19 +24,19 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.base import Change
-from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
+from consensus.state.handlers.automatic_rollback import settle_rollout
 from consensus.state.handlers.dependent_restarts import restart_dependents
 from consensus.state.handlers.deploy_jobs import (
     begin_jobs,
     check_jobs,
-    end_jobs,
     jobs_of,
     retry_pre_deploy_job,
-    settle_waiting,
 )
 from consensus.state.handlers.deploy_locks import check_unlocked
 from consensus.state.handlers.deploy_order import order_conflict, set_marks, subjects_of
 from consensus.state.handlers.quotas import check_quotas
+from consensus.state.handlers.releases import begin_releases, forget_empty_project
 from consensus.state.handlers.results_and_validation import (
     TEXT_MAX,
     CommandRejected,
@@ -45,12 +45,20 @@ from consensus.state.handlers.results_and_validation import (
     touch,
     touch_plans,
 )
-from consensus.state.handlers.revisions import add_revision, base_of, deadline_of, new_rollout, next_revision
+from consensus.state.handlers.revisions import (
+    add_revision,
+    base_of,
+    deadline_of,
+    new_rollout,
+    next_revision,
+    set_stopped,
+)
+from consensus.state.handlers.rollbacks import roll_back_project, roll_back_service
 from consensus.state.handlers.scaling import as_scaled, check_limits, with_replicas
-from consensus.state.handlers.secret_versions import make_present, new_versions, restore_versions
+from consensus.state.handlers.secret_versions import make_present, new_versions
+from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
 from consensus.state.handlers.volumes import release_volumes
 from consensus.state.host_ties import choose_home
-from consensus.state.postgres_queries import deploy_conflict
 from consensus.state.records import (
     MaintenanceRecord,
     RemovedSpec,
@@ -69,16 +77,13 @@ from consensus.state.secret_pins import (
     find_version,
     pins_of,
     replica_pins,
-    secret_names,
 )
-from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
 from orca import compat
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
-from orca.model.ids import ProjectName, SecretId, ServiceId, StateRevision, display_name
+from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name
 from orca.model.job_derivation import is_run
 from orca.model.rollout_settings import DeployStrategy
-from orca.model.secrets import find_secret, missing_secret
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
@@ -100,7 +105,9 @@ def apply_service(  # noqa: PLR0911 - one for each command
         case RestartService():
             return _restart(state, at, command)
         case RollbackService():
-            return _roll_back(state, at, command)
+            return roll_back_service(state, at, _existing(state, command.service), command)
+        case RollbackProject():
+            return roll_back_project(state, at, command)
         case PromoteService():
             return _promote(state, at, command)
         case PauseService() | ResumeService():
@@ -142,10 +149,10 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
         raise CommandRejected("conflict", reason)
     for entry in command.entries:
         _check_spec(entry.spec)
-        _check_secrets(state, entry.spec, carried)
+        check_secrets(state, entry.spec, carried)
     pins = {entry.spec.id: deploy_pins(state, entry.spec, carried) for entry in command.entries}
-    _check_routes(state, command.entries, pruned)
-    _check_writers(state, [entry.spec for entry in command.entries], pruned)
+    check_routes(state, command.entries, pruned)
+    check_writers(state, [entry.spec for entry in command.entries], pruned)
     templates = [_template_for_jobs(state, entry, pins[entry.spec.id]) for entry in command.entries]
     check_jobs(state, {entry.spec.id: entry.spec for entry in command.entries}, templates)
     check_quotas(state, quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned))
@@ -166,6 +173,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
         if choose_home(state, service, None if record is None else record.spec, command.node):
             touch_plans(state, at)
     changes += roll_out_secret_users(state, at, {secret: carried[secret] for secret in changed}, command)
+    begin_releases(state, command, before, changes)
     if changed or any(change.action is not ChangeAction.NOTHING for change in changes):
         touch_plans(state, at)
     return HandlerResult(changes=tuple(changes), secrets=tuple(changed))
@@ -211,12 +219,6 @@ def _check_spec(spec: ServiceSpec) -> None:
             raise CommandRejected("invalid_spec", f"{name}: deploy.{field} is {value}; must be 0 to {DEADLINE_S_MAX:g}")
 
 
-def _check_secrets(state: ClusterState, spec: ServiceSpec, carried: Collection[SecretId] = ()) -> None:
-    for name in secret_names(spec):
-        if find_secret(spec.project, name, lambda one: one in state.secrets or one in carried) is None:
-            raise CommandRejected("invalid_spec", missing_secret(spec, name))
-
-
 def _carried_secrets(state: ClusterState, at: StateRevision, command: PutServices) -> list[SecretRecord]:
     """Validate the secrets that come with a deploy and return their versions."""
     versions = new_versions(state, at, command.secrets, command, is_deployed=True) if command.secrets else []
@@ -246,28 +248,6 @@ def roll_out_secret_users(
         if not record.is_stopped:
             changes += [change, *retry_pre_deploy_job(state, record, command)]
     return changes
-
-
-def _check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: list[ServiceId]) -> None:
-    arriving = {entry.spec.id: entry.spec for entry in entries}
-    after = {name: record.spec for name, record in state.services.items() if name not in leaving} | arriving
-    taken: dict[object, ServiceId] = {}
-    for service, spec in after.items():
-        for route in spec.routes:
-            other = taken.setdefault(route.claim, service)
-            if other != service and (service in arriving or other in arriving):
-                where = f"{route.domain or 'any domain'}{route.path}"
-                raise CommandRejected(
-                    "conflict",
-                    f"{display_name(service)} and {display_name(other)} both route {where}; give one of them "
-                    "another domain or path",
-                )
-
-
-def _check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: list[ServiceId]) -> None:
-    added = added_writers(state, specs, leaving) if state.schema >= WRITERS_SCHEMA else ()
-    if reason := writer_conflict(added, {spec.id for spec in specs}) or deploy_conflict(state, specs, leaving):
-        raise CommandRejected("conflict", reason)
 
 
 def _put(state: ClusterState, at: StateRevision, entry: SpecEntry, pins: Pins, command: PutServices) -> ServiceChange:
@@ -323,28 +303,14 @@ def _next_template(record: ServiceRecord, entry: SpecEntry) -> str:
 def _restart(state: ClusterState, at: StateRevision, command: RestartService) -> HandlerResult:
     record = _existing(state, command.service)
     check_quotas(state, {record.id: record.spec})  # also starts a stopped service
-    own = _redeploy(state, at, record, record.current, command.template, "restart", command)
-    dependents = restart_dependents(state, at, state.services, {record.id}, command)
-    return HandlerResult(changes=(*own.changes, *dependents.values()))
-
-
-def _redeploy(
-    state: ClusterState,
-    at: StateRevision,
-    record: ServiceRecord,
-    source: RevisionRecord,
-    template: str,
-    cause: str,
-    command: RestartService | RollbackService,
-) -> HandlerResult:
-    is_back = isinstance(command, RollbackService)
-    if is_back:
-        end_jobs(state, record)
-    new = next_revision(state, source.spec, template, cause, command, secrets=pins_of(state, source))
-    change = add_revision(state, new, is_promoted=is_back)
-    restore_versions(state, record.current, new)
+    new = next_revision(
+        state, record.spec, command.template, "restart", command, secrets=pins_of(state, record.current)
+    )
+    change = add_revision(state, new)
     touch_plans(state, at)
-    return HandlerResult(changes=(change, *retry_pre_deploy_job(state, record, command)))
+    jobs = retry_pre_deploy_job(state, record, command)
+    dependents = restart_dependents(state, at, state.services, {record.id}, command)
+    return HandlerResult(changes=(change, *jobs, *dependents.values()))
 
 
 def _nothing(record: ServiceRecord) -> HandlerResult:
@@ -400,14 +366,8 @@ def _set_stopped(state: ClusterState, at: StateRevision, command: StopService | 
         return _nothing(record)
     if not stop:
         check_quotas(state, {record.id: record.spec})
-    # No new revision: the spec is unchanged, and this must not become a rollback target.
-    rollout = new_rollout(record.spec, record.current.revision, command.at_ms, base_of(record))
-    rollout = msgspec.structs.replace(rollout, waits_for=record.rollout.waits_for)
-    state.services[record.id] = msgspec.structs.replace(
-        record, updated_at_ms=command.at_ms, is_stopped=stop, rollout=rollout
-    )
+    change = set_stopped(state, record.id, command.at_ms, is_stopped=stop)
     touch_plans(state, at)
-    change = ServiceChange(service=record.id, action=ChangeAction.UPDATE, revision=record.current.revision)
     return HandlerResult(changes=(change, *retry_pre_deploy_job(state, record, command)))
 
 
@@ -489,25 +449,6 @@ def _changed(state: ClusterState, at: StateRevision, record: ServiceRecord) -> H
     return HandlerResult(changes=(change,))
 
 
-def _roll_back(state: ClusterState, at: StateRevision, command: RollbackService) -> HandlerResult:
-    record = _existing(state, command.service)
-    wanted = record.find(command.to)
-    name = display_name(record.id)
-    if wanted is None:
-        kept = ", ".join(str(one.revision) for one in record.revisions)
-        raise CommandRejected("not_found", f"{name} has no revision {command.to}; available: {kept}")
-    if wanted.revision == record.current.revision:
-        raise CommandRejected("conflict", f"{name} is already at revision {command.to}")
-    cause = f"rollback to {command.to}"
-    _check_routes(state, (SpecEntry(spec=wanted.spec, template=wanted.template),), [])
-    _check_secrets(state, wanted.spec)
-    _check_writers(state, [wanted.spec], [])
-    check_quotas(state, {record.id: as_scaled(record, wanted.spec)})
-    set_marks(state, at, subjects_of([record.spec]), "rollback", command)
-    # Reuse the revision's template, so that its running allocations are kept.
-    return _redeploy(state, at, record, wanted, wanted.template, cause, command)
-
-
 def _remove_together(state: ClusterState, at: StateRevision, command: RemoveServices) -> HandlerResult:
     projects = () if command.project is None else (command.project,)
     for project in projects:
@@ -534,7 +475,8 @@ def _remove(state: ClusterState, service: ServiceId, at_ms: WallMs) -> ServiceCh
     record, replicas = _existing(state, service), state.allocations_of(service)
     del state.services[service]
     release_volumes(state, record.spec)
-    settle_waiting(state, record, at_ms, is_removed=True)
+    forget_empty_project(state, record.spec.project)
+    settle_rollout(state, record, at_ms, is_removed=True)
     for job in jobs_of(state, record.spec):
         _remove(state, job.id, at_ms)
     if not replicas:

@@ -4,6 +4,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, DomainCommand, PutServices, RollbackService, ShareDomain
+from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     CommandRejected,
@@ -12,6 +13,7 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     touch,
 )
+from consensus.state.releases import restored_revisions
 from consensus.state.traffic_claims import claim_conflict, limited_projects
 from orca.model.ids import StateRevision
 
@@ -47,10 +49,12 @@ def apply_domain(state: ClusterState, at: StateRevision, command: DomainCommand)
 
 def check_claims(state: ClusterState, command: Command) -> None:
     """Reject a limited actor's deploy or rollback that overlaps another project. The log's order decides a race."""
-    if state.schema < CLAIMS_SCHEMA or not isinstance(command, PutServices | RollbackService):
+    if state.schema < CLAIMS_SCHEMA or not isinstance(command, PutServices | RollbackService | RollbackProject):
         return
     if isinstance(command, PutServices):
         specs = [entry.spec for entry in command.entries]
+    elif isinstance(command, RollbackProject):
+        specs = [revision.spec for revision in restored_revisions(state, command.project, command.release)]
     else:
         record = state.services.get(command.service)
         target = None if record is None else record.find(command.to)

@@ -137,7 +137,7 @@ def next_run(
         waiting.skip()
     schedule = record.spec.schedule
     assert schedule is not None, f"{record.id} has no event triggers"
-    if event is None:
+    if event is None or record.runnable is None:
         return nothing
     active = active_runs(state, statuses, record)
     is_full = schedule.overlap is OverlapPolicy.ALLOW and len(active) >= CONCURRENT_MAX
@@ -146,7 +146,7 @@ def next_run(
         return msgspec.structs.replace(nothing, blocked_by=blocking.id, cause=str(periods)) if periods > 0 else nothing
     busy = tuple(run.id for run in active)
     name = event_run_name(record.spec.name, event.at_ms, fingerprint_of(event))
-    job = job_of(record.spec, name, {SCHEDULED: record.spec.name})
+    job = job_of(record.runnable.spec, name, {SCHEDULED: record.spec.name})
     dropped = {EVENTS_DROPPED_VARIABLE: str(waiting.dropped)} if waiting.dropped else {}
     return Decision(
         service=record.id,

@@ -114,7 +114,7 @@ def decide(state: ClusterState, statuses: Statuses, record: ServiceRecord, now_m
     over = [run.service for run in runs if run.is_over]
     old = tuple(over[: max(0, len(over) - RUNS_KEPT)])
     nothing = Decision(service=record.id, removes=old)
-    if record.is_stopped or not schedule.cron:
+    if record.is_stopped or not schedule.cron or record.runnable is None:
         return nothing
     # Times up to the newest run, or up to the current revision, have already been handled.
     after_ms = max([record.current.at_ms, *(run.instant_ms for run in runs)])
@@ -128,7 +128,7 @@ def decide(state: ClusterState, statuses: Statuses, record: ServiceRecord, now_m
         return nothing
     is_replacing = schedule.overlap is OverlapPolicy.REPLACE
     replaced = [run.id for run in active_runs(state, statuses, record)] if is_replacing else []
-    spec = job_of(record.spec, run_name(record.spec.name, due_ms), {SCHEDULED: record.spec.name})
+    spec = job_of(record.runnable.spec, run_name(record.spec.name, due_ms), {SCHEDULED: record.spec.name})
     return Decision(service=record.id, removes=(*old, *replaced), start=spec, cause=str(due_ms))
 
 

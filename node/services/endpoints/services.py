@@ -227,6 +227,21 @@ class ServiceEndpoints:
         return await self.operations.rollback(_service(call), call.body, by=call.author)
 
     @route(
+        "POST",
+        "/v1/projects/{project}/rollback",
+        Permission(DEPLOYER, Scope.PATH, action="rollback_project"),
+        summary="Undo the last deploy of a project atomically",
+        tag="services",
+        reply=ChangeReply,
+        body=BodyKind.JSON_OR_EMPTY,
+        request=ChangeRequest,
+        errors=(UpgradePendingError, QuotaExceededError, *CHANGE_ERRORS),
+        variables={"project": _NAMED["project"]},
+    )
+    async def rollback_project(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
+        return await self.operations.rollback_project(ProjectName(call.path["project"]), call.body, by=call.author)
+
+    @route(
         "DELETE",
         _SERVICE,
         Permission(DEPLOYER, Scope.PATH, action="remove_service"),

@@ -19,7 +19,7 @@ from node.workloads.images.registry_logins import RegistryLogins
 from node.workloads.images.registry_manifest_client import fetch_pin
 from node.workloads.images.registry_preflight import check_plain_names, pull_problem
 from orca.errors import ConflictError, ForbiddenError, OrcaError, RuntimeFailedError
-from orca.image_build_fingerprint import BuildSource, chained_digest, read_source
+from orca.image_build_fingerprint import BuildSource, chained_digest, read_context
 from orca.model.core_api_view import ImageBuild
 from orca.model.ids import ProjectName
 from orca.model.image_pin import ImagePin, image_of, pin_of, without_alias
@@ -41,6 +41,8 @@ class BuildRecord:
     is_deployed: bool = False
     ticket: int = 0
     image_id: str = ""
+    contexts: tuple[str, ...] = ()
+    """The digests of its context, and of those of the base images that the same deploy built."""
 
     def is_pending(self, fingerprint: str, project: ProjectName | None) -> bool:
         """Return whether this build made that image for a deploy of `project` that has not been submitted yet."""
@@ -84,7 +86,7 @@ class ImageBuilder:
             async for chunk in tar:
                 await trio.to_thread.run_sync(spool.write, chunk)
             spool.seek(0)
-            source = await trio.to_thread.run_sync(read_source, spool, request)
+            source, context = await trio.to_thread.run_sync(read_context, spool, request)
             spool.seek(0)
             request = await self._with_stored_logins(request, source)
             notes = []
@@ -101,7 +103,7 @@ class ImageBuilder:
             async with (
                 self._docker.inventory.building() as result,
                 self._docker.build(spool, _with_tag(request, result)) as lines,
-                aclosing(self._follow(notes, lines, request, source, before, result)) as followed,
+                aclosing(self._follow(notes, lines, request, source, context, before, result)) as followed,
             ):
                 yield followed
 
@@ -165,6 +167,7 @@ class ImageBuilder:
         lines: AsyncIterator[str],
         request: ImageBuild,
         source: BuildSource,
+        context: str,
         before: Collection[str],
         result: str,
     ) -> AsyncGenerator[str, None]:
@@ -175,10 +178,16 @@ class ImageBuilder:
             inputs.read(line)
             if result not in line:
                 yield line
-        await self._record(request, source, inputs, before, result)
+        await self._record(request, source, context, inputs, before, result)
 
     async def _record(
-        self, request: ImageBuild, source: BuildSource, inputs: BuildInputs, before: Collection[str], result: str
+        self,
+        request: ImageBuild,
+        source: BuildSource,
+        context: str,
+        inputs: BuildInputs,
+        before: Collection[str],
+        result: str,
     ) -> None:
         inventory, tag = self._docker.inventory, request.tag
         built = await inventory.inspect(result) or await inventory.inspect(tag)
@@ -189,12 +198,14 @@ class ImageBuilder:
         names = inputs.bases or {parse_reference(name).name: "" for name in source.bases}
         bases: dict[str, str] = {}
         sources: list[str] = []
+        contexts = {context}
         for name in (*names, *inputs.earlier_stages):
             found, record = await inventory.inspect(name), self._records.get(name)
             if found is not None and (found.id not in before or inventory.is_own_name(found, name)):
                 await inventory.adopt(found, name, before, needed_by=built.fingerprint)
             if found is not None and record is not None and record.is_pending(found.fingerprint, request.project):
                 sources.append(record.origin.source)
+                contexts.update(record.contexts)
                 bases |= record.origin.bases
             elif name in names and (
                 identity := await self._identify(name, names[name], found, request, built.platform)
@@ -202,7 +213,9 @@ class ImageBuilder:
                 bases[name] = identity
         origin = ImageOrigin(fingerprint=built.fingerprint, source=chained_digest(source.digest, sources), bases=bases)
         for name in (tag, *request.options.tags):
-            record = BuildRecord(origin, request.project, ticket=request.ticket, image_id=built.id)
+            record = BuildRecord(
+                origin, request.project, ticket=request.ticket, image_id=built.id, contexts=tuple(sorted(contexts))
+            )
             await self._remember(parse_reference(name).name, record)
 
     async def _remember(self, name: str, record: BuildRecord) -> None:

@@ -22,7 +22,7 @@ from node.workloads.images.replication import ImageReplication
 from node.workloads.images.tag_resolution import ImageLookup
 from orca.clock_rng_ids import Clock
 from orca.model.core_api_view import ChangeAction, ChangeReply, DeployRequest
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, ServiceId
 from orca.model.image_pin import image_of, pin_of
 from orca.model.job_derivation import is_run
 from orca.model.node import NodeFacts
@@ -97,6 +97,16 @@ class ImageService:
             if record is not None and pin.digest and (old := pin_of(record.spec)) != pin and old.digest == pin.digest:
                 command = PinImage(service=spec.id, template=record.current.template, pin=pin, at_ms=self._clock.wall())
                 raise_if_rejected(await self._replica.propose(command))
+
+    def build_contexts(self, request: DeployRequest) -> dict[ServiceId, tuple[str, ...]]:
+        """Return the digests of the contexts from which this node built the images of `request`."""
+        contexts = {}
+        for spec in request.specs:
+            if self.builder is not None and (image := image_of(spec)) and not is_run(spec):
+                build = self.builder.built_for(request.ticket, spec.project, image) or self.builder.latest(image)
+                if build is not None:
+                    contexts[spec.id] = build.contexts
+        return contexts
 
     async def complete(self, request: DeployRequest, reply: ChangeReply, began_at: float) -> list[str]:
         """Finish a committed deploy: wait until its local images are on a second node. Returns warnings."""

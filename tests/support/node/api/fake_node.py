@@ -323,6 +323,9 @@ class FakeControl(FakeBlobs):
     async def resume(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         return await self._change("resume", service, request, by)
 
+    async def rollback_project(self, project, request, *, by):
+        return await self._change("rollback", ServiceId(f"{project}/web"), request, by)
+
     async def rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ChangeReply:
         if request.revision == 99:
             raise ConflictError("there is no revision 99")

@@ -115,7 +115,7 @@ from consensus.state.commands.public_address import (
     RemoveZone,
     ReportZone,
 )
-from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
@@ -234,7 +234,8 @@ OF_SERVICES: list[Drawn] = [
     st.builds(ResumeService, service=SERVICES, **STAMP),
     st.builds(BeginMaintenance, service=SERVICES, message=TEXTS, **STAMP)
     | st.builds(EndMaintenance, service=SERVICES, **STAMP),
-    st.builds(RollbackService, service=SERVICES, to=REVISIONS, **STAMP),
+    st.builds(RollbackService, service=SERVICES, to=REVISIONS, **STAMP)
+    | st.builds(RollbackProject, project=SERVICES.map(lambda name: name.partition("/")[0]), release=REVISIONS, **STAMP),
     st.builds(RemoveService, service=SERVICES, **STAMP)
     | st.builds(
         RemoveServices,

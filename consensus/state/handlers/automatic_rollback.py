@@ -1,0 +1,69 @@
+"""Roll back a failed revision, together with the services of its release that follow it."""
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.handlers.deploy_jobs import end_jobs, settle_waiting
+from consensus.state.handlers.revisions import add_revision, set_stopped
+from consensus.state.handlers.secret_versions import restore_versions
+from consensus.state.postgres_queries import deploy_conflict
+from consensus.state.records import RevisionRecord, ServiceRecord
+from consensus.state.releases import follower_targets
+from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
+from orca.model.core_api_view import ServiceChange
+from orca.model.ids import SpecRevision, display_name
+from orca.model.units import WallMs
+
+
+def settle_rollout(state: ClusterState, record: ServiceRecord, at_ms: WallMs, *, is_removed: bool = False) -> None:
+    """Resume the rollouts that wait for `record`, or fail them and roll them back, if its own has finished."""
+    for failed in settle_waiting(state, record, at_ms, is_removed=is_removed):
+        auto_rollback(state, failed, failed.rollout.message, at_ms)
+
+
+def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
+    """Roll back to the last complete revision, if configured, because the current one failed with `message`.
+
+    A rollback that fails too is not rolled back again, and none returns to a volume that another service took over.
+    """
+    base = record.base
+    if base is None or record.rollout.is_way_back or not record.spec.deploy.auto_rollback:
+        return
+    if state.schema >= WRITERS_SCHEMA and writer_conflict(added_writers(state, [base.spec])):
+        return
+    roll_back_followers(state, record, base.revision, at_ms)
+    _return_to(state, record, base, f"revision {record.current.revision} failed: {message}", at_ms, is_stopped=False)
+
+
+def roll_back_followers(
+    state: ClusterState, record: ServiceRecord, to: SpecRevision, at_ms: WallMs
+) -> list[ServiceChange]:
+    """Take the followers of `record` along, before it returns to revision `to`. Those that are new are stopped."""
+    changes = []
+    for service, number in follower_targets(state, record, to).items():
+        follower = state.services[service]
+        if number is None:
+            end_jobs(state, follower, only_waiting=True)
+            changes.append(set_stopped(state, service, at_ms, is_stopped=True))
+        elif (target := follower.find(number)) is not None and not _endangers_data(state, target):
+            end_jobs(state, follower, only_waiting=True)
+            reason = f"revision {follower.current.revision} was deployed with {display_name(record.id)}, which failed"
+            changes.append(_return_to(state, follower, target, reason, at_ms, is_stopped=follower.is_stopped))
+    return changes
+
+
+def _endangers_data(state: ClusterState, target: RevisionRecord) -> bool:
+    return bool(writer_conflict(added_writers(state, [target.spec])) or deploy_conflict(state, [target.spec], []))
+
+
+def _return_to(
+    state: ClusterState, record: ServiceRecord, target: RevisionRecord, reason: str, at_ms: WallMs, *, is_stopped: bool
+) -> ServiceChange:
+    number, cause = SpecRevision(record.current.revision + 1), f"automatic rollback to {target.revision}"
+    new = replace(target, revision=number, at_ms=at_ms, cause=cause, actor="", note="")
+    change = add_revision(state, new, is_promoted=True, is_stopped=is_stopped)
+    restore_versions(state, record.current, new)
+    after = state.services[record.id]
+    rollout = replace(after.rollout, is_way_back=True, message=f"{reason}; rolled back to revision {target.revision}")
+    state.services[record.id] = replace(after, rollout=rollout)
+    return change

@@ -1,0 +1,50 @@
+"""Check the specs of a deploy or rollback against the rest of the state."""
+
+from collections.abc import Collection, Sequence
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import (
+    SpecEntry,
+)
+from consensus.state.handlers.results_and_validation import (
+    CommandRejected,
+)
+from consensus.state.postgres_queries import deploy_conflict
+from consensus.state.secret_pins import (
+    secret_names,
+)
+from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
+from orca.model.ids import SecretId, ServiceId, display_name
+from orca.model.secrets import find_secret, missing_secret
+from orca.model.spec import ServiceSpec
+
+
+def check_secrets(state: ClusterState, spec: ServiceSpec, carried: Collection[SecretId] = ()) -> None:
+    """Reject a spec that refers to a secret that neither exists nor is `carried`."""
+    for name in secret_names(spec):
+        if find_secret(spec.project, name, lambda one: one in state.secrets or one in carried) is None:
+            raise CommandRejected("invalid_spec", missing_secret(spec, name))
+
+
+def check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: list[ServiceId]) -> None:
+    """Reject `entries` that claim the route of a service that is not `leaving`."""
+    arriving = {entry.spec.id: entry.spec for entry in entries}
+    after = {name: record.spec for name, record in state.services.items() if name not in leaving} | arriving
+    taken: dict[object, ServiceId] = {}
+    for service, spec in after.items():
+        for route in spec.routes:
+            other = taken.setdefault(route.claim, service)
+            if other != service and (service in arriving or other in arriving):
+                where = f"{route.domain or 'any domain'}{route.path}"
+                raise CommandRejected(
+                    "conflict",
+                    f"{display_name(service)} and {display_name(other)} both route {where}; give one of them "
+                    "another domain or path",
+                )
+
+
+def check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: list[ServiceId]) -> None:
+    """Reject `specs` that would open data beside a service that is not `leaving`."""
+    added = added_writers(state, specs, leaving) if state.schema >= WRITERS_SCHEMA else ()
+    if reason := writer_conflict(added, {spec.id for spec in specs}) or deploy_conflict(state, specs, leaving):
+        raise CommandRejected("conflict", reason)
