@@ -24,6 +24,7 @@ LONGEST_FIRST = (
     "tests/process/daemon/test_wasm_guest_failures.py",
     "tests/process/node/runtime/test_docker_features.py",
     "tests/system/test_tutorial.py",
+    "tests/system/test_reference_apps.py",
     "tests/system/test_upgrade.py",
     "tests/system/chaos/test_chaos.py",
     "tests/system/network/",

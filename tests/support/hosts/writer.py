@@ -42,19 +42,24 @@ class Writer:
     def _put(self, host, path):
         return self._cluster.request(host, self._domain, path, "PUT", self._port)
 
+    def _send(self, host, row):
+        """Write `row` through `host`. Return the response, and whether it is an acknowledgement."""
+        response = self._put(host, f"/guests/{row}")
+        return response, response.status == 201
+
     def _write(self, host):
         while not self._stopping.is_set():
             number = next(self._numbers)
             row = f"{host.name}-{number}"
-            response = self._put(host, f"/guests/{row}")
-            if response.status == 201:
+            response, is_acknowledged = self._send(host, row)
+            if is_acknowledged:
                 self.acknowledged.append(row)
                 self._acknowledged_at.append(time.monotonic())
                 self._wall_times[row] = time.time()
                 self._last_acknowledged[host.name] = number
             else:
                 self._errors.append(f"{row}: {response.status} {response.text[:200]}")
-            self._stopping.wait(self._interval_s if response.status == 201 else INTERVAL_AFTER_ERROR_S)
+            self._stopping.wait(self._interval_s if is_acknowledged else INTERVAL_AFTER_ERROR_S)
 
     def wait_for_writes(self):
         """Wait until every live ingress host has acknowledged a write that was sent after this call."""
