@@ -35,7 +35,13 @@ from node.workloads.reconciler.events_and_effects import (
 from node.workloads.reconciler.exit_policy import depends_on_cause
 from node.workloads.reconciler.failure_handling import FailureHandler
 from node.workloads.reconciler.instance_listing_schedule import Listings
-from node.workloads.reconciler.replica_state import AllocationState, exit_event_of, is_other_run, mark_running
+from node.workloads.reconciler.replica_state import (
+    AllocationState,
+    exit_event_of,
+    is_earlier_exit,
+    is_other_run,
+    mark_running,
+)
 from node.workloads.reconciler.replica_table import ReplicaTable
 from orca.clock_rng_ids import Rng
 from orca.config import ReconcilerConfig
@@ -242,6 +248,8 @@ class Reconciler:
         replica.may_have_run = replica.may_have_run or before is None or replica.is_running
         if replica.is_running and not was_running and not replica.must_end:
             replica.next_try_at = None
+        elif replica.status is not None and replica.status.phase is Phase.BACKOFF and is_earlier_exit(before, instance):
+            replica.may_have_run = False  # the launch failed, and has been counted
         elif replica.has_exited and replica.may_have_run:
             self._failures.on_exit(replica, exit_event_of(replica))
 
@@ -414,6 +422,7 @@ class Reconciler:
             # The instance may exist and even run; the next listing will show.
             replica.is_unsure = True
             replica.is_prepared = False
+            replica.launched_at = self._table.now  # the length of the previous run must not reset the backoff again
             self._list(replica.kind)
         if event.is_missing and event.action in {Action.INSPECT, Action.EXPLAIN_EXIT, Action.STOP, Action.REMOVE}:
             self._failures.on_removed(replica)

@@ -468,3 +468,22 @@ def test_unchanged_status_is_not_reported_again() -> None:
         for effect in world.step(AssignmentsChanged(assignments=(make_assignment("a"),)))
         if isinstance(effect, StatusChanged)
     ]
+
+
+@pytest.mark.parametrize("exit_code", [0, 1])
+def test_failed_restarts_after_a_long_run_back_off_and_count_once(exit_code: int) -> None:
+    """On a full disk, the engine rejects each start and goes on listing the exit of the long run."""
+    world = running_world()
+    world.now += 600
+    world.exit(A, exit_code)
+    deliver_all(world)
+    for attempt, delay_s in enumerate((1, 2, 4, 8), start=2):
+        failed_at = world.now
+        world.end_action(A, error="no space left on device")
+        world.answer_list()
+        assert (world.statuses[A].restarts, world.statuses[A].reason) == (attempt, "no space left on device")
+        world.tick()
+        assert world.now - failed_at == pytest.approx(delay_s, rel=0.11)
+    assert kinds(world).count(EventKind.ALLOCATION_EXITED) == 1
+    world.settle()
+    assert world.statuses[A].phase is Phase.RUNNING
