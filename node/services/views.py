@@ -1,11 +1,12 @@
 """Build API views from desired and observed state. No I/O."""
 
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
 from consensus.postgres.health import postgres_view, reports_of
+from consensus.scheduler.global_services import expected_replicas
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.volume_queries import describe_losses
@@ -94,7 +95,7 @@ def service_view(
     statuses: Statuses,
     blocked: str,
     placed: Iterable[Allocation] | None = None,
-    alive: Container[NodeId] | None = None,
+    alive: Mapping[NodeId, NodeFacts] | None = None,
 ) -> ServiceView:
     """Return the view of a service and its replicas.
 
@@ -129,7 +130,7 @@ def service_view(
         image_digest=pin_of(spec).digest,
         image_volumes=pin_of(spec).volumes,
         revision=record.current.revision,
-        replicas=record.replicas,
+        replicas=expected_replicas(state, record, in_order, alive or {}),
         ready=gone + sum(one.is_ready or (is_job and one.phase is Phase.COMPLETED) for one in wanted),
         is_stopped=record.is_stopped,
         is_job=is_job,

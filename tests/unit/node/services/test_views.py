@@ -7,7 +7,7 @@ from orca.model.allocation import Phase
 from orca.model.core_api_view import NodeView, RolloutState, ServiceView
 from orca.model.ids import BlobDigest, singleton_lease
 from orca.model.lock_and_lease_view import LeaseView
-from orca.model.spec import RestartPolicy, RestartSpec, ServiceSpec, SingletonSpec, WasmModule
+from orca.model.spec import RestartPolicy, RestartSpec, ServiceMode, ServiceSpec, SingletonSpec, WasmModule
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
@@ -112,3 +112,17 @@ def test_node_lists_itself_first_and_then_other_live_nodes() -> None:
     assert [view.facts.name for view in views] == ["b", "a", "c"]
     assert [view.is_leader for view in views] == [False, False, True]
     assert views[1].started_at_ms is None, "only a node itself knows"
+
+
+def test_global_service_expects_a_replica_on_each_eligible_node() -> None:
+    def counts() -> tuple[int, int]:
+        shown = service_view(world.state, world.record(), world.statuses, "", alive=world.observed.nodes)
+        return shown.ready, shown.replicas
+
+    world = World(nodes=tuple(map(make_node, "abc")))
+    world.put(make_spec(mode=ServiceMode.GLOBAL))
+    assert counts() == (0, 3)
+    world.settle()
+    assert counts() == (3, 3)
+    world.report(world.copies()[0].id, Phase.BACKOFF)
+    assert counts() == (2, 3)
