@@ -42,6 +42,7 @@ from node.cluster.replication.state_feed import StateFeed
 from node.cluster.replication.state_staleness import Freshness
 from node.cluster.replication.voter_controller import VoterController
 from node.cluster.secrets import Secrets
+from node.cluster.store_monitor import monitor_store
 from node.core import request_to_command
 from node.core.callback_hooks import Hook
 from node.core.listen_addresses import join_host_port
@@ -66,6 +67,7 @@ class ClusterServices:
         self, context: NodeContext, log: FileLogStore, started: StartupTrust, facts: NodeFacts, stop: Callable[[], None]
     ) -> None:
         self._context = context
+        self._log_store = log
         node, clock, ids = context.identity.node, context.clock, context.ids
         self.addresses = NodeAddresses()
         self.changes = StateChanges(context.observed)
@@ -166,6 +168,9 @@ class ClusterServices:
             tasks={
                 "node registration": self._register,
                 "memory usage": partial(report_memory_usage, self.local_node),
+                "store monitor": lambda: monitor_store(
+                    self.local_node, self._context.events.retained, self._has_store_recovered
+                ),
                 "blob collection": partial(
                     self._context.blobs.run_garbage_collection,
                     lambda: request_to_command.referenced_blobs(self.replica.state),
@@ -226,6 +231,10 @@ class ClusterServices:
     def _stored(self) -> None:
         if not self.replica.outage:
             self.local_node.store_succeeded()
+
+    async def _has_store_recovered(self) -> bool:
+        """A sole voter has no outage to end, so without this check it would recover only at its next write."""
+        return not self.replica.outage and await self._log_store.has_space()
 
     def _peers_changed(self) -> None:
         if self.changes.is_live:
