@@ -23,7 +23,7 @@ from consensus.state.releases import Targets, project_targets, services_of
 from consensus.state.secret_pins import pins_of
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.model.core_api_view import RolloutState, ServiceChange
-from orca.model.ids import ServiceId, SpecRevision, StateRevision, display_name
+from orca.model.ids import SpecRevision, StateRevision, display_name
 
 _ALTERNATIVES = "deploy the earlier files, or roll back single services with `orca rollback SERVICE`"
 
@@ -136,9 +136,8 @@ def _check_restorable(state: ClusterState, revisions: Sequence[RevisionRecord]) 
 
 
 def _check_project_quota(state: ClusterState, running: Sequence[RevisionRecord], targets: Targets) -> None:
-    leaving: dict[ServiceId, None] = dict.fromkeys(targets)
     specs = {revision.spec.id: as_scaled(state.services[revision.spec.id], revision.spec) for revision in running}
-    check_quotas(state, leaving | specs)
+    check_quotas(state, {**dict.fromkeys(targets), **specs})
 
 
 def _restore(state: ClusterState, source: RevisionRecord, command: Change, *, is_stopped: bool) -> ServiceChange:
