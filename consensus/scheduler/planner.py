@@ -25,7 +25,7 @@ from consensus.scheduler.reconcile import ReconcileResult, leftovers, reconcile
 from consensus.scheduler.rollout_progress import evaluate_rollout
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.scheduler.upcoming_replicas import slots_to_announce
-from consensus.scheduler.volumes import volume_bounds
+from consensus.scheduler.volumes import bounds_after, volume_bounds
 from consensus.state.backup_queries import restore_hold
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate
@@ -39,7 +39,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId, service_id
 from orca.model.plan_view import PlacementPreview
 from orca.model.spec import ServiceSpec
-from orca.model.storage import local_volumes
+from orca.model.storage import local_volumes, volumes_of
 from orca.model.units import WallMs
 
 REASONS_SHOWN: Final = 10
@@ -357,7 +357,8 @@ def place_slots(
         if (one.template != revision.template or one.desired is DesiredStatus.STOPPED)
         and ((status := situation.statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES)
     ]
-    for chunk, bounds in _group_slots(situation, spec, pinned or {}, slots):
+    for chunk, allowed in _group_slots(situation, spec, pinned or {}, slots):
+        bounds = bounds_after(situation.state, spec, chunk[0], allowed, placed)
         nodes = choose_nodes(spec, fleet, len(chunk), bounds, outgoing)
         gpus = fleet.newest_gpus(record.id, len(nodes))
         for slot, node, devices in zip(chunk, nodes, gpus, strict=False):
@@ -398,7 +399,7 @@ def _group_slots(
     situation: SchedulingContext, spec: ServiceSpec, pinned: Mapping[int, NodeId], slots: Sequence[int]
 ) -> Iterable[tuple[Sequence[int], AllowedNodes | None]]:
     """Group slots that have the same allowed nodes, which is usually all of them."""
-    if slots and (pinned or local_volumes(spec) or situation.colocation.applies_to(spec)):
+    if slots and (pinned or volumes_of(spec) or situation.colocation.applies_to(spec)):
         # Lazily: where one replica of a group goes decides where the next one does.
         return (((slot,), _bounds(situation, spec, slot, pinned.get(slot))) for slot in slots)
     return [(slots, None)] if slots else []

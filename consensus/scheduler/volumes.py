@@ -2,31 +2,44 @@
 
 A replica on another node would start with an empty volume, which is worse than not starting. The state records where
 each slot wrote (`consensus.state.volume_queries`), even after its service is removed. If that data is lost, no node is
-feasible until the user restores it or accepts an empty volume.
+feasible until the user restores it or accepts an empty volume. An additional replica gets its data according to
+`consensus.state.volume_sharing`.
 
 A replica that a move has stopped starts again even on a cordoned or draining node: otherwise a failed move would leave
 it down.
 """
+
+from collections.abc import Sequence
 
 from consensus.scheduler.feasible import AllowedNodes
 from consensus.state.cluster import ClusterState
 from consensus.state.postgres_queries import replicating_service
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_queries import data_nodes
-from orca.model.allocation import DesiredStatus
+from consensus.state.volume_sharing import Sharing, common_volumes, homes_of, is_split, main_node, sharing_of
+from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.job_derivation import is_run
 from orca.model.spec import ContainerImage, ServiceSpec
-from orca.model.storage import Volume, VolumeKind, local_volumes
+from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes, written_volumes
+from orca.model.volume_use import is_database_volume, uses_replica_number
 
 
 def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedNodes | None:
     """Return the nodes that have the data of replica `slot` of `spec`, or None if it may start anywhere."""
     if state.postgres and (owner := replicating_service(state, [one.id for one in local_volumes(spec, slot)])):
         return _member_bounds(state, owner, spec, slot)
+    for volume in _new_volumes(state, spec, slot) if slot else ():
+        if sharing_of(state, spec, volume) is Sharing.EXCLUSIVE:
+            return AllowedNodes(frozenset(), f"cannot run a second server for the database in volume {volume.label}")
     allowed: frozenset[NodeId] | None = None
     reasons = []
-    barred: dict[NodeId, str] = {}
+    barred = {
+        home.node: f"has the database of another replica (volume {volume.label})"
+        for volume in _new_volumes(state, spec, slot)
+        if _needs_own_node(spec, volume)
+        for home in homes_of(state, spec, volume)
+    }
     for volume in local_volumes(spec, slot):
         record = state.volumes.get(volume.id)
         lost = frozenset(() if record is None else record.lost)
@@ -35,7 +48,7 @@ def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedN
         elif record is None:
             nodes = _untracked_nodes(state, spec, slot, volume)
         else:
-            nodes = data_nodes(state, spec, slot, volume)
+            nodes = _tracked_nodes(state, spec, slot, volume)
         barred |= {node: f"{why} (volume {volume.label})" for node, why in barred_nodes(state, volume.id).items()}
         if nodes:
             nodes -= lost
@@ -49,6 +62,50 @@ def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedN
     if excluded := sorted(candidates & barred.keys() & state.nodes.keys()):
         reason = f"cannot open the data: {state.nodes[excluded[0]].name} {barred[excluded[0]]}"
     return AllowedNodes(candidates.difference(barred), reason, is_restart)
+
+
+def bounds_after(
+    state: ClusterState, spec: ServiceSpec, slot: int, bounds: AllowedNodes | None, placed: Sequence[Allocation]
+) -> AllowedNodes | None:
+    """Narrow `bounds` by the replicas that the same plan has `placed`, whose homes the state does not have yet."""
+    if not placed or not pinned_volumes(spec):
+        return bounds
+    new_volumes = _new_volumes(state, spec, slot)
+    nodes = frozenset(state.nodes) if bounds is None else bounds.nodes
+    for volume in common_volumes(state, spec):
+        if volume in new_volumes and (bounds is None or len(nodes) > 1):
+            first = frozenset({placed[0].node})
+            reason = f"does not have the data of volume {volume.label}: {_describe_location(state, first)}"
+            return AllowedNodes(first if bounds is None else first & nodes, reason)
+    if any(_needs_own_node(spec, volume) for volume in new_volumes) and nodes:
+        return AllowedNodes(nodes - {other.node for other in placed}, "has the database of another replica")
+    return bounds
+
+
+def _new_volumes(state: ClusterState, spec: ServiceSpec, slot: int) -> list[Volume]:
+    """Return the named volumes and binds to which replica `slot` has no recorded writes."""
+    if spec.is_global or spec.postgres is not None:
+        return []
+    return [
+        volume
+        for volume in written_volumes(spec, slot)
+        if volume.kind is not VolumeKind.IMAGE and all(home.slot != slot for home in homes_of(state, spec, volume))
+    ]
+
+
+def _needs_own_node(spec: ServiceSpec, volume: Volume) -> bool:
+    """A server that knows its replica number may use a subdirectory of its own."""
+    return is_database_volume(spec, volume) and not (spec.is_job or volume.mount.shared or uses_replica_number(spec))
+
+
+def _tracked_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: Volume) -> frozenset[NodeId]:
+    """Locate a recorded volume. A replica returns to its own copy; a new one joins the main copy if it is shared."""
+    nodes, record = data_nodes(state, spec, slot, volume), state.volumes[volume.id]
+    if len(nodes) > 1 and is_split(state, record):
+        return frozenset({main_node(record)})
+    if not nodes and record.homes and sharing_of(state, spec, volume) is Sharing.COMMON:
+        return frozenset({homes_of(state, spec, volume)[0].node})
+    return nodes
 
 
 def _member_bounds(state: ClusterState, owner: ServiceId, spec: ServiceSpec, slot: int) -> AllowedNodes:

@@ -31,8 +31,8 @@ class Loss(msgspec.Struct, frozen=True):
 def data_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: Volume) -> frozenset[NodeId]:
     """Return the nodes where replica `slot` expects `volume`, including lost ones; empty if it may start anywhere.
 
-    A replica returns to where it wrote. An additional replica of a writer gets its own data. Any other replica joins
-    the services that already write to the volume, or goes to a reserved node.
+    A replica returns to where it wrote. An additional replica of a writer expects nothing until it is placed. Any
+    other replica joins the services that already write to the volume, or goes to a reserved node.
     """
     record = state.volumes.get(volume.id)
     if record is None:

@@ -74,6 +74,8 @@ def _notes(volume: VolumeView) -> list[str]:
         notes.append(progress_text(volume.move))
     if volume.standby is not None and volume.standby.failure:
         notes.append(f"the last standby refresh failed: {volume.standby.failure}")
+    if volume.split:
+        notes.append(f"it {volume.split}")
     return notes
 
 
@@ -95,8 +97,14 @@ def leftover_lines(volume: VolumeView) -> list[str]:
     return list(dict.fromkeys(lines))
 
 
-def removal_line(volume: VolumeView, saved: Sequence[SavedVolumeView], *, is_set_aside: bool) -> str:
+def removal_line(
+    volume: VolumeView, saved: Sequence[SavedVolumeView], *, is_set_aside: bool, source: str | None = None
+) -> str:
     """Describe what `orca volume rm` is about to do, and the last backup. `saved` are the scheduled backups."""
+    if source is not None:
+        if volume.path or volume.docker_name:
+            return f"This forgets the copy of volume {volume.id} on {source}; its files stay there."
+        return f"This deletes the copy of volume {volume.id} on {source}, including files that no other copy has."
     nodes = ", ".join(one.node_name for one in volume.locations) or "every node"
     if is_set_aside:
         places = ", ".join(f"{one.path} on {one.node_name}" for one in volume.leftovers if one.path)

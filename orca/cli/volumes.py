@@ -18,7 +18,7 @@ REMOVAL_TIMEOUT: Final = "1m"
 _OPTIONS: Final = {
     "ls": ("--orphans",),
     "inspect": (),
-    "rm": ("--set-aside", "--yes", "--timeout"),
+    "rm": ("--from", "--set-aside", "--yes", "--timeout"),
     "move": ("--to", "--from", "--cancel", "--detach", "--timeout"),
     "standby": ("--to", "--from", "--every", "--max-pause", "--off", "--detach", "--timeout"),
     "promote": ("--from", "--detach", "--timeout"),
@@ -33,7 +33,12 @@ _USAGE: Final = "ls | inspect NAME... | rm NAME... | move NAME | standby NAME | 
     option("--set-aside", is_flag=True, help="rm: delete only the data that former owners have set aside."),
     option("--yes", "-y", is_flag=True, help="rm: do not prompt for confirmation in a terminal."),
     option("--to", metavar="NODE", shell_complete=complete_member, help="move, standby: the node that gets the data."),
-    option("--from", metavar="NODE", shell_complete=complete_member, help="The volume's node, if several have one."),
+    option(
+        "--from",
+        metavar="NODE",
+        shell_complete=complete_member,
+        help="The volume's node, if several have one; rm deletes only its copy.",
+    ),
     option("--cancel", is_flag=True, help="move: cancel it before the target owns the volume."),
     option("--every", metavar="DURATION", help="standby: time between refreshes (default: 5m)."),
     option("--max-pause", metavar="DURATION", help="standby: longest pause of the writers (default: 30s)."),
@@ -57,7 +62,7 @@ async def volume_command(session: Session, words: tuple[str, ...], **values: Any
             return await _show(client, console, names, only_orphans=values["orphans"])
         volumes = [await find_volume(client, name) for name in dict.fromkeys(names)]
         if action == "rm" and not values["yes"]:
-            await _confirm_removal(client, console, volumes, is_set_aside=values["set_aside"])
+            await _confirm_removal(client, console, volumes, is_set_aside=values["set_aside"], source=values["from"])
         change = {"rm": _remove, "move": _move, "standby": _standby, "promote": _promote}[action]
         return max([await change(client, console, volume, values) for volume in volumes])
 
@@ -78,6 +83,8 @@ def _check_usage(words: tuple[str, ...], values: dict[str, Any]) -> tuple[str, l
             raise InvalidRequestError(
                 f"{flag} does not apply to `{f'orca volume {action} {alone}'.strip()}`; remove it"
             )
+    if values["from"] == "":
+        raise InvalidRequestError("--from needs the name of a node")
     if action == "move" and not alone and not values["to"]:
         raise InvalidRequestError("orca volume move needs a target: --to NODE")
     values["timeout"] = values["timeout"] or (REMOVAL_TIMEOUT if action == "rm" else TIMEOUT)
@@ -127,7 +134,7 @@ def _report(console: "Console", reply: "VolumeChangeReply", volume: "VolumeView 
 
 
 async def _confirm_removal(
-    client: "NodeClient", console: "Console", volumes: "list[VolumeView]", *, is_set_aside: bool
+    client: "NodeClient", console: "Console", volumes: "list[VolumeView]", *, is_set_aside: bool, source: str | None
 ) -> None:
     """Prompt if a user is there to respond. Raises InvalidRequestError unless they agree."""
     import sys
@@ -140,14 +147,14 @@ async def _confirm_removal(
     from orca.errors import InvalidRequestError, OrcaError
 
     # The node rejects a volume that is in use, and says why.
-    volumes = [one for one in volumes if is_set_aside or one.is_orphan]
+    volumes = [one for one in volumes if is_set_aside or source or one.is_orphan]
     if not volumes or not sys.stdin.isatty() or not console.err.isatty() or console.as_json:
         return
     saved: tuple[SavedVolumeView, ...] = ()
     with suppress(OrcaError):  # a token that is limited to projects cannot list backups
         saved = (await client.about_backups.list()).volumes
     for volume in volumes:
-        console.problem(clean(removal_line(volume, saved, is_set_aside=is_set_aside)), "yellow")
+        console.problem(clean(removal_line(volume, saved, is_set_aside=is_set_aside, source=source)), "yellow")
     console.err.write("Continue? [y/N] ")
     console.err.flush()
     answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
@@ -160,13 +167,17 @@ async def _remove(client: "NodeClient", console: "Console", volume: "VolumeView"
     from orca.commands.volumes import is_cleaned_up, wait_for_volume
     from orca.errors import OrcaError
 
-    reply = await client.about_volumes.remove(volume.project, volume.name, is_set_aside=values["set_aside"])
+    reply = await client.about_volumes.remove(
+        volume.project, volume.name, is_set_aside=values["set_aside"], source=values["from"]
+    )
     left = (
         None if reply.volume is None else await wait_for_volume(client, reply.volume, is_cleaned_up, values["timeout"])
     )
     if left is not None and not all(one.path for one in left.leftovers):
         raise OrcaError(f"volume {volume.id} is not deleted yet: {'; '.join(leftover_lines(left))}")
     what = "deleted the set-aside data of" if values["set_aside"] else "forgot" if reply.warnings else "removed"
+    if values["from"] is not None:
+        what += f" the copy on {values['from']} of"
     return _report(console, reply, left, f"{what} volume {volume.id}")
 
 

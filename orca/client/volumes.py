@@ -50,9 +50,11 @@ class VolumeCalls:
         )
         return decoded(response.body, VolumeChangeReply, f"POST {target}")
 
-    async def remove(self, project: ProjectName, volume: str, *, is_set_aside: bool = False) -> VolumeChangeReply:
-        """Remove a volume, or only its data that former owners have set aside."""
-        query = (("set_aside", is_set_aside or None), ("request_id", self._new_request_id()))
+    async def remove(
+        self, project: ProjectName, volume: str, *, is_set_aside: bool = False, source: str | None = None
+    ) -> VolumeChangeReply:
+        """Remove a volume, only its copy on node `source`, or only its data that former owners have set aside."""
+        query = (("set_aside", is_set_aside or None), ("source", source), ("request_id", self._new_request_id()))
         target = target_of(_path(project, volume), query)
         response = await self._caller.call("DELETE", target, is_write=True)
         return decoded(response.body, VolumeChangeReply, f"DELETE {target}")

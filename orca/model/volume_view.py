@@ -142,6 +142,8 @@ class VolumeView(_View, frozen=True, kw_only=True):
     move: VolumeMoveView | None = None
     standby: StandbyView | None = None
     leftovers: tuple[LeftoverView, ...] = ()
+    split: str = ""
+    """Set if replicas that should see the same files have separate copies. It names them, and the fix."""
 
     @property
     def id(self) -> str:

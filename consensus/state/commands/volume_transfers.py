@@ -57,11 +57,17 @@ class PromoteStandby(_VolumeChange, frozen=True, kw_only=True, tag="promote_stan
 
 
 class RemoveVolume(_VolumeChange, frozen=True, kw_only=True, tag="remove_volume"):
-    """Delete the volume's data on `nodes` and forget it, or with `is_set_aside` delete only what was set aside."""
+    """Delete the volume's data on `nodes` and forget it, or with `is_set_aside` delete only what was set aside.
+
+    With `copy_on`, only that node's copy is deleted, and the volume lives on in the others.
+    """
+
+    fields_since: ClassVar[dict[str, int]] = {"copy_on": 4}
 
     removal: str
     nodes: tuple[NodeId, ...] = ()
     is_set_aside: bool = False
+    copy_on: NodeId | None = None
 
 
 class ReportMoveProgress(_Report, frozen=True, kw_only=True, tag="report_move_progress"):

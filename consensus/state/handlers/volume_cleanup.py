@@ -17,12 +17,14 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     touch_plans,
 )
-from consensus.state.postgres_queries import replicating_service
+from consensus.state.handlers.volumes import forget_copy
+from consensus.state.postgres_queries import replicating_service, transfer_conflict
 from consensus.state.transfer_queries import active_moves, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
-from consensus.state.volume_groups import outermost, owners, reference
+from consensus.state.volume_groups import allocations_using, outermost, owners, reference
 from consensus.state.volume_links import removal_conflict
 from consensus.state.volume_queries import IDENTITY_SCHEMA
+from consensus.state.volume_records import VolumeRecord
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
 from orca.model.storage import volumes_of
@@ -38,6 +40,8 @@ def apply_cleanup(state: ClusterState, at: StateRevision, command: CleanupComman
         _report(state, command)
     elif command.is_set_aside:
         _remove_set_aside(state, command)
+    elif command.copy_on is not None:
+        _remove_copy(state, command, command.copy_on)
     else:
         _remove(state, command)
     touch_plans(state, at)
@@ -50,7 +54,7 @@ def check_transfer_id(state: ClusterState, name: str) -> None:
         raise CommandRejected("invalid_request", f"invalid transfer ID {name[:80]!r}: use letters and digits")
     if name in state.volume_moves or name in state.standbys:
         raise CommandRejected("conflict", f"transfer ID {name} is in use")
-    check_capacity("old copies of volumes", len(state.leftovers), LEFTOVERS_MAX, "run `orca volume rm --set-aside`")
+    check_capacity("old copies of volumes", len(state.leftovers), LEFTOVERS_MAX, "see `orca volume ls`")
 
 
 def add_leftovers(
@@ -100,6 +104,43 @@ def _remove(state: ClusterState, command: RemoveVolume) -> None:
     if not volume.path and not volume.engine_name:  # Orca did not create the others
         for node in (*command.nodes, *owners(record)):
             add_leftovers(state, command.removal, (volume,), node, Cleanup.DELETE, command.at_ms)
+
+
+def _remove_copy(state: ClusterState, command: RemoveVolume, node: NodeId) -> None:
+    check_text("the volume", command.volume, length_max=TEXT_MAX)
+    check_transfer_id(state, command.removal)
+    record = state.volumes.get(command.volume)
+    if record is None or node not in owners(record):
+        raise CommandRejected("not_found", f"volume {command.volume} has no copy on that node")
+    if conflict := _copy_conflict(state, record, node):
+        raise CommandRejected("conflict", conflict)
+    forget_copy(state, record, node, command.at_ms)
+    if not record.path and not record.engine_name:
+        add_leftovers(state, command.removal, (reference(record),), node, Cleanup.DELETE, command.at_ms)
+
+
+def _copy_conflict(state: ClusterState, record: VolumeRecord, node: NodeId) -> str:
+    """Return why the copy on `node` must stay; empty if it may be removed."""
+    if conflict := transfer_conflict(state, (record.id,)) or removal_conflict(state, record.id):
+        return conflict
+    if all(other == node or other in record.lost for other in owners(record)):
+        return f"no other node has an intact copy of volume {record.id}"
+    if active_moves(state, (record.id,)):
+        return f"volume {record.id} is being moved; wait for the move or cancel it"
+    if standbys := standbys_of(state, (record.id,), node):
+        command = f"orca volume standby {record.id} --from {standbys[0].source_name} --off"
+        return f"that copy of volume {record.id} has a standby; remove it first: `{command}`"
+    for allocation in sorted(allocations_using(state, node, (record.id,)), key=lambda user: (user.slot, user.id)):
+        service = state.services.get(allocation.service)
+        has_finished = service is not None and any(result.slot == allocation.slot for result in service.results)
+        if allocation.desired is DesiredStatus.RUNNING and not has_finished:
+            name = display_name(allocation.service)
+            command = f"orca scale {name}={allocation.slot}" if allocation.slot else f"orca stop {name}"
+            return (
+                f"{name}.{allocation.slot + 1} uses that copy of volume {record.id}; run `{command}` first, and undo "
+                "that afterwards"
+            )
+    return ""
 
 
 def _remove_replicated(state: ClusterState, service: ServiceId, command: RemoveVolume) -> None:

@@ -97,6 +97,13 @@ def hand_over(
     _resume(state, blocked, at_ms)
 
 
+def forget_copy(state: ClusterState, record: VolumeRecord, node: NodeId, at_ms: WallMs) -> None:
+    """Forget the copy on `node`, and resume the services that waited for it."""
+    blocked = _blocked(state)
+    _store(state, _without_node(record, node))
+    _resume(state, blocked, at_ms)
+
+
 def _rehomed(record: VolumeRecord, source: NodeId, target: NodeId) -> VolumeRecord:
     homes = (replace(one, node=target) if one.node == source else one for one in record.homes)
     return replace(_without_node(record, source), homes=tuple(homes))

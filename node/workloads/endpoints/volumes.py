@@ -11,7 +11,7 @@ from node.api.query_param_types import ReadQuery, RemoveQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.workloads.storage.volume_inventory import InventoryRequest
 from node.workloads.storage.volume_operations import VolumeOperations
-from orca.errors import AmbiguousNameError, UpgradePendingError
+from orca.errors import AmbiguousNameError, InvalidRequestError, UpgradePendingError
 from orca.model.volume_view import MoveRequest, StandbyRequest, VolumeChangeReply, VolumeRequest, VolumesReply
 
 _VARIABLES: Final = {"project": "the volume's project", "name": "the volume's name, as `GET /v1/volumes` lists it"}
@@ -29,6 +29,7 @@ class RemoveVolumeQuery(RemoveQuery, frozen=True, kw_only=True):
     """Query parameters of `DELETE /v1/volumes/{project}/{name}`."""
 
     set_aside: Annotated[bool, Meta(description="delete only the data that former owners have set aside")] = False
+    source: Annotated[str | None, Meta(description="delete only the copy on this node, if several have one")] = None
 
 
 def _action(path: str, action: str, summary: str, request: type[msgspec.Struct]) -> route:
@@ -83,6 +84,12 @@ class VolumeAdminEndpoints:
     )
     async def remove_volume(self, call: Call[RemoveVolumeQuery, NoBody]) -> VolumeChangeReply:
         query = call.query
+        if query.source is not None:
+            if query.set_aside:
+                raise InvalidRequestError(
+                    "a node (--from) cannot be chosen for data that was set aside; remove one option"
+                )
+            return await self.volumes.remove_copy(_volume(call), query.source, query.request_id, call.author)
         return await self.volumes.remove(_volume(call), query.request_id, call.author, is_set_aside=query.set_aside)
 
     @_action("move", "move_volume", "Start moving a volume and its replicas to another node", MoveRequest)

@@ -15,6 +15,7 @@ from node.workloads.images.wait_for_schema import wait_for_schema
 from node.workloads.storage.bind_path_inspection import Findings
 from node.workloads.storage.bind_planner import StoragePlan, bind_paths, plan_storage
 from node.workloads.storage.external_volume_planner import plan_links, survey_keys, without_exact_names
+from node.workloads.storage.scaling_checks import review_scaling
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, UpgradePendingError
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name
@@ -73,7 +74,10 @@ class StorageService:
     async def reserve(self, plan: StoragePlan) -> None:
         """Commit the nodes that `plan` chose. Raises ConflictError if an external volume is missing."""
         if plan.missing:
-            hint = "create it with `docker volume create`, or remove `external`"
+            hint = (
+                "check its name with `docker volume ls`, and that the node that has it is up; only for a service that "
+                "should start without data, create it with `docker volume create`"
+            )
             raise ConflictError(f"{'; '.join(plan.missing)}; nothing was changed", hint=hint)
         if plan.reservations:
             command = ReserveVolumes(at_ms=self._clock.wall(), reservations=plan.reservations)
@@ -92,6 +96,13 @@ class StorageService:
                 )
                 state.volumes[volume.id] = replace(record, locations=tuple(seen))
         return state
+
+    def prepare_scale(self, service: ServiceId, replicas: int) -> tuple[str, ...]:
+        """Return warnings for a new replica count. Raises ConflictError if the added replicas would lack their data."""
+        record = self._replica.state.services.get(service)
+        if record is None or record.spec.singleton is not None:
+            return ()
+        return review_scaling(self._replica.state, record.spec, record.spec.replicas, replicas)
 
     async def prepare_start(self, service: ServiceId) -> tuple[str, ...]:
         """Return warnings for a start. Raises ConflictError if no replica has its data."""

@@ -12,8 +12,17 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
 from consensus.state.host_ties import home_of
 from consensus.state.volume_queries import data_nodes, describe_losses
+from consensus.state.volume_sharing import Sharing, sharing_of
 from node.runtime.bind_source_inspection import PathInfo, PathKind
 from node.workloads.storage.bind_path_inspection import Findings
+from node.workloads.storage.mount_changes import (
+    check_replacements,
+    check_unpinning,
+    disposed_volumes,
+    previous_volumes,
+    without_false_sharing,
+)
+from node.workloads.storage.scaling_checks import review_scaling
 from orca.errors import ConflictError
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, display_name
@@ -46,21 +55,25 @@ class StoragePlan(msgspec.Struct, frozen=True, kw_only=True):
 
 def bind_paths(specs: Iterable[ServiceSpec]) -> list[str]:
     """Return the host paths that `plan_storage` needs findings for."""
-    return sorted({one.path for spec in specs for one in local_volumes(spec) if one.path})
+    return sorted({one.path for spec in specs for one in volumes_of(spec) if one.path and one.mount.is_data})
 
 
 def plan_storage(
     state: ClusterState, fleet: NodeTable, specs: Sequence[ServiceSpec], findings: Findings, here: NodeId
 ) -> StoragePlan:
     """Plan a deploy that node `here` received. Raises ConflictError if it would cut a service off from its data."""
-    specs = tuple(_normalize(spec, findings) for spec in specs)
+    corrected = [without_false_sharing(state, _normalize(spec, findings)) for spec in specs]
+    specs = tuple(spec for spec, _ in corrected)
     binds = _BindPlacement(state, fleet, findings, here)
     after = [*(one.spec for one in state.services.values() if not is_run(one.spec)), *specs]
     groups = {name: find_groups(one for one in after if one.project == name) for name in {one.project for one in specs}}
     for spec in sorted(specs, key=lambda one: not pinned_volumes(one)):  # writers choose first
         _check_placement(state, fleet, spec)
         binds.place(spec, groups[spec.project].get(spec.id, (spec,)))
+        check_unpinning(state, spec, findings, [site.id for site in fleet.sites if not check_static_fit(spec, site)])
+        check_replacements(state, spec, findings, binds.chosen)
     warnings = [*binds.warnings, *(text for spec in specs for text in _warnings(state, spec))]
+    warnings += [text for _, corrections in corrected for text in corrections]
     return StoragePlan(specs=specs, reservations=binds.changes(), warnings=tuple(dict.fromkeys(warnings)))
 
 
@@ -105,19 +118,8 @@ def _check_placement(state: ClusterState, fleet: NodeTable, spec: ServiceSpec) -
             raise ConflictError(
                 f"{display_name(spec.id)} has volume {kept[0].label} on {site.facts.name}, which {refused.reason}; "
                 "nothing was changed",
-                hint="let the service run on that node, or declare the mount shared if other nodes have the same files",
+                hint=f"let the service run on that node, or first run `orca volume move {kept[0].id} --to NODE`",
             )
-
-
-def _previous_volumes(state: ClusterState, spec: ServiceSpec) -> dict[str, Volume]:
-    """Return, by mount target, the volumes that the deployed revision used and `spec` no longer mounts."""
-    record = state.services.get(spec.id)
-    kept = {one.id for one in volumes_of(spec)}
-    return {
-        one.mount.target: one
-        for one in (() if record is None else pinned_volumes(record.spec))
-        if one.id not in kept and one.id in state.volumes
-    }
 
 
 def _warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
@@ -129,10 +131,12 @@ def _warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     if written_volumes(spec) and not needs_exclusive_data(spec):
         yield f"{name} is set to start new replicas before old ones stop, so both write to its data concurrently"
     shipped = {one.target for one in spec.mounts if one.content}
-    for target, old in _previous_volumes(state, spec).items():
+    for target, old in previous_volumes(state, spec).items():
         if target not in shipped:
             yield f"{name} no longer mounts volume {old.label} at {target}; that data is kept, but not copied"
-    yield from scale_warnings(spec, 1 if record is None else _replicas_max(record.spec), _replicas_max(spec))
+    for volume in disposed_volumes(state, spec):
+        yield f"volume {volume.label} no longer counts as data: {name} may start on another node, where it is empty"
+    yield from review_scaling(state, spec, 1 if record is None else _replicas_max(record.spec), _replicas_max(spec))
 
 
 def _replicas_max(spec: ServiceSpec) -> int:
@@ -147,13 +151,13 @@ class _BindPlacement:
         self._fleet = fleet
         self._findings = findings
         self._here = here
-        self._chosen: dict[str, Reservation] = {}
+        self.chosen: dict[str, Reservation] = {}
         self._nodes_by_path: dict[str, set[NodeId]] = {}
         self.warnings: list[str] = []
 
     def changes(self) -> tuple[Reservation, ...]:
         """Return the reservations that differ from the state."""
-        return tuple(one for one in self._chosen.values() if set(one.nodes) != self._reserved(one.volume))
+        return tuple(one for one in self.chosen.values() if set(one.nodes) != self._reserved(one.volume))
 
     def _reserved(self, volume: str) -> set[NodeId]:
         record = self._state.volumes.get(volume)
@@ -176,11 +180,11 @@ class _BindPlacement:
                 nodes = sorted(data_nodes(self._state, spec, 0, volume))
                 self._check_still_there(volume, nodes)
             elif volume.path:
-                if volume.id not in self._chosen or not self._chosen[volume.id].nodes:
+                if volume.id not in self.chosen or not self.chosen[volume.id].nodes:
                     chosen = tuple(self._choose(spec, volume, allowed))
-                    self._chosen[volume.id] = Reservation(volume=volume.id, path=volume.path, nodes=chosen)
+                    self.chosen[volume.id] = Reservation(volume=volume.id, path=volume.path, nodes=chosen)
                     self._nodes_by_path.setdefault(volume.path, set()).update(chosen)
-                nodes = self._chosen[volume.id].nodes
+                nodes = self.chosen[volume.id].nodes
             allowed = [node for node in allowed if node in nodes] or allowed
 
     def _group_nodes(self, group: Group) -> Iterator[Sequence[NodeId]]:
@@ -188,7 +192,7 @@ class _BindPlacement:
         volumes = [(spec, volume) for spec in group for volume in local_volumes(spec)]
         yield from (sorted(data_nodes(self._state, spec, 0, one)) for spec, one in volumes if self._has_homes(one))
         yield [site.id for site in self._fleet.sites if not any(check_static_fit(spec, site) for spec in group)]
-        yield from (self._chosen[one.id].nodes for _, one in volumes if one.id in self._chosen)
+        yield from (self.chosen[one.id].nodes for _, one in volumes if one.id in self.chosen)
         yield from (self._populated(one) for _, one in volumes if one.path)
         yield from ([node for node in self._findings if self._info(node, one).exists] for _, one in volumes)
 
@@ -220,12 +224,12 @@ class _BindPlacement:
             return [] if is_everywhere and not self._reserved(volume.id) else sorted({*nodes, *populated})
         if spec.is_global:
             return existing
-        if spec.replicas <= 1:
+        if spec.replicas <= 1 or sharing_of(self._state, spec, volume) is not Sharing.SEPARATE:
             nodes = nodes[:1]
         if others := [node for node in populated if node not in nodes]:
             self.warnings.append(
                 f"{display_name(spec.id)} uses {volume.path} on {self._names(nodes)}, not the files at that path on "
-                f"{self._names(others)}; if it is one network file system, declare the mount shared"
+                f"{self._names(others)}; only if they all mount one network file system, declare the mount shared"
             )
         return nodes
 
@@ -237,13 +241,11 @@ class _BindPlacement:
         replaced = [
             one.source for one in (record.spec.mounts if record else ()) if one.content and one.target == target
         ]
-        if (old := _previous_volumes(self._state, spec).get(target)) is not None:
-            replaced.append(f"volume {old.label}")
         if replaced:
             raise ConflictError(
                 f"{name} has {replaced[0]} at {target}, and this deploy would replace it with {volume.path}, "
                 "which does not exist; nothing was changed",
-                hint=f"correct the path, or create {volume.path} on a node yourself to confirm",
+                hint=f"correct the path, or put the files at {volume.path} first",
             )
         nodes = allowed if spec.is_global else allowed[:1]
         text = f"{volume.path} does not exist; it will be created as an empty directory on {self._names(nodes)}"

@@ -21,6 +21,8 @@ from consensus.state.transfer_records import StandbyRecord
 from consensus.state.volume_groups import VolumeGroup, added_volumes, group_of, owners
 from consensus.state.volume_links import move_conflict, removal_conflict
 from consensus.state.volume_queries import STORAGE_SCHEMA
+from consensus.state.volume_records import VolumeRecord
+from consensus.state.volume_sharing import Sharing, holder_name, sharing_of
 from node.cluster.node_admin_and_placement import find_node
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
@@ -32,6 +34,7 @@ from orca.errors import ConflictError, InvalidRequestError, NotFoundError, Upgra
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import RuntimeKind
+from orca.model.storage import pinned_volumes
 from orca.model.volume_view import (
     STANDBY_INTERVAL_S,
     STANDBY_PAUSE_MAX_S,
@@ -213,6 +216,8 @@ class VolumeOperations:
         view = self._view(volume, found)
         if view is None:
             raise self._not_found(volume)
+        if not is_set_aside and view.split:
+            raise ConflictError(f"volume {volume} is in use, and {view.split}")
         if not is_set_aside and (conflict := removal_conflict(self._context.state, volume)):
             raise ConflictError(conflict)
         is_own = not view.path and not view.docker_name
@@ -233,6 +238,54 @@ class VolumeOperations:
         places = ", ".join(one.node_name for one in view.locations) or "its node"
         kept = f"{view.path or f'Docker volume {view.docker_name}'} was not created by Orca and stays on {places}"
         return self._reply(volume, () if is_own or is_set_aside else (kept,))
+
+    async def remove_copy(
+        self, volume: str, source: str, request_id: RequestId | None, by: Author
+    ) -> VolumeChangeReply:
+        """Remove the copy on node `source` of a volume that several nodes have."""
+        if await self._is_repeat(request_id):
+            return self._reply(volume)
+        if lag := await wait_for_schema(self._context.replica, RemoveVolume.fields_since["copy_on"]):
+            raise UpgradePendingError(f"a single copy can be removed only once every node is upgraded; {lag}")
+        found = await self._inventory.collect(InventoryRequest(volume=volume))
+        record = self._context.state.volumes.get(volume)
+        if record is None:
+            raise self._not_found(volume)
+        names = {node: holder_name(self._context.state, record, node) for node in owners(record)}
+        matches = [node for node, name in names.items() if source in {node, name}]
+        if not matches:
+            raise NotFoundError(
+                f"volume {volume} is not on {source[:80]!r}; it is on {', '.join(names.values()) or 'no node'}"
+            )
+        if len(matches) > 1:
+            raise ConflictError(f"several nodes had the name {source}", hint=f"use an ID: {', '.join(matches)}")
+        self._check_spare(record, matches[0], found)
+        stamp = self._proposer.stamp(by, request_id)
+        await self._proposer.commit(
+            RemoveVolume(**stamp, volume=volume, removal=self._context.ids.fresh(), copy_on=matches[0])
+        )
+        foreign = record.path or record.engine_name
+        return self._reply(volume, (f"{foreign} was not created by Orca and stays on {source}",) if foreign else ())
+
+    def _check_spare(self, record: VolumeRecord, node: NodeId, found: Inventory) -> None:
+        """Raise ConflictError unless another node has just shown its copy, and the replicas can use that instead."""
+        state = self._context.state
+        copies = {owner: found[owner][record.id] for owner in owners(record) if record.id in found.get(owner, ())}
+        if all(owner == node or copy.is_lost for owner, copy in copies.items()):
+            raise ConflictError(f"no other node that responds has an intact copy of volume {record.id}")
+        if node in copies and copies[node].containers:
+            raise ConflictError(f"that copy of volume {record.id} is in use by container {copies[node].containers[0]}")
+        for home in record.homes:
+            service = state.services.get(home.service)
+            if home.node != node or service is None or home.slot >= max(1, service.spec.replicas):
+                continue
+            mounted = (volume for volume in pinned_volumes(service.spec) if volume.id == record.id)
+            if any(sharing_of(state, service.spec, volume) is not Sharing.COMMON for volume in mounted):
+                name = display_name(home.service)
+                raise ConflictError(
+                    f"that copy of volume {record.id} is the data of {name}.{home.slot + 1}, which can use no other",
+                    hint=f"if that replica is not needed, run `orca scale {name}={home.slot}`" if home.slot else "",
+                )
 
     async def _is_repeat(self, request_id: RequestId | None) -> bool:
         """Bring the state up to date, and return whether the request has already succeeded."""

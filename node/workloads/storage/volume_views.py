@@ -9,6 +9,7 @@ from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
 from consensus.state.volume_links import removal_conflict
 from consensus.state.volume_records import VolumeRecord
+from consensus.state.volume_sharing import describe_split, is_split
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.storage import Volume, volumes_of
 from orca.model.volume_view import (
@@ -57,6 +58,7 @@ def volume_views(situation: SchedulingContext, sizes: Sizes, only: str = "") -> 
             move=_move_view(situation, moves[volume_id]) if volume_id in moves else None,
             standby=_standby_view(standbys[volume_id], situation.now_ms) if volume_id in standbys else None,
             leftovers=tuple(_leftover_view(state, one) for one in left),
+            split="; ".join(describe_split(state, record)) if is_split(state, record) else "",
         )
 
 

@@ -2,12 +2,17 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from orca.model.ids import service_id
 from orca.model.spec import (
     LogSpec,
     PlacementSpec,
+    PlacementStrategy,
     ServiceSpec,
 )
+from orca.model.storage import pinned_volumes
+from orca.model.volume_use import expects_one_host
 from orca.specs.compose.configs_and_secrets import read_files
 from orca.specs.compose.container import read_container, read_log, read_resources, with_nested_options
 from orca.specs.compose.environment import read_environment
@@ -90,6 +95,9 @@ def read_service(service: ComposeService, context: Context) -> ReadService:
     spec = with_lifecycle(spec, section, deploy, service, from_labels, origins, block=block)
     if block is not None:
         spec = with_block_probes(spec, block, origins)
+    if (spec.replicas > 1 or spec.scale) and pinned_volumes(spec) and not expects_one_host(spec):
+        # Nothing else in this spec tells the scheduler that its replicas share their volumes.
+        spec = replace(spec, placement=replace(spec.placement, strategy=PlacementStrategy.BIN_PACK))
     return ReadService(
         id=service_id(service.project, service.name), item=service.item, spec=spec, origins=origins, build=build
     )

@@ -148,7 +148,7 @@ def test_move_that_failed_before_it_stopped_the_replica_does_not_exempt_it_from_
 
 
 def test_new_slots_avoid_nodes_that_receive_or_keep_a_volume_copy():
-    cluster = VolumeCluster.running()
+    cluster = VolumeCluster.running(database(placement=PlacementSpec(copies_per_node_max=1)))
     cluster.set_standby(target=C)
     cluster.move("copying")
     cluster.scale("default/web", 2)

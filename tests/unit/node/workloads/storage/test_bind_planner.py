@@ -6,7 +6,9 @@ from consensus.state.commands import ConfirmVolume, ReserveVolumes
 from node.runtime.bind_source_inspection import PathInfo, PathKind
 from node.workloads.storage.bind_planner import plan_storage
 from orca.errors import ConflictError
-from orca.model.spec import MountSpec, PlacementSpec
+from orca.model.mount_options import MountOptions
+from orca.model.spec import MountSpec, PlacementSpec, ServiceMode
+from orca.model.storage import image_volume_name
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.node.workloads.storage.cluster import Cluster, bind, stateful
 
@@ -87,8 +89,71 @@ def test_missing_directory_never_replaces_data(kind):
         deploy(Cluster.running(stateful(kind)), make_spec(mounts=(bind("/other/pg"),)))
 
 
-def test_replacing_a_volume_warns():
-    assert "no longer mounts volume" in deploy(Cluster.running(stateful("image")), stateful("named"))
+@pytest.mark.parametrize("old", [MountSpec("/data", source="data"), bind("/old"), bind("/old", shared=True)])
+@pytest.mark.parametrize("options", [{}, {"shared": True}, {"must_exist": True}])
+def test_directory_replaces_data_only_once_it_has_files(old, options):
+    cluster, moved = Cluster.running(make_spec(mounts=(old,))), make_spec(mounts=(bind("/srv/pg", **options),))
+    with pytest.raises(ConflictError, match="empty or does not exist"):
+        deploy(cluster, moved, a=EMPTY)
+    assert "no longer mounts volume" in deploy(cluster, moved, a=FULL)
+
+
+@pytest.mark.parametrize(("old", "new"), [("image", "named"), ("bind", "named"), ("named", "image"), ("bind", "image")])
+def test_other_kind_of_volume_starts_empty_only_after_a_removal(old, new):
+    cluster = Cluster.running(stateful(old))
+    with pytest.raises(ConflictError, match="the empty volume"):
+        deploy(cluster, stateful(new))
+    cluster.remove("default/web")
+    cluster.settle()
+    deploy(cluster, stateful(new))
+    assert cluster.serving("default/web") == 1
+
+
+def test_image_volume_can_be_mounted_under_its_name():
+    named = make_spec(mounts=(MountSpec("/data", source=image_volume_name("web", 0, "/data")),))
+    assert not deploy(Cluster.running(stateful("image")), named)
+
+
+@pytest.mark.parametrize(
+    "mount", [MountSpec("/data", source="other"), MountSpec("/data", source="data", is_data=False)]
+)
+def test_renamed_or_disposable_volume_warns_and_is_rejected_for_a_database(mount):
+    assert "no longer" in deploy(Cluster.running(stateful("named")), make_spec(mounts=(mount,)))
+    with pytest.raises(ConflictError):
+        deploy(Cluster.running(stateful("named")), make_spec(image="redis:7", mounts=(mount,)))
+
+
+def test_local_volume_that_is_marked_shared_stays_on_its_node():
+    cluster = Cluster.running(stateful("named"))
+    assert "stays on one node" in deploy(cluster, make_spec(mounts=(MountSpec("/data", source="data", shared=True),)))
+    cluster.lose("a")
+    cluster.settle()
+    assert set(cluster.where()) <= {"n-a"}
+
+
+def test_local_volume_cannot_become_a_network_volume_under_its_name():
+    options = MountOptions(driver_options={"type": "nfs", "device": ":/data"})
+    spec = make_spec(mounts=(MountSpec("/data", source="data", shared=True, options=options),))
+    with pytest.raises(ConflictError, match="only on a"):
+        deploy(Cluster.running(stateful("named")), spec)
+
+
+def test_bind_becomes_shared_only_if_every_node_has_the_same_directory():
+    own, copied = (PathInfo(kind=FULL.kind, has_data=True, fingerprint=f"directory:x inode={n}") for n in (7, 8))
+    cluster, shared = Cluster.running(stateful("bind")), make_spec(mounts=(bind("/srv/pg", shared=True),))
+    for other in (PathInfo(), EMPTY, copied):
+        with pytest.raises(ConflictError, match="cannot be shared"):
+            deploy(cluster, shared, a=own, b=own, c=other)
+    while_owner_is_down = {node: {"/srv/pg": EMPTY} for node in ("n-b", "n-c")}
+    with pytest.raises(ConflictError, match="cannot be shared"):
+        plan_storage(cluster.state, cluster.fleet(), [shared], while_owner_is_down, "n-b")
+    deploy(cluster, shared, a=own, b=own, c=own)
+    assert cluster.record().spec.mounts[0].shared
+
+
+def test_service_with_data_cannot_become_global():
+    with pytest.raises(ConflictError, match="every other node"):
+        deploy(Cluster.running(stateful("named")), stateful("named", mode=ServiceMode.GLOBAL))
 
 
 def test_update_that_excludes_the_node_with_the_data_is_rejected():
