@@ -16,6 +16,7 @@ from node.feature import Counters, Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
 from node.monitoring.doctor.project_checks import project_findings
+from node.monitoring.doctor.volume_checks import volume_findings
 from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
 from node.monitoring.endpoints.events import EventEndpoints
 from node.monitoring.endpoints.timeseries import SeriesEndpoints
@@ -150,7 +151,9 @@ class Monitoring:
         denied = await destination_findings(self._monitored.network.egress)
         state = self._cluster.replica.state
         findings = (*reply.findings, *denied, *backups, *project_findings(state), *public_port_findings(state))
-        return replace(reply, findings=(*findings, *address_findings(state, self._context.observed.nodes)))
+        return replace(
+            reply, findings=(*findings, *volume_findings(state), *address_findings(state, self._context.observed.nodes))
+        )
 
     async def _scrape(self) -> tuple[bytes, str]:
         return await trio.to_thread.run_sync(_expose, await self._snapshot())
