@@ -61,7 +61,7 @@ from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
 from node.workloads.images.wait_for_schema import wait_for_schema
 from node.workloads.storage.api_operations import StorageService
-from node.workloads.storage.bind_planner import StoragePlan, scale_warnings
+from node.workloads.storage.bind_planner import StoragePlan
 from node.workloads.storage.rename_warnings import rename_warnings
 from orca.errors import (
     ConflictError,
@@ -325,8 +325,7 @@ class ServiceOperations:
         """Set the number of replicas."""
         if not 0 <= request.replicas <= REPLICAS_MAX:
             raise InvalidRequestError(f"invalid replica count {request.replicas}: must be between 0 and {REPLICAS_MAX}")
-        record = self._replica.state.services.get(service)
-        warnings = () if record is None else scale_warnings(record.spec, record.spec.replicas, request.replicas)
+        warnings = self._storage.prepare_scale(service, request.replicas)
         reply = await self._change(
             ScaleService(
                 **self._proposer.stamp(by, request.request_id),
