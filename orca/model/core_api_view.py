@@ -146,6 +146,10 @@ class ServiceView(_View, frozen=True):
     diagnosis: str = ""
     """The summary of that alert."""
     postgres: PostgresView | None = None
+    recovery: str = ""
+    """While its data is unreachable or lost: the commands that end the outage, and what they lose."""
+    warnings: tuple[str, ...] = ()
+    """Problems that do not keep it from running, such as a volume that is split into separate copies."""
 
 
 class ServicesReply(_View, frozen=True):
