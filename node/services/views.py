@@ -10,6 +10,8 @@ from consensus.scheduler.global_services import expected_replicas
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.volume_queries import describe_losses
+from consensus.state.volume_sharing import split_warnings
+from node.core.outage_recovery import recovery_advice
 from node.core.spec_diff import field_changes, secret_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.core_api_view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
@@ -155,6 +157,8 @@ def service_view(
         has_lost_data=bool(lost),
         lease=lease_view(state, record.id),
         postgres=postgres,
+        recovery=recovery_advice(state, record, alive or {}),
+        warnings=tuple(split_warnings(state, spec)),
     )
 
 
