@@ -7,6 +7,7 @@ verifies again (`forwarded_identity.py`). Every wait has a timeout, and a node t
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import partial
 from typing import Final
 
 import trio
@@ -14,6 +15,7 @@ import trio
 from node.api.caller import Caller
 from node.api.forwarded_identity import encode_identity
 from node.core.state_freshness import StateReader
+from orca.client._liveness import WatchedStream
 from orca.client.api import NodeClient
 from orca.client.node_discovery import NodeAddress
 from orca.errors import NodeUnreachableError, OrcaError
@@ -66,7 +68,9 @@ class PeerClients:
             except trio.TooSlowError as error:
                 raise NodeUnreachableError(f"connection timed out after {CONNECT_S:g}s") from error
             address = NodeAddress(label=f"node {self._name(node)}")
-            client = NodeClient(address, timeout_s=answer_s, connect=_once(stream))
+            client = NodeClient(
+                address, timeout_s=answer_s, connect=_once(WatchedStream(stream, partial(self._is_alive, node)))
+            )
             stack.push_async_callback(client.aclose)
             yield client
 
@@ -85,6 +89,10 @@ class PeerClients:
             age_ms = member.state_age_ms if member.heard_age_ms is None else member.heard_age_ms
         reason = error.message if isinstance(error, OrcaError) else f"no response within {RESPONSE_TIMEOUT_S:g}s"
         return NodeSilence(node=node, name=self._name(node), reason=reason, age_ms=age_ms)
+
+    async def _is_alive(self, node: NodeId) -> bool:
+        member = self._member(node)
+        return member is None or not member.state.is_gone
 
     def _member(self, node: NodeId) -> MemberView | None:
         return next((one for one in self._members() if one.id == node), None)

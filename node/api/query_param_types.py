@@ -294,6 +294,15 @@ class ExecQuery(_Params, frozen=True):
     columns: Annotated[int, Meta(ge=1, le=10000)] = 80
 
 
+class AttachQuery(_Params, frozen=True):
+    """Parameters of `GET /v1/allocations/{id}/attach`."""
+
+    tty: Annotated[bool, Meta(description="Allocate a terminal, which merges stdout and stderr")] = False
+    stdin: Annotated[bool, Meta(description="Attach stdin")] = False
+    rows: Annotated[int, Meta(ge=1, le=10000)] = 24
+    columns: Annotated[int, Meta(ge=1, le=10000)] = 80
+
+
 class BuildQuery(_Params, frozen=True):
     """Parameters of `POST /v1/builds`."""
 

@@ -153,7 +153,7 @@ LIMITS: Final = (
             Healthcheck: "command interval_s timeout_s retries start_period_s start_interval_s restarts",
         },
         routes="GET /v1/allocations/{id}/exec, GET /v1/allocations/{id}/files/stat, GET /v1/allocations/{id}/files, "
-        "PUT /v1/allocations/{id}/files, GET /v1/allocations/{id}/ports/{port}",
+        "PUT /v1/allocations/{id}/files, GET /v1/allocations/{id}/ports/{port}, GET /v1/allocations/{id}/attach",
     ),
     Limit(
         Reach.OWN,

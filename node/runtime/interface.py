@@ -15,7 +15,7 @@ outlive the node's process and are listed again after a restart; Wasm instances 
 import enum
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol, TypeAlias
+from typing import Protocol, TypeAlias, runtime_checkable
 
 import msgspec
 import trio
@@ -34,7 +34,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     `template` is stored with the instance to detect replicas of an older spec. `files_dir` is the local directory that
     already holds the spec's `files`, named by index, or empty if there are none. `secrets` holds the plaintext values,
     which never appear in the spec. `fence` is a singleton's fencing token, greater than that of any earlier replica.
-    `gpus` are device UUIDs.
+    `gpus` are device UUIDs. With an `attachment`, the standard streams go to a client, and nothing is logged.
     """
 
     allocation: AllocationId
@@ -49,6 +49,7 @@ class Workload(msgspec.Struct, frozen=True, kw_only=True):
     secrets: dict[str, bytes] = {}
     fence: LeaseEpoch | None = None
     gpus: tuple[str, ...] = ()
+    attachment: "ExecRequest | None" = None
 
     @property
     def environment(self) -> dict[str, str]:
@@ -182,7 +183,10 @@ class InstanceStats(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ExecRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """A command to run inside an instance; `tty` merges stdout and stderr."""
+    """A command to run inside an instance, or none to attach to its own; `tty` merges stdout and stderr.
+
+    `has_client` means that the streams are relayed to a client, which may be slow or disappear.
+    """
 
     command: tuple[str, ...]
     tty: bool = False
@@ -191,6 +195,7 @@ class ExecRequest(msgspec.Struct, frozen=True, kw_only=True):
     env: dict[str, str] = {}
     rows: int = 24
     columns: int = 80
+    has_client: bool = False
 
 
 class ExecSession(Protocol):
@@ -283,4 +288,18 @@ class Runtime(Protocol):
 
     async def stats(self, allocation: AllocationId) -> InstanceStats:
         """Return the instance's current resource usage."""
+        ...
+
+
+@runtime_checkable
+class AttachableRuntime(Protocol):
+    """A runtime that can connect an instance's standard streams to a client."""
+
+    def start_attached(
+        self, allocation: AllocationId, request: ExecRequest
+    ) -> AbstractAsyncContextManager[ExecSession]:
+        """Start an instance that was created with `request` as its attachment.
+
+        Exiting the context before `close_stdin` never looks like the end of input to the command.
+        """
         ...

@@ -14,10 +14,12 @@ from node.core.observed_state_watch import WatchedObservedTable
 from node.core.replica_selector import PlacedReplica, ReplicaSelector
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ExecRequest, ExecSession, InstanceStats, LogLine, Runtime
+from node.workloads.attached_runs import AttachedRuns
 from node.workloads.log_merge import merge_logs
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
-from orca.model.allocation import Allocation
+from orca.model._attached_run import is_attached
+from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import LogRecord, StatsView
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RuntimeKind
@@ -44,6 +46,7 @@ class LocalAllocations:
         self._observed = beliefs
         self._runtimes = runtimes
         self._usage: dict[AllocationId, InstanceStats] = {}
+        self.attached = AttachedRuns(self._is_pending_run)
 
     def placed(self, selection: ReplicaSelector) -> tuple[PlacedReplica, ...]:
         """Return the selected allocations by service and slot. Raises NotFoundError for an unknown name."""
@@ -61,6 +64,14 @@ class LocalAllocations:
     def _has_started(self, allocation: AllocationId) -> bool:
         status = self._observed.statuses.get(allocation)
         return status is not None and status.started_at_ms is not None
+
+    def _is_pending_run(self, allocation: AllocationId) -> bool:
+        state = self._replica.state
+        replica, status = state.allocations.get(allocation), self._observed.statuses.get(allocation)
+        if replica is None or replica.node != self._node or replica.desired is not DesiredStatus.RUNNING:
+            return False
+        has_ended = status is not None and status.phase in TERMINAL_PHASES
+        return is_attached(state.spec_of(replica)) and not has_ended and not self._has_started(allocation)
 
     def _find(self, selection: ReplicaSelector) -> list[Allocation]:
         state = self._replica.state
@@ -139,6 +150,8 @@ class LocalAllocations:
     ) -> None:
         async with send:
             try:
+                if is_attached(self._replica.state.spec_of(replica)):
+                    return  # its output goes only to its client
                 runtime = self._runtime_of(replica)
                 async with runtime.logs(replica.id, follow=follow, tail=tail, since_ms=since_ms) as lines:
                     async for line in lines:
@@ -157,9 +170,11 @@ class LocalAllocations:
                         await send.send(problem)
 
     def exec(self, allocation: AllocationId, request: ExecRequest) -> AbstractAsyncContextManager[ExecSession]:
-        """Run a command in an allocation. Raises NotFoundError, InvalidRequestError (Wasm)."""
+        """Run a command in an allocation, or attach to its own. Raises NotFoundError, InvalidRequestError (Wasm)."""
         (replica,) = self._find(ReplicaSelector(allocation=allocation))
-        return self._runtime_of(replica).exec(allocation, request)
+        if not request.command:
+            return self.attached.attach(allocation, request)
+        return self._runtime_of(replica).exec(allocation, msgspec.structs.replace(request, has_client=True))
 
     async def stats(
         self, selection: ReplicaSelector, *, has_details: bool = False, has_usage: bool = True

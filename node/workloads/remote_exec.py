@@ -1,11 +1,13 @@
 """Run a command in a replica on another node."""
 
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from node.api.caller import Caller
 from node.api.peer_client import PeerClients, describe_unreachable
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
+from orca.client._attach import attach
+from orca.client.api import NodeClient
 from orca.client.exec_channel_interface import ExecChannel, ExecOutput
 from orca.errors import NodeUnreachableError
 from orca.model.ids import AllocationId, NodeId
@@ -17,22 +19,31 @@ async def remote_exec(
 ) -> AsyncGenerator[ExecSession, None]:
     """Open an exec session on `node`. Raises NodeUnreachableError with the age of its last contact."""
     try:
-        async with (
-            peers.client(node, caller) as client,
-            client.exec(
-                allocation,
-                request.command,
-                tty=request.tty,
-                stdin=request.stdin,
-                user=request.user,
-                env=request.env,
-                rows=request.rows,
-                columns=request.columns,
-            ) as channel,
-        ):
+        async with peers.client(node, caller) as client, _open(client, allocation, request) as channel:
+            if not request.command:
+                await channel.receive()  # the announcement of the start
             yield _RemoteSession(channel)
     except NodeUnreachableError as error:
         raise NodeUnreachableError(describe_unreachable(peers.unreachable(node, error))) from error
+
+
+def _open(
+    client: NodeClient, allocation: AllocationId, request: ExecRequest
+) -> AbstractAsyncContextManager[ExecChannel]:
+    if not request.command:
+        return attach(
+            client, allocation, tty=request.tty, stdin=request.stdin, rows=request.rows, columns=request.columns
+        )
+    return client.exec(
+        allocation,
+        request.command,
+        tty=request.tty,
+        stdin=request.stdin,
+        user=request.user,
+        env=request.env,
+        rows=request.rows,
+        columns=request.columns,
+    )
 
 
 class _RemoteSession:

@@ -17,6 +17,7 @@ from node.feature import NodeContext
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ProcessKilled, Runtime, RuntimeEvent, RuntimeStateChanged, Workload
 from node.store.finished_jobs import FinishedJobs
+from node.workloads.attached_runs import AttachedRuns
 from node.workloads.disconnect.driver import DisconnectMonitor
 from node.workloads.disconnect.policy import merge_permits
 from node.workloads.early_creation import EarlyCreation
@@ -74,7 +75,7 @@ class Traffic(typing.Protocol):
 class ReplicaRunner:
     """Implements `ReconcilerHost`. It only forwards; the state machines decide."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per component
         self,
         context: NodeContext,
         cluster: ClusterServices,
@@ -83,6 +84,8 @@ class ReplicaRunner:
         traffic: Traffic,
         logs: LogRecorder,
         docker: DockerRuntime | None = None,
+        *,
+        attached: AttachedRuns,
     ) -> None:
         config, node, clock = context.config, context.identity.node, context.clock
         self._observed = context.observed
@@ -104,7 +107,7 @@ class ReplicaRunner:
         self.probation = Probation(self._publish_again)
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
-        self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler)
+        self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached)
         self.singletons = make_singletons(
             config, context.identity, context.data_path, cluster.replica, cluster.mesh, clock, self._assign
         )

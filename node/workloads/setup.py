@@ -98,7 +98,9 @@ class Workloads:
         builder = _workload_builder(context, cluster, runtimes, restores)
         self._logs = _log_recorder(context, cluster, runtimes)
         archive = LocalSearch(node, context.identity.name, self._logs)
-        self._runner = ReplicaRunner(context, cluster, runtimes.by_kind, builder, traffic, self._logs, runtimes.docker)
+        self._runner = ReplicaRunner(
+            context, cluster, runtimes.by_kind, builder, traffic, self._logs, runtimes.docker, attached=local.attached
+        )
         cluster.local_node.expect_runtimes(runtimes.by_kind)
         self.replicas = ClusterReplicas(
             local, cluster.peers, observed, cluster.reader, secrets.values.redactor, archive

@@ -89,6 +89,15 @@ class Console:
         self.clear_live()
         self.err.write(paint(text, style, is_coloured=self.is_error_coloured) + "\n")
 
+    def warning(self, text: str) -> None:
+        """Print a warning about lost or changed data to stderr, even with `--quiet` or `--json`."""
+        if self.as_json:
+            import json
+
+            self.problem(json.dumps({"warning": text}))
+        else:
+            self.problem(f"warning: {text}", "yellow")
+
     def live(self, lines: Sequence[str]) -> None:
         """Redraw the live area at the bottom of the terminal. Requires `is_live`."""
         size = shutil.get_terminal_size((WIDTH_DEFAULT, 24))

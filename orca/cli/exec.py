@@ -7,15 +7,19 @@ import asyncclick as click
 from orca.cli.name_completion import complete_target
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
+STREAM_OPTIONS = (
+    option("--interactive", "-i", "is_interactive", is_flag=True, help="Forward standard input."),
+    option(
+        "--tty/--no-tty", "-t/-T", "wants_tty", default=None, help="Allocate a TTY (default: when run from a terminal)."
+    ),
+)
+
 
 @subcommand(
     "exec",
     argument("copy", metavar="SERVICE|REPLICA", shell_complete=complete_target),
     argument("command", nargs=-1, required=True, metavar="[--] COMMAND...", type=click.UNPROCESSED),
-    option("--interactive", "-i", "is_interactive", is_flag=True, help="Forward standard input."),
-    option(
-        "--tty/--no-tty", "-t/-T", "wants_tty", default=None, help="Allocate a TTY (default: when run from a terminal)."
-    ),
+    *STREAM_OPTIONS,
     option("--user", "-u", metavar="USER", help="User to run the command as."),
     option("--env", "-e", "env", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable)."),
     more=(
@@ -38,7 +42,7 @@ async def exec_command(
     import sys
     from functools import partial
 
-    from orca.cli.exec_terminal import RecordingTerminal, open_terminal, raw_mode
+    from orca.cli.exec_terminal import RecordingTerminal, is_terminal, open_terminal, raw_mode, stream_options
     from orca.commands.exec import ExecOptions, find_replica, run_inside
     from orca.errors import InvalidRequestError
 
@@ -51,16 +55,15 @@ async def exec_command(
     if not command:
         raise InvalidRequestError("missing command after `--`; usage: orca exec SERVICE|REPLICA -- COMMAND")
     console = session.console
-    here = sys.stdin.isatty() and sys.stdout.isatty() and not console.as_json
-    tty = here if wants_tty is None else wants_tty
-    options = ExecOptions(tty=tty, stdin=is_interactive or (tty and here), user=user, env=parse_env_options(env))
+    streams = stream_options(console, is_interactive=is_interactive, wants_tty=wants_tty)
+    options = ExecOptions(tty=streams.tty, stdin=streams.stdin, user=user, env=parse_env_options(env))
     with contextlib.ExitStack() as stack:
         show = partial(console.data, is_streamed=True) if console.as_json else None
         async with session.client() as client, open_terminal(show) as terminal:
             allocation = await find_replica(client, copy)
 
             def enter() -> None:
-                if tty and sys.stdin.isatty():
+                if options.tty and options.stdin and is_terminal(sys.stdin):
                     stack.enter_context(raw_mode())
 
             try:

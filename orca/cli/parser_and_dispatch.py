@@ -13,6 +13,7 @@ import asyncclick as click
 from orca.cli.console import Console, error_lines
 from orca.cli.context_completion import complete_context
 from orca.cli.interrupt import EXIT_INTERRUPTED, run_until_interrupt
+from orca.cli.piped_input import remedy_for, warn_of_unread_input
 from orca.cli.subcommands import HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text
 from orca.version import VERSION
 
@@ -106,6 +107,8 @@ class Invocation(NamedTuple):
     session: Session
     perform: Callable[[], Any]
     needs_trio: bool
+    input_remedy: str = ""
+    """The advice to give if the command succeeds without reading its piped input."""
 
 
 class _AliasedOption(click.Option):
@@ -181,7 +184,8 @@ def subcommand(
             # CO_COROUTINE; avoids importing `inspect`
             is_async = bool(function.__code__.co_flags & 0x80)
             awaits_nothing = is_plain(**values) if callable(is_plain) else is_plain
-            return Invocation(session, partial(perform, **values), is_async and not awaits_nothing)
+            remedy = remedy_for(name, values.values())
+            return Invocation(session, partial(perform, **values), is_async and not awaits_nothing, remedy)
 
         own = {word for param in params for word in param.opts}
         older = [
@@ -273,6 +277,8 @@ def run_program(args: Sequence[str]) -> int:
             else:
                 console = parsed.session.console
                 code = _perform(parsed)
+                if code == 0 and parsed.input_remedy:
+                    warn_of_unread_input(console, parsed.input_remedy)
             sys.stdout.flush()
             return code
         except BaseException as error:  # noqa: BLE001 - bugs are re-raised

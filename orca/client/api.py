@@ -10,6 +10,8 @@ from urllib.parse import quote
 
 import msgspec
 
+from orca._release import USER_AGENT
+from orca.client._liveness import watched
 from orca.client.alerts import AlertCalls
 from orca.client.backups import BackupCalls
 from orca.client.compose_projects import ComposeProjectCalls
@@ -69,7 +71,6 @@ from orca.model.token_and_ca_view import (
 )
 from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 from orca.model.units import WallMs
-from orca.version import VERSION
 
 T = TypeVar("T")
 R = TypeVar("R", ChangeReply, PlanReply)
@@ -120,9 +121,10 @@ class NodeClient(NodeReads):
         credentials: Credentials = NO_CREDENTIALS,
         connect: Connect | None = None,
     ) -> None:
-        self._connect = connect or credentials.connector(address)
-        self._headers = (*credentials.headers, ("user-agent", f"orca/{VERSION}"))
-        self._caller = Caller(address, timeout_s, connect=self._connect, headers=self._headers)
+        plain = connect or credentials.connector(address)
+        self._connect = connect or watched(plain, address.authority)
+        self._headers = (*credentials.headers, USER_AGENT)
+        self._caller = Caller(address, timeout_s, connect=plain, headers=self._headers, connect_stream=self._connect)
         super().__init__(address, self._caller)
         self._new_request_id = new_request_id
         self.about_alerts = AlertCalls(self._caller, self._new_request_id)
@@ -505,8 +507,6 @@ class NodeClient(NodeReads):
         columns: int = 80,
     ) -> AbstractAsyncContextManager[ExecChannel]:
         """Run `command` in a replica. Leaving the context closes the session."""
-        from orca.client.exec_websocket import open_exec  # importing trio-websocket takes 40 ms
-
         query: Query = (
             *(("command", part) for part in command),
             ("tty", tty or None),
@@ -517,16 +517,19 @@ class NodeClient(NodeReads):
             ("columns", columns),
         )
         target = target_of(f"/v1/allocations/{quote(allocation, safe='')}/exec", query)
-        return open_exec(self.address, target, connect=self._connect, headers=self._headers)
+        return self._open_channel(target)
 
     def connect_port(self, allocation: AllocationId, port: int) -> AbstractAsyncContextManager[ExecChannel]:
         """Connect to a replica's port. Received data arrives as stdout."""
-        from orca.client.exec_websocket import open_exec  # as above
-
         target = f"/v1/allocations/{quote(allocation, safe='')}/ports/{port}"
-        return open_exec(self.address, target, connect=self._connect, headers=self._headers)
+        return self._open_channel(target)
 
     # Helpers
+
+    def _open_channel(self, target: str) -> AbstractAsyncContextManager[ExecChannel]:
+        from orca.client.exec_websocket import open_exec  # importing trio-websocket takes 40 ms
+
+        return open_exec(self.address, target, connect=self._connect, headers=self._headers)
 
     async def _post_specs(self, target: str, request: DeployRequest, reply: type[R]) -> R:
         """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""

@@ -17,6 +17,7 @@ from orca.http import Connect, Headers
 HANDSHAKE_TIMEOUT_S: Final = 30.0
 CLOSE_TIMEOUT_S: Final = 2.0
 MESSAGE_BYTES_MAX: Final = 4 * 2**20
+_RECEIVE_BYTES: Final = 256 * 1024
 STDIN_CHUNK_BYTES: Final = 64 * 1024
 
 
@@ -55,7 +56,7 @@ class WebSocketChannel:
                 message = await self._websocket.get_message()
             except trio_websocket.ConnectionClosed as error:
                 raise NodeUnreachableError(
-                    f"the node at {self._address} closed the connection while the command was running"
+                    f"lost the connection to the node at {self._address} while the command was running"
                 ) from error
             if isinstance(message, str):
                 self._end = decoded(message.encode(), _End, "exec")
@@ -107,6 +108,7 @@ async def open_exec(
                     target,
                     extra_headers=[(name.encode(), value.encode("latin-1")) for name, value in headers],
                     max_message_size=MESSAGE_BYTES_MAX,
+                    receive_buffer_size=_RECEIVE_BYTES,
                 )
             try:
                 yield WebSocketChannel(websocket, address)

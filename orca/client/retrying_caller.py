@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from orca import compat
+from orca.client._liveness import SILENT, NodeSilentError
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import decode_error, lost, reason_of, unreachable
 from orca.errors import NodeUnreachableError, NotLeaderError, ProposalLostError
@@ -20,13 +21,22 @@ CLOSED: Final = "the connection was closed before a response"
 
 
 class Caller:
-    """Sends API calls to one node."""
+    """Sends API calls to one node. `connect_stream` opens the connections of streams, which are not reused."""
 
-    def __init__(self, address: NodeAddress, timeout_s: float, *, connect: Connect, headers: Headers = ()) -> None:
+    def __init__(
+        self,
+        address: NodeAddress,
+        timeout_s: float,
+        *,
+        connect: Connect,
+        headers: Headers = (),
+        connect_stream: Connect | None = None,
+    ) -> None:
         self._address = address
         self._timeout_s = timeout_s
         self._headers = headers
         self._http = HttpClient(connect, host=address.authority)
+        self._streams = HttpClient(connect_stream or connect, host=address.authority, idle_connections_max=0)
 
     async def aclose(self) -> None:
         """Close idle connections."""
@@ -92,10 +102,12 @@ class Caller:
         async with contextlib.AsyncExitStack() as stack:
             try:
                 stream = await stack.enter_async_context(
-                    self._http.stream(
+                    self._streams.stream(
                         method, target, headers=(*self._headers, *headers), body=body, timeout_s=self._timeout_s
                     )
                 )
+            except NodeSilentError as error:
+                raise unreachable(self._address, SILENT) from error
             except trio.BrokenResourceError as error:
                 raise unreachable(self._address, CLOSED) from error
             except trio.TooSlowError as error:

@@ -6,6 +6,7 @@ from typing import Final, TypeVar
 
 import trio
 
+from orca.client._liveness import SILENT, NodeSilentError
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import BuildLine, LogLine, decode_error, decoded, unreachable
 from orca.client.stream_parser import LineSplitter, SseMessage, SseParser
@@ -30,6 +31,8 @@ class Guarded(AsyncIterator[T]):
     async def __anext__(self) -> T:
         try:
             return await anext(self._items)
+        except NodeSilentError as error:
+            raise unreachable(self._address, SILENT) from error
         except trio.BrokenResourceError as error:
             raise unreachable(self._address, "the connection was closed mid-stream") from error
         except trio.TooSlowError as error:

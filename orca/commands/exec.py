@@ -4,10 +4,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 import msgspec
-import trio
 
 from orca import compat
-from orca.client import ExecChannel, ExecOutput, NodeClient
+from orca.client import ExecOutput, NodeClient
+from orca.commands._terminal_relay import relay
 from orca.commands.name_resolution import resolve_replica
 from orca.model.ids import AllocationId
 
@@ -76,27 +76,7 @@ async def run_inside(
         env=options.env,
     ) as channel:
         entered()
-        async with trio.open_nursery() as nursery:
-            if options.stdin:
-                nursery.start_soon(_send_input, channel, terminal)
-            if options.tty:
-                nursery.start_soon(_send_sizes, channel, terminal)
-            while (piece := await channel.receive()) is not None:
-                terminal.write(*piece)
-            nursery.cancel_scope.cancel()
-        return await channel.exit_code()
-
-
-async def _send_input(channel: ExecChannel, terminal: Terminal) -> None:
-    while chunk := await terminal.read():
-        await channel.send(chunk)
-    await channel.close_stdin()
-
-
-async def _send_sizes(channel: ExecChannel, terminal: Terminal) -> None:
-    while True:
-        rows, columns = await terminal.resized()
-        await channel.resize(rows, columns)
+        return await relay(channel, options, terminal)
 
 
 if not TYPE_CHECKING:

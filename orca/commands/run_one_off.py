@@ -1,8 +1,10 @@
 """`orca run`: run a one-off command in a temporary replica.
 
 A run is an ordinary job: a service with one replica that never restarts, a generated name and the label `one-off`. The
-waiting client always removes it. Runs that are detached or whose client died remain for inspection; each project keeps
+waiting client removes it. Runs that are detached or have lost their client remain for inspection; each project keeps
 its latest `RUNS_KEPT` finished runs.
+
+The CLI attaches to a run (`_attached_run`), and reads its log only on older nodes.
 """
 
 import re
@@ -17,6 +19,7 @@ import trio
 from orca import compat
 from orca.client import NodeClient
 from orca.client.api import fresh_request_id
+from orca.commands._logged_output import LoggedOutput
 from orca.commands.deploy import DeployInput
 from orca.commands.deploy_docker_credentials import with_docker_logins
 from orca.commands.name_resolution import resolve_service
@@ -124,24 +127,52 @@ async def start_run(client: NodeClient, spec: ServiceSpec, report: Report) -> Go
     return Goal(service=spec.id, kind=GoalKind.HEALTHY, revision=reply.changes[0].revision)
 
 
-async def run_to_completion(client: NodeClient, spec: ServiceSpec, show: ShowLine, report: Report) -> RunOutcome:
-    """Start the job, stream its output to `show`, remove it, and return its exit code.
+async def run_to_completion(
+    client: NodeClient, spec: ServiceSpec, show: ShowLine, report: Report, *, is_verified: bool = False
+) -> RunOutcome:
+    """Start the job, stream its log to `show`, remove it, and return its exit code.
 
-    The job is also removed on cancellation. Raises DeployFailedError if the command never ran or its result is unknown.
+    The job is also removed on cancellation. Raises DeployFailedError if the command never ran or its result is unknown,
+    and with `is_verified` if the lines may differ from what it wrote to stdout.
     """
+    shown, problem = LoggedOutput(spec.log), ""
+
+    def record_and_show(record: LogRecord) -> None:
+        shown.add(record)
+        show(record)
+
     try:
         goal = await start_run(client, spec, report)
-        output = _Output(client, spec.id, show)
+        output = _Output(client, spec.id, record_and_show)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(output.follow)
             wait = await wait_for(client, (goal,), report)
             nursery.cancel_scope.cancel()
         if not await output.read_rest():
             report(SpecWarning(text="the output may be incomplete: the node did not send the rest of the log"))
+        if is_verified:
+            problem = shown.problem or await _compare_with_log(client, spec, shown)
     finally:
         with trio.move_on_after(_REMOVAL_S, shield=True):
             await _remove(client, spec.id)
-    return RunOutcome(service=spec.id, exit_code=_exit_code(wait))
+    code = _exit_code(wait)
+    if problem and code == 0:
+        raise DeployFailedError(
+            f"the command succeeded, but its output may be corrupt: {problem}",
+            hint="do not rely on this output; `orca run` delivers exact bytes once every node is upgraded",
+        )
+    return RunOutcome(service=spec.id, exit_code=code)
+
+
+async def _compare_with_log(client: NodeClient, spec: ServiceSpec, shown: LoggedOutput) -> str:
+    """Read the finished log in one go, and return how `shown` differs from it."""
+    logged = LoggedOutput(spec.log)
+    async with client.logs(service=spec.id) as records:
+        async for record in records:
+            if record.stream == "orca":
+                return record.text
+            logged.add(record)
+    return "" if logged.digest() == shown.digest() else "lines were lost or repeated"
 
 
 def _exit_code(wait: WaitOutcome) -> int:

@@ -124,6 +124,12 @@ def create_body(
     elif mode == "bridge":
         body["HostConfig"]["Links"] = link_list(spec)
     apply_options(body, source)
+    if (attachment := workload.attachment) is not None:
+        body.update(Tty=attachment.tty, OpenStdin=attachment.stdin, StdinOnce=attachment.stdin)
+        # A dump would fill the disk, and every viewer could read it.
+        body["HostConfig"]["LogConfig"] = {"Type": "none", "Config": {}}
+        if attachment.tty:
+            body["HostConfig"]["ConsoleSize"] = [attachment.rows, attachment.columns]
     return body
 
 

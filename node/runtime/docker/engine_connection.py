@@ -61,6 +61,11 @@ class Exchange:
         self.headers: dict[bytes, bytes] = {}
         """The response headers, by lowercase name."""
 
+    def fileno(self) -> int:
+        """Return the connection's file descriptor."""
+        assert isinstance(self._stream, trio.SocketStream), "an engine is reached through a socket"
+        return self._stream.socket.fileno()
+
     def lost(self, error: BaseException | str) -> RuntimeUnavailableError:
         """Return the error for a lost connection."""
         return RuntimeUnavailableError(f"lost the connection to Docker at {self._url}: {error}")
@@ -128,6 +133,12 @@ class Exchange:
         try:
             return bytes(await self._stream.receive_some(RECEIVE_BYTES))
         except (trio.BrokenResourceError, OSError) as error:
+            if (
+                self._is_upgraded
+                and self._url.startswith("unix:")
+                and isinstance(error.__cause__, ConnectionResetError)
+            ):
+                return b""  # The command left input unread. Unlike TCP, a Unix socket delivers all data before a reset.
             raise self.lost(error) from error
 
     async def _next_event(self) -> h11.Event:

@@ -1,8 +1,8 @@
 """The Docker runtime: `node.runtime.interface.Runtime` on a Docker Engine."""
 
 import math
-from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, BinaryIO, Final, TypeAlias
@@ -12,6 +12,8 @@ import structlog
 import trio
 
 from node.runtime.docker import container_operations, shared_namespaces
+from node.runtime.docker.attach import open_attachment
+from node.runtime.docker.client_session import client_session
 from node.runtime.docker.compose_projects import ComposeProjects
 from node.runtime.docker.container_addresses import ClusterNetwork, ContainerAddresses, ContainerDns, read_addresses
 from node.runtime.docker.container_files import ContainerFiles
@@ -20,7 +22,7 @@ from node.runtime.docker.create_request import create_body, endpoints_of, instan
 from node.runtime.docker.engine_connection import Engine, deadline, engine_address
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, PING_TIMEOUT_S, EngineLostError, EngineWatch
-from node.runtime.docker.exec import DockerExec, open_exec
+from node.runtime.docker.exec import open_exec
 from node.runtime.docker.external_stop_detection import ExitHistory
 from node.runtime.docker.hooks import POST_START_S, run_hooks
 from node.runtime.docker.image_inventory import ImageInventory
@@ -54,6 +56,7 @@ from node.runtime.docker.volumes import EngineName, Volumes
 from node.runtime.image_identity import LocalImage
 from node.runtime.interface import (
     ExecRequest,
+    ExecSession,
     Instance,
     InstanceExited,
     InstanceRemoved,
@@ -456,14 +459,33 @@ class DockerRuntime:
 
     async def start(self, allocation: AllocationId) -> None:
         """Start the container, or restart it if it has exited."""
+        await self._start_or_repair(allocation, self._start)
+
+    @asynccontextmanager
+    async def start_attached(self, allocation: AllocationId, request: ExecRequest) -> AsyncIterator[ExecSession]:
+        """Start the container; see `AttachableRuntime`."""
+        sessions: list[ExecSession] = []
+        async with AsyncExitStack() as stack:
+
+            async def attach_and_start(record: Record) -> None:
+                # A repair may have replaced the container, so each attempt attaches again.
+                command = await stack.enter_async_context(open_attachment(self._engine, record, request))
+                sessions.append(await stack.enter_async_context(client_session(command, record.container)))
+                await self._start(record)
+
+            await self._start_or_repair(allocation, attach_and_start)
+            await sessions[-1].resize(request.rows, request.columns)
+            yield sessions[-1]
+
+    async def _start_or_repair(self, allocation: AllocationId, start: Callable[[Record], Awaitable[None]]) -> None:
         record = self._require(allocation)
         has_hooks = record.labels.get(LABEL_POST_START) and not record.is_running
         try:
             try:
-                await self._start(record)
+                await start(record)
             except DockerApiError as refusal:
                 record = await self._repair(record, refusal)
-                await self._start(record)
+                await start(record)
         except DockerApiError as refusal:
             raise self._convert_error(record, "start", refusal) from refusal
         record.workload = None
@@ -662,12 +684,16 @@ class DockerRuntime:
             yield lines
 
     @asynccontextmanager
-    async def exec(self, allocation: AllocationId, request: ExecRequest) -> AsyncIterator[DockerExec]:
+    async def exec(self, allocation: AllocationId, request: ExecRequest) -> AsyncIterator[ExecSession]:
         """Run a command in the container."""
         await self.pause_gate.wait(allocation)
         record = self._require(allocation)
-        async with open_exec(self._engine, self.calls, allocation, record.container, request) as session:
-            yield session
+        async with open_exec(self._engine, self.calls, allocation, record.container, request) as command:
+            if request.has_client:
+                async with client_session(command, record.container, command.id) as session:
+                    yield session
+            else:
+                yield command
 
     async def stats(self, allocation: AllocationId) -> InstanceStats:
         """Return a sample of the container's resource usage."""

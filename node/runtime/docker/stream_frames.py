@@ -33,6 +33,11 @@ class FrameReader:
     def __init__(self) -> None:
         self._buffer = bytearray()
 
+    @property
+    def is_inside_frame(self) -> bool:
+        """Whether the last frame is incomplete."""
+        return bool(self._buffer)
+
     def feed(self, chunk: bytes) -> list[tuple[LogStream, bytes]]:
         """Return the frames that `chunk` completes. Raises ValueError on an invalid header."""
         self._buffer += chunk

@@ -6,9 +6,11 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+import msgspec
 import trio
 
 from node.runtime.bind_sources import BindSources
@@ -28,6 +30,7 @@ from node.runtime.interface import (
     RuntimeStateChanged,
     Workload,
 )
+from node.runtime.wasm.attached_command import AttachedCommand
 from node.runtime.wasm.engine import Program, WasmEngine, installed_version
 from node.runtime.wasm.guest_output_channel import Handler
 from node.runtime.wasm.guest_setup import MEMORY_BYTES_DEFAULT, Setup
@@ -84,6 +87,7 @@ class _Record:
         self.endpoints: tuple[Endpoint, ...] = ()
         self.listener: Listener | None = None
         self.call: Call | None = None
+        self.attached: AttachedCommand | None = None
         self.is_stopping = False
         self.ended = trio.Event()
         self.start_lock = trio.Lock()
@@ -215,6 +219,20 @@ class WasmRuntime:
                 nursery.start_soon(listener.serve)
             else:
                 self._start_command(record, setup)
+
+    @asynccontextmanager
+    async def start_attached(self, allocation: AllocationId, request: ExecRequest) -> AsyncIterator[ExecSession]:
+        """Run the command; see `AttachableRuntime`. It is stopped when the context ends."""
+        record = self._find(allocation)
+        if request.tty or record.world is not WasmWorld.COMMAND:
+            raise InvalidRequestError("a Wasm module can be attached only as a command, and without a TTY")
+        await self.start(allocation)
+        if record.attached is None:
+            raise InstanceNotFoundError(f"replica {allocation} was removed before it started")
+        async with record.attached.connected():
+            if not request.stdin:
+                await record.attached.close_stdin()
+            yield record.attached
 
     async def stop(self, allocation: AllocationId, timeout_s: float) -> None:
         """Give in-flight requests `timeout_s` to finish.
@@ -352,10 +370,11 @@ class WasmRuntime:
         except ConflictError as error:
             raise RuntimeFailedError(error.message) from error
         mounts = await trio.to_thread.run_sync(prepare_mounts, workload, binds, self._volumes_dir, scratch)
+        has_client_input = workload.attachment is not None and workload.attachment.stdin
         return Setup(
             args=(source.name or workload.spec.name, *source.args),
             env=workload.environment,
-            stdin=workload.environment.get(EVENT_VARIABLE, "").encode(),
+            stdin=b"" if has_client_input else workload.environment.get(EVENT_VARIABLE, "").encode(),
             mounts=mounts,
             memory_bytes_max=_memory_limit(workload.spec),
         )
@@ -403,7 +422,10 @@ class WasmRuntime:
         return handler
 
     def _start_command(self, record: _Record, setup: Setup) -> None:
-        call = record.call = Call()
+        attached = record.attached = None if record.workload.attachment is None else AttachedCommand()
+        if attached is not None:
+            setup = msgspec.structs.replace(setup, descriptors=attached.descriptors)
+        call = record.call = Call() if attached is None else attached.call
         ended = record.ended
         token = trio.lowlevel.current_trio_token()
         network = None if record.program.component is None else self._make_network(record)
@@ -417,10 +439,13 @@ class WasmRuntime:
             return run_component(record.program, Host(setup, call, network, stdout, stderr), WasmWorld.COMMAND)
 
         def work() -> None:
-            stdout = _writer(record.log, LogStream.STDOUT)
-            stderr = _writer(record.log, LogStream.STDERR)
-            with self._engine.ticker.running():
-                result = run(stdout, stderr)
+            write, result = (attached or record.log).write, None
+            try:
+                with self._engine.ticker.running():
+                    result = run(partial(write, LogStream.STDOUT), partial(write, LogStream.STDERR))
+            finally:
+                if attached is not None:
+                    attached.end(result)
             record.log.flush()
             if result.detail and result.reason is None:
                 record.log.note(result.detail)
@@ -438,6 +463,8 @@ class WasmRuntime:
             return
         assert record.call is not None, "a running command has a call"
         record.call.interrupt(StopReason.STOPPED)
+        if record.attached is not None:
+            await record.attached.interrupt(StopReason.STOPPED)
         with trio.move_on_after(max(timeout_s, _END_GRACE_S)):
             await ended.wait()
         if not ended.is_set():
@@ -500,10 +527,6 @@ def _module_of(workload: Workload) -> WasmModule:
 
 def _memory_limit(spec: ServiceSpec) -> int:
     return spec.resources.memory_bytes or MEMORY_BYTES_DEFAULT
-
-
-def _writer(log: AllocationLog, stream: LogStream) -> Callable[[bytes], None]:
-    return lambda piece: log.write(stream, piece)
 
 
 def _tidy(logs_dir: Path, scratch_dir: Path) -> None:

@@ -27,3 +27,5 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True):
     stdin: bytes = b""
     mounts: tuple[Mount, ...] = ()
     memory_bytes_max: int = MEMORY_BYTES_DEFAULT
+    descriptors: tuple[int, ...] = ()
+    """The pipes that are stdin, stdout and stderr, if a client is attached."""

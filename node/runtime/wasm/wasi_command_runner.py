@@ -138,7 +138,9 @@ def run_core(program: Program, setup: Setup, call: Call, stdout: Output, stderr:
     try:
         limit_store(store, setup.memory_bytes_max)
         pre = program.pre
-        if program.plain_pre is None or setup.mounts:
+        if setup.descriptors:
+            set_wasi(store, setup)
+        elif program.plain_pre is None or setup.mounts:
             outputs = set_wasi(store, setup, stdout, stderr)
         else:
             pre, current.streams = program.plain_pre, make_streams(stdout, stderr)
@@ -234,6 +236,11 @@ def _make_wasi(setup: Setup, *streams: Output) -> tuple[Any, tuple[int, ...]]:
     if not accepted:
         ffi.wasi_config_delete(config)
         raise wasmtime.WasmtimeError("the arguments or the environment are not valid text")
+    file_setters = (ffi.wasi_config_set_stdin_file, ffi.wasi_config_set_stdout_file, ffi.wasi_config_set_stderr_file)
+    for descriptor, set_file in zip(setup.descriptors, file_setters, strict=False):
+        if not set_file(config, b"/dev/fd/%d" % descriptor):
+            ffi.wasi_config_delete(config)
+            raise wasmtime.WasmtimeError("cannot open the client's streams")
     if setup.stdin:
         vector = ffi.bytes_to_capi(setup.stdin)
         ffi.wasi_config_set_stdin_bytes(config, ctypes.byref(vector))

@@ -3,6 +3,8 @@
 Client to node: binary frames are stdin; text frames are JSON, `{"resize":[rows,columns]}` or `{"eof":true}`. Node to
 client: binary frames are output with a one-byte prefix, 1 for stdout and 2 for stderr; the last frame is text,
 `{"exit_code":N}` or `{"error":{…}}`.
+
+`/attach` does the same for the command of a run, and announces its start with empty output.
 """
 
 import base64
@@ -20,7 +22,7 @@ import trio
 from node.api.caller import RevocationWatcher
 from node.api.error_responses import to_known
 from node.api.permissions import DEPLOYER, Permission, Scope
-from node.api.query_param_types import ExecQuery
+from node.api.query_param_types import AttachQuery, ExecQuery
 from node.api.routing import RUNTIME_ERRORS, Call, NoBody, route
 from node.core.replica_selector import ReplicaSelector
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
@@ -39,8 +41,11 @@ if TYPE_CHECKING:
     from trio_websocket import WebSocketConnection
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 CLOSE_TIMEOUT_S: Final = 2.0
-HEARTBEAT_S: Final = 15.0
+DELIVERY_TIMEOUT_S: Final = 3600.0
+"""The time for a slow client to read the output that is still in transit when the command exits."""
+HEARTBEAT_S: Final = 3.0
 MESSAGE_BYTES_MAX: Final = 2**20
+RECEIVE_BYTES: Final = 256 * 1024
 SUBPROTOCOL: Final = "orca"
 """A browser offers this beside its session, and requires the server to select one of its offers."""
 Enter = Callable[[], AbstractAsyncContextManager[ExecSession]]
@@ -63,7 +68,7 @@ class ExecEnd(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 @dataclass(frozen=True)
 class ExecEndpoints:
-    """The endpoint that runs a command in a replica on any node."""
+    """The endpoints that run a command in a replica on any node."""
 
     replicas: ClusterReplicas
 
@@ -99,6 +104,31 @@ class ExecEndpoints:
         call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: {query.command[0]}"
         return Upgrade(run=partial(serve_session, call, partial(self.replicas.exec, call.caller, replica, request)))
 
+    @route(
+        "GET",
+        "/v1/allocations/{id}/attach",
+        Permission(DEPLOYER, Scope.COPY, action="attach", is_audited_here=True),
+        summary="Start a run that waits for its client, with its streams on a WebSocket",
+        tag="allocations",
+        status=101,
+        reply_media="websocket",
+        query=AttachQuery,
+        errors=RUNTIME_ERRORS,
+        variables={"id": "the allocation ID"},
+    )
+    async def attach_run(self, call: Call[AttachQuery, NoBody]) -> Upgrade | Response:
+        """Upgrade the connection; respond with 426 if the request is not a WebSocket handshake."""
+        refusal = check_handshake(call.request, "run")
+        if refusal is not None:
+            return refusal
+        query = call.query
+        request = ExecRequest(command=(), tty=query.tty, stdin=query.stdin, rows=query.rows, columns=query.columns)
+        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.projects)
+        (replica,) = self.replicas.placed(selection)
+        call.subject = display_name(replica.service)
+        enter = partial(self.replicas.exec, call.caller, replica, request)
+        return Upgrade(run=partial(serve_session, call, enter, announces_start=True))
+
 
 def check_handshake(request: Request, verb: str) -> Response | None:
     """Return the error response for an invalid WebSocket handshake; None for a valid one."""
@@ -131,7 +161,9 @@ def _handshake_problem(request: Request) -> str:
     return "" if len(key) == 16 else "the Sec-WebSocket-Key header is not 16 bytes in base64"
 
 
-async def serve_session(call: Call[Any, NoBody], enter: Enter, stream: trio.abc.Stream) -> None:
+async def serve_session(
+    call: Call[Any, NoBody], enter: Enter, stream: trio.abc.Stream, *, announces_start: bool = False
+) -> None:
     """Complete the WebSocket handshake on `stream` and serve the session that `enter` opens."""
     # Imported lazily: it costs 40 ms and 2 MB, and most nodes never need it.
     from trio_websocket import ConnectionClosed, wrap_server_stream
@@ -139,21 +171,40 @@ async def serve_session(call: Call[Any, NoBody], enter: Enter, stream: trio.abc.
     async with trio.open_nursery() as nursery:
         with contextlib.suppress(ConnectionClosed, trio.TooSlowError):
             with trio.fail_after(HANDSHAKE_TIMEOUT_S):
-                proposal = await wrap_server_stream(nursery, stream, max_message_size=MESSAGE_BYTES_MAX)
+                proposal = await wrap_server_stream(
+                    nursery, stream, max_message_size=MESSAGE_BYTES_MAX, receive_buffer_size=RECEIVE_BYTES
+                )
                 is_offered = SUBPROTOCOL in proposal.proposed_subprotocols
                 websocket = await proposal.accept(subprotocol=SUBPROTOCOL if is_offered else None)
-            end = await _session(call, websocket, enter)
+            end = await _session(call, websocket, enter, announces_start=announces_start)
             if end is not None:
-                with trio.move_on_after(CLOSE_TIMEOUT_S):
+                nursery.start_soon(_discard_input, websocket)
+                with trio.move_on_after(DELIVERY_TIMEOUT_S if end.error is None else CLOSE_TIMEOUT_S):
                     await websocket.send_message(msgspec.json.encode(end).decode())
                     await websocket.aclose()
         nursery.cancel_scope.cancel()
 
 
-async def _session(call: Call[Any, NoBody], websocket: "WebSocketConnection", enter: Enter) -> ExecEnd | None:
+async def _discard_input(websocket: "WebSocketConnection") -> None:
+    """Keep reading, or unread input would hold up the client's close frame."""
+    from trio_websocket import ConnectionClosed
+
+    with contextlib.suppress(ConnectionClosed):
+        while True:
+            await websocket.get_message()
+
+
+async def _session(
+    call: Call[Any, NoBody], websocket: "WebSocketConnection", enter: Enter, *, announces_start: bool
+) -> ExecEnd | None:
     """Run the session and return its final frame; None if the client disconnected."""
+    from trio_websocket import ConnectionClosed
+
     try:
         async with enter() as session:
+            if announces_start:
+                with contextlib.suppress(ConnectionClosed):  # the relay finds that too
+                    await websocket.send_message(_FIRST_BYTE[LogStream.STDOUT])
             # Do not raise through the context: it may hold a nursery that would wrap the exception.
             return await _Relay(call.request, websocket, session, call.standing).run()
     except Exception as error:  # noqa: BLE001 - reported to the client, and logged if it is a bug
@@ -171,6 +222,7 @@ class _Relay:
         self._websocket = websocket
         self._session = session
         self._end: ExecEnd | None = None
+        self._pong_lock = trio.Lock()
 
     async def run(self) -> ExecEnd | None:
         """Relay frames and return the final one; None if the client disconnected."""
@@ -194,7 +246,9 @@ class _Relay:
         while (piece := await self._session.receive()) is not None:
             stream, chunk = piece
             await self._websocket.send_message(_FIRST_BYTE[stream] + chunk)
-        self._end = ExecEnd(exit_code=await self._session.exit_code())
+        code = await self._session.exit_code()
+        await self._pong_lock.acquire()  # a pong that is cancelled midway would break the connection
+        self._end = ExecEnd(exit_code=code)
 
     async def _relay_input(self) -> None:
         takes_input = True
@@ -225,7 +279,8 @@ class _Relay:
                 )
             await self._session.resize(rows, columns)
         if order.eof:
-            await self._session.close_stdin()
+            with contextlib.suppress(OrcaError):  # the command has exited, and its output tells how
+                await self._session.close_stdin()
 
     async def _heartbeat(self) -> None:
         """Send unsolicited pongs (RFC 6455 §5.5.3), because only a write detects a vanished client.
@@ -234,7 +289,8 @@ class _Relay:
         """
         while True:
             await trio.sleep(HEARTBEAT_S)
-            await self._websocket.pong()
+            async with self._pong_lock:
+                await self._websocket.pong()
 
     async def _watch_revocation(self) -> None:
         """End the session when the caller's access is revoked."""

@@ -14,6 +14,7 @@ import structlog
 import trio
 
 from node.runtime.interface import InstanceState, Runtime, Workload
+from node.workloads.attached_runs import AttachedRuns
 from node.workloads.reconciler.events_and_effects import (
     Action,
     ActionEnded,
@@ -37,6 +38,7 @@ from node.workloads.reconciler.machine import Reconciler
 from orca.clock_rng_ids import Clock
 from orca.config import ReconcilerConfig
 from orca.errors import InstanceNotFoundError, OrcaError, RuntimeFailedError, RuntimeUnavailableError
+from orca.model._attached_run import is_attached
 from orca.model.allocation import Endpoint, PrepareProgress
 from orca.model.failure_hints import with_hint
 from orca.model.ids import AllocationId
@@ -48,11 +50,12 @@ PROGRESS_BACKLOG_MAX = 1000
 
 
 class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a successful action."""
+    """The result of an action. `final_error` is the reason why a workload must never start."""
 
     endpoints: tuple[Endpoint, ...] = ()
     has_ended: bool = False
     is_interrupted: bool = False
+    final_error: str = ""
 
 
 class ReconcilerHost(Protocol):
@@ -93,7 +96,9 @@ class ReconcilerDriver:
         surroundings: ReconcilerHost,
         clock: Clock,
         config: ReconcilerConfig,
+        attached: AttachedRuns | None = None,
     ) -> None:
+        self._attached = attached
         self._machine = machine
         self._runtimes = runtimes
         self._host = surroundings
@@ -198,6 +203,8 @@ class ReconcilerDriver:
         return ActionEnded(
             allocation=allocation,
             action=name,
+            error=done.final_error,
+            is_final=bool(done.final_error),
             endpoints=done.endpoints,
             has_ended=done.has_ended,
             is_interrupted=done.is_interrupted,
@@ -218,8 +225,11 @@ class ReconcilerDriver:
         workload = await self._host.workload(_assignment(order))
         if workload.fence is not None:
             await self._remove_if_stale_fence(runtime, workload)
-        await runtime.create(workload)
-        await runtime.start(order.allocation)
+        if self._attached is None or not is_attached(workload.spec):
+            await runtime.create(workload)
+            await runtime.start(order.allocation)
+        elif failure := await self._attached.launch(runtime, workload):
+            return ActionResult(final_error=failure)
         return await self._inspect(order)
 
     async def _remove_if_stale_fence(self, runtime: Runtime, workload: Workload) -> None:

@@ -71,7 +71,7 @@ class FailureHandler:
                 )
                 self._table.record_event(replica, EventKind.ALLOCATION_COMPLETED, f"{replica.name} completed")
             case ExitAction.FAIL:
-                self._fail(replica, why, is_oom=is_oom)
+                self.fail(replica, why, is_oom=is_oom)
             case ExitAction.RESTART:
                 self.back_off(replica, why, EventKind.ALLOCATION_RESTARTING, is_oom=is_oom)
             case other:
@@ -90,7 +90,7 @@ class FailureHandler:
         replica.restart_reason = ""
         if replica.assignment.spec.restart.policy is RestartPolicy.NEVER:
             # Its result is unknown, and it must not run twice.
-            self._fail(replica, _REMOVED)
+            self.fail(replica, _REMOVED)
             return
         self._count_exit(replica)
         self.back_off(replica, _REMOVED, EventKind.ALLOCATION_RESTARTING)
@@ -106,7 +106,7 @@ class FailureHandler:
             self._count_exit(replica)
             # It was stopped for being unhealthy, so it counts as failed whatever its exit code.
             if exit_action(replica.assignment.spec.restart, _UNHEALTHY_EXIT_CODE, replica.deaths) is ExitAction.FAIL:
-                self._fail(replica, reason)
+                self.fail(replica, reason)
             else:
                 self.back_off(replica, reason, EventKind.ALLOCATION_RESTARTING)
 
@@ -136,7 +136,8 @@ class FailureHandler:
         ran_s = self._table.now - replica.launched_at if replica.launched_at is not None else 0.0
         replica.deaths = 1 if ran_s >= self._config.backoff_reset_s else replica.deaths + 1
 
-    def _fail(self, replica: AllocationState, why: str, *, is_oom: bool = False) -> None:
+    def fail(self, replica: AllocationState, why: str, *, is_oom: bool = False) -> None:
+        """End the allocation for good."""
         self._table.report(replica, phase=Phase.FAILED, is_ready=False, reason=why, endpoints=(), next_start_at_ms=None)
         message = f"{replica.name} failed permanently: {why}"
         self._table.record_event(replica, EventKind.ALLOCATION_FAILED, message, Severity.ERROR, is_out_of_memory=is_oom)

@@ -463,6 +463,9 @@ class Reconciler:
         if event.action in {Action.PREPARE, Action.LAUNCH}:
             if replica.must_end:
                 return
+            if event.is_final:
+                self._failures.fail(replica, event.error)
+                return
             replica.deaths += 1
             first_s = self._config.backoff_first_s
             self._failures.back_off(replica, event.error, EventKind.ALLOCATION_START_FAILED, at_least_s=first_s)

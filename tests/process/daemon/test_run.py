@@ -1,18 +1,23 @@
-"""One-off commands on a real node: output, exit code, Ctrl-C and cleanup."""
+"""One-off commands on a real node: input, output, exit code, Ctrl-C and cleanup."""
 
 import json
+import os
+import pty
+import random
 import signal
 import subprocess
 import sys
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 import trio
 
 from orca.commands.run_one_off import _Output
+from tests.process.node.runtime.wasm import guests
 from tests.support.daemon import Node
-from tests.support.images import WEB_IMAGE
+from tests.support.images import WEB_IMAGE, docker
 from tests.support.paths import ROOT
 from tests.support.service_files import worker
 from tests.support.waiting import until
@@ -90,3 +95,89 @@ def test_ctrl_c_stops_and_removes_the_run(node: Node) -> None:
             process.kill()
     until(lambda: not node.containers(), "its container is gone")
     assert names(node) == []
+
+
+DUMP = random.Random(0).randbytes(6 * 2**20) + b"x" * 40_000 + b"\r\nno newline"
+
+
+@contextmanager
+def client(node, *arguments, **streams):
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE) | streams
+    with subprocess.Popen([sys.executable, "-m", "orca", "-q", *arguments], env=node.environ(), **streams) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.fixture
+def store(node):
+    """The container of a service with a volume at /data."""
+    spec = worker("store", "exec sleep 1000", more='volumes = ["restored:/data"]')
+    node.cli("deploy", node.file("store.toml", spec)).good()
+    yield node.containers(service="default/store")[0]
+    node.cli("rm", *names(node), "--yes").good()
+
+
+def test_run_loads_and_dumps_exact_bytes_through_the_volume_and_logs_nothing(node, store):
+    with client(node, "run", "-i", "store", "sh", "-c", r"tee /data/dump; printf 'private\377' >&2") as process:
+        assert (*process.communicate(DUMP, 90), process.returncode) == (DUMP, b"private\xff", 0)
+    assert docker("exec", store, "busybox", "wc", "-c", "/data/dump").split()[0] == str(len(DUMP))
+    assert "private" not in node.cli("logs", "--grep", "private").out
+
+    for command in ("run", "exec"):
+        with client(node, command, "-i", "store", "busybox", "head", "-c", "5") as process:
+            assert (*process.communicate(DUMP, 90), process.returncode) == (DUMP[:5], b"", 0)
+        ignored = node.cli("-q", command, "store", "cat", stdin=b"unread").good()
+        assert (ignored.out, "pass -i" in ignored.err) == ("", True)
+    assert "pass - as the path" in node.cli("plan", "store.toml", stdin=b"unread").good().err
+    with (
+        Path("/dev/full").open("wb") as full,
+        client(node, "exec", "store", "cat", "/data/dump", stdout=full) as process,
+    ):
+        assert (b"No space left" in process.communicate(b"", 90)[1], process.returncode) == (True, 1)
+
+
+def test_input_that_is_cut_off_never_ends_cleanly(node, store):
+    script = "cat; : > /data/committed"
+    for command, victim in (("run", None), ("exec", None), ("run", node)):
+        with client(node, command, "-i", "store", "sh", "-c", script) as process:
+            os.write(process.stdin.fileno(), b"half\n")
+            assert process.stdout.readline() == b"half\n"
+            (victim or process).kill()
+            assert process.wait(30) != 0
+        until(lambda: node.containers() == [store] and script not in docker("top", store), "the command is killed")
+    node.start()
+    assert "committed" not in docker("exec", store, "busybox", "ls", "/data")
+
+
+def test_stopped_run_fails_even_if_its_command_exits_with_zero(node):
+    with client(node, "run", WEB_IMAGE, "sh", "-c", "trap 'exit 0' TERM; echo begun; sleep 1000 & wait") as process:
+        assert process.stdout.readline() == b"begun\n"
+        node.cli("stop", "--detach", *names(node)).good()
+        assert (b"stopped before it finished" in process.communicate(b"", 90)[1], process.returncode) == (True, 1)
+
+
+def test_run_at_a_terminal_gets_a_tty_and_input(node):
+    ours, theirs = pty.openpty()
+    script = 'stty -echo; printf Password:; read word; test "$word" = hidden && exit 9'
+    with client(node, "run", WEB_IMAGE, "sh", "-c", script, stdin=theirs, stdout=theirs, stderr=theirs) as process:
+        os.close(theirs)
+        with os.fdopen(ours, "r+b", buffering=0) as terminal:
+            assert terminal.read(100) == b"Password:"
+            terminal.write(b"hidden\r")
+            assert process.wait(30) == 9
+
+
+def test_wasm_run_passes_exact_bytes_and_is_stopped_without_its_client(node):
+    node.file("echo.wat", guests.ECHO)
+    spec = '[[service]]\nname = "echo"\nmodule = "echo.wat"\nschedule = "0 0 29 2 *"\n'
+    node.cli("deploy", node.file("echo.toml", spec)).good()
+    assert node.cli("run", "echo").good().out == guests.HEAD
+    with client(node, "run", "-i", "echo") as process:
+        assert (*process.communicate(DUMP, 90), process.returncode) == (guests.HEAD.encode() + DUMP, b"", 0)
+    with client(node, "run", "-i", "echo") as process:
+        assert process.stdout.readline()
+    (run,) = set(names(node)) - {"default/echo"}
+    assert node.wait_rollout(run, "failed")["allocations"][0]["exit_code"] == 143
+    node.cli("rm", *names(node), "--yes").good()

@@ -1,6 +1,8 @@
 # ruff: noqa: D102, D103 - documented by the WIT
 """`wasi:io`, and the monotonic clock and standard streams that are built on it."""
 
+import os
+import select
 import time
 from collections.abc import Callable
 from typing import Any, Final
@@ -192,6 +194,25 @@ class BytesInput(InputStream):
         return bytes(taken)
 
 
+class DescriptorInput(InputStream):
+    """Reads an attached client's input."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._poll = select.poll()
+        self._poll.register(descriptor, select.POLLIN)
+
+    def is_ready(self) -> bool:
+        return bool(self._poll.poll(1))  # waiting a millisecond for the next chunk saves sleeping for a whole tick
+
+    def take(self, size_bytes: int) -> bytes:
+        if not size_bytes or not self.is_ready():
+            return b""
+        if chunk := os.read(self._descriptor, size_bytes):
+            return chunk
+        raise TrapError("interrupted") if running.host.call.must_stop() else closed()
+
+
 class PipeInput(InputStream):
     """Reads from a pipe whose errors belong to `interface`."""
 
@@ -251,7 +272,8 @@ def subscribe_duration(duration_ns: int) -> Pollable:
 
 @_stdin.function
 def get_stdin() -> InputStream:
-    return BytesInput(running.host.setup.stdin)
+    setup = running.host.setup
+    return DescriptorInput(setup.descriptors[0]) if setup.descriptors and not setup.stdin else BytesInput(setup.stdin)
 
 
 @_stdout.function

@@ -92,6 +92,7 @@ def test_expected_routes_are_served() -> None:
         "POST /v1/compose-projects/{name}/revert",
         "GET /v1/quotas", "POST /v1/quotas/{project}", "DELETE /v1/quotas/{project}", "POST /v1/rebalance",
         "POST /v1/deploys", "POST /v1/plan", "GET /v1/allocations", "GET /v1/watch", "GET /v1/events", "GET /v1/logs",
+        "GET /v1/allocations/{id}/attach",
         "GET /v1/stats", "GET /v1/allocations/{id}/exec", "GET /v1/allocations/{id}/ports/{port}",
         "GET /v1/allocations/{id}/files", "PUT /v1/allocations/{id}/files", "GET /v1/allocations/{id}/files/stat",
         "GET /v1/services/{project}/{name}/blobs/{digest}",

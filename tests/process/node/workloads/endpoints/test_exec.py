@@ -45,7 +45,8 @@ async def test_frames_are_as_documented(url: str, control: FakeControl) -> None:
             await websocket.get_message()
     (call,) = control.calls
     assert str(call[2]) == (
-        "ExecRequest(command=('cat',), tty=True, stdin=True, user='me', env={'A': '1'}, rows=24, columns=80)"
+        "ExecRequest(command=('cat',), tty=True, stdin=True, user='me', env={'A': '1'}, rows=24, columns=80, "
+        "has_client=False)"
     )
 
 
