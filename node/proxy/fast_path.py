@@ -22,6 +22,7 @@ from node.proxy.errors import ClientGoneError
 from node.proxy.fast_parser import PlainReader, PlainRequest
 from node.proxy.fast_path_rejections import try_reject
 from node.proxy.fast_path_upstream import FastExchange, FastPathContext, FastPathProgress, Handover
+from node.proxy.header_forwarding_rules import IDEMPOTENT
 from node.proxy.header_parser import Field
 from node.proxy.route_policy import RoutePolicy, cookie_in
 from node.proxy.route_table import Route
@@ -249,7 +250,8 @@ class FastConnection:
         if door is not None and door.has_capacity:
             wire: BufferedSocket | None = InProcessConnection(door, tools.reactor, tools.limits.stall_timeout_s)
         else:
-            wire = tools.traffic.pool.take_watched(target) or tools.traffic.pool.connect_watched(target)
+            pool, may_replay = tools.traffic.pool, request.method in IDEMPOTENT and not request.length
+            wire = pool.take_watched(target, is_replayable=may_replay) or pool.connect_watched(target)
         if wire is not None and request.length and not wire.is_quiet():
             # A request with a body cannot be retried, so the extra liveness check pays off.
             tools.traffic.pool.discard(wire)

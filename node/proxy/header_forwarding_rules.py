@@ -43,13 +43,13 @@ FORWARDING_HEADERS: Final = frozenset(
 _NO_TRAILERS: Final = HOP_BY_HOP | FORWARDING_HEADERS | {b"host", b"expect", b"authorization", b"cookie"}
 """Some servers merge trailers into the headers, which would bypass the proxy's checks."""
 REQUEST_ID: Final = re.compile(rb"[A-Za-z0-9._~+/=-]{1,128}")
-_IDEMPOTENT: Final = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})
+IDEMPOTENT: Final = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE"})
 BODY_USUAL: Final = frozenset({b"POST", b"PUT", b"PATCH"})
 
 
 def is_replayable(head: RequestHead) -> bool:
     """Return whether the request can safely be sent twice (RFC 9110 §9.2.2)."""
-    return head.method in _IDEMPOTENT and not head.has_body
+    return head.method in IDEMPOTENT and not head.has_body
 
 
 def may_reuse_after(head: RequestHead) -> bool:

@@ -226,13 +226,14 @@ class Exchange:
         return has_copy
 
     async def _try_target(self, route: Route, target: Target) -> bool:
-        wire = self.handover.wire if self.handover else self._traffic.pool.take(target)
+        may_replay = is_replayable(self._head)
+        wire = self.handover.wire if self.handover else self._traffic.pool.take(target, is_replayable=may_replay)
         if wire is not None:
             try:
                 return await self._round_trip(wire, route, target)
             except UpstreamLostError as error:
                 # A pooled connection can die at any time, even if the target is healthy.
-                if not (wire.was_kept and error.is_silent and is_replayable(self._head)):
+                if not (wire.was_kept and error.is_silent and may_replay):
                     raise
                 self._traffic.counters.retries += 1
         wire = await self._traffic.pool.connect(target)

@@ -22,6 +22,9 @@ from orca.model.units import Instant
 
 _Key: TypeAlias = tuple[AllocationId, str, int, bool]
 SILENCE_MS: Final = 5000
+SAFE_IDLE_S: Final = 0.9
+"""A request that cannot be sent twice gets no connection that has been idle for longer, because the server may be
+closing it at that moment. gunicorn does so after two seconds, and others can be set to one."""
 _NOT_BLOCKING: Final = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 
 
@@ -84,20 +87,21 @@ class UpstreamPool:
         """Return the number of idle connections."""
         return sum(len(kept) for kept in self._idle.values())
 
-    def take(self, target: Target) -> BufferedSocket | None:
+    def take(self, target: Target, *, is_replayable: bool = True) -> BufferedSocket | None:
         """Return an idle connection to `target`, checked to be open with no unread data, or None."""
-        while (wire := self.take_watched(target)) is not None:
+        while (wire := self.take_watched(target, is_replayable=is_replayable)) is not None:
             self.unwatch(wire)
             if wire.is_quiet():
                 return wire
             wire.close()
         return None
 
-    def take_watched(self, target: Target) -> BufferedSocket | None:
+    def take_watched(self, target: Target, *, is_replayable: bool = True) -> BufferedSocket | None:
         """Return an idle connection for the fast path, or None. It stays watched and is not checked again."""
         key = _key(target)
         kept = self._idle.get(key)
-        oldest = self._clock.now() - self._limits.upstream_idle_timeout_s
+        idle_s = self._limits.upstream_idle_timeout_s
+        oldest = self._clock.now() - (idle_s if is_replayable else min(idle_s, SAFE_IDLE_S))
         while kept:
             since, wire = kept.pop()
             if since > oldest:

@@ -301,6 +301,25 @@ async def test_post_is_not_retried_when_its_pooled_connection_dies() -> None:
         assert upstream.received.count(b"POST") == 1
 
 
+@pytest.mark.parametrize("rest", [b"Content-Length: 0\r\n\r\n", b"Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n"])
+async def test_post_avoids_a_connection_that_the_server_may_be_closing(rest, monkeypatch) -> None:
+    async def closing_at_the_second_request(peer: Peer) -> None:
+        await peer.head()
+        await peer.send(OK)
+        while (head := await peer.head()) and b"HTTP" not in head:
+            pass
+        await peer.stream.aclose()
+
+    monkeypatch.setattr("node.proxy.upstream_pool.SAFE_IDLE_S", 0.0)
+    async with proxy_world() as world:
+        upstream = await world.serve_by(closing_at_the_second_request)
+        client = await world.client()
+        for request in (GET, b"POST / HTTP/1.1\r\nHost: a\r\n" + rest):
+            await client.send(request)
+            assert (await client.answer()).startswith(b"HTTP/1.1 200 ")
+        assert upstream.received.count(b"POST") == 1
+
+
 async def test_bytes_after_a_response_are_discarded() -> None:
     async def talkative(peer: Peer) -> None:
         if await peer.head():
