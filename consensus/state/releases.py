@@ -14,9 +14,9 @@ from typing import Final, TypeAlias
 from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, ServiceRecord
 from orca.model.allocation import Phase
-from orca.model.ids import ProjectName, ServiceId, SpecRevision, service_id
+from orca.model.ids import ProjectName, ServiceId, ServiceName, SpecRevision, display_name, service_id
 from orca.model.image_pin import pin_of
-from orca.model.job_derivation import is_healthy_on_completion, is_run
+from orca.model.job_derivation import DEPLOY_JOB, is_healthy_on_completion, is_run
 from orca.model.spec import WasmModule
 
 RELEASES_SCHEMA: Final = 4
@@ -134,3 +134,24 @@ def restored_revisions(state: ClusterState, project: ProjectName, number: int) -
     targets = project_targets(state, project, number)
     found = (state.services[service].find(target) for service, target in targets.items() if target is not None)
     return [revision for revision in found if revision is not None]
+
+
+def rollback_scope(state: ClusterState, record: ServiceRecord) -> str:
+    """Return the argument of the `orca rollback` that undoes the current revision without mixing releases, if any.
+
+    A deploy job stands for its service: rolling back the job itself would run an earlier migration again.
+    """
+    project = record.spec.project
+    if is_run(record.spec):
+        owner = state.services.get(service_id(project, ServiceName(record.spec.labels.get(DEPLOY_JOB, ""))))
+        is_current = owner is not None and not is_run(owner.spec) and owner.current.at_ms == record.current.at_ms
+        return rollback_scope(state, owner) if owner is not None and is_current else ""
+    if record.rollout.is_way_back:
+        return ""
+    last = state.releases.get(project)
+    if last is not None and not last.removed and last.number == release_number(record.current):
+        targets = project_targets(state, project, last.number)
+        followers = followers_of(record, services_of(state, project))
+        if targets.get(record.id) and any(follower.id in targets for follower in followers):
+            return f"{project}/"
+    return display_name(record.id)

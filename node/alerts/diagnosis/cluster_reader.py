@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import home_of
+from consensus.state.releases import rollback_scope
 from consensus.state.volume_queries import data_nodes, slots_of
 from node.alerts.diagnosis.host_faults import HostState
 from node.alerts.diagnosis.observations import SecretChange
@@ -63,6 +64,11 @@ class ClusterReader:
             found.update(one.id for one in state.nodes.values() if spec.placement.node in {one.id, one.name})
         home = home_of(state, spec)
         return frozenset(found if home is None else {home, *found})
+
+    def rollback_scope(self, service: ServiceId) -> str | None:
+        """Return the service or project to roll back if the revision of `service` is faulty."""
+        record = self.state().services.get(service)
+        return None if record is None else rollback_scope(self.state(), record)
 
     def services_on(self, nodes: Collection[NodeId]) -> list[ServiceId]:
         """Return the services that are tied to one of `nodes`."""

@@ -191,6 +191,7 @@ class Collector:
             reporters=frozenset(() if alert is None else alert.nodes),
             secrets=tuple(self.cluster.secret_changes(reply.spec)),
             onset_ms=began_ms,
+            rollback_scope=None if is_well else self.cluster.rollback_scope(service),
             now_ms=round_.now_ms if alert is None or alert.resolved_at_ms is None else alert.last_ms,
         )
 

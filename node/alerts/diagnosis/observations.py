@@ -44,7 +44,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
 
     `failures` are oldest first and `lines` best first. `dependencies` are the services that it may use. A
     dependency without an alert has the `since_ms` and `onset_ms` of its user. `nodes` have its replicas or data, and
-    `reporters` raised its alert. `logged_ms` is the last time that it logged its best line.
+    `reporters` raised its alert. `logged_ms` is the last time that it logged its best line. `rollback_scope` is what
+    to roll back in its place, or empty if no rollback helps.
     """
 
     view: ServiceView
@@ -62,6 +63,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     onset_ms: int = 0
     logged_ms: int = 0
     now_ms: int = 0
+    rollback_scope: str | None = None
 
     def is_quiet_since(self, at_ms: int) -> bool:
         """Return whether its alert may be only the remainder of a cause that ended at `at_ms`."""

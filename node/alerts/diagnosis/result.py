@@ -75,9 +75,16 @@ def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogC
         found[0] = replace(found[0], command=f"orca rollback {seen.name}")
     return Diagnosis(
         root=seen.view.id,
-        causes=tuple(found),
+        causes=tuple(_with_safe_rollback(seen, cause) for cause in found),
         evidence=tuple(evidence_of(seen, line, found[0].kind if found else None)),
         line=line,
         advice=advice,
         by=RankedBy.RULES if logs is None else logs.by,
     )
+
+
+def _with_safe_rollback(seen: Observation, cause: PossibleCause) -> PossibleCause:
+    if seen.rollback_scope is None or cause.command != f"orca rollback {seen.name}":
+        return cause
+    command = f"orca rollback {seen.rollback_scope}" if seen.rollback_scope else f"orca logs {seen.name} --tail 50"
+    return replace(cause, command=command)
