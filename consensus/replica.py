@@ -47,6 +47,7 @@ from consensus.scheduler.planner import Planner
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, decode_command, encode_command
+from consensus.state.commands.spec_credentials import EncryptRevisions
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca import compat
 from orca.clock_rng_ids import IdSource, Rng
@@ -143,6 +144,8 @@ class Replica:
                 continue  # Raft's own no-op and membership entries
             command = decode_command(entry.payload)
             outcome = apply(self.state, entry.index, command)
+            if isinstance(command, EncryptRevisions):
+                self._must_compact = True  # earlier entries and the last snapshot have the plain text
             applied.append(AppliedCommand(index=entry.index, command=command, outcome=outcome))
         if self.state.plan_revision != before:
             self._is_dirty = True

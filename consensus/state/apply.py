@@ -44,6 +44,7 @@ from consensus.state.commands import (
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.postgres import PostgresCommand
 from consensus.state.commands.public_address import PublicAddressCommand
+from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
 from consensus.state.handlers.acme_orders import apply_order
 from consensus.state.handlers.alerts import apply_alert
 from consensus.state.handlers.audit import apply_audit_event, record_audit
@@ -74,6 +75,7 @@ from consensus.state.handlers.secret_versions import settle_secret_versions
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.handlers.services import apply_service, is_up_to_date
 from consensus.state.handlers.shared_domains import apply_domain, check_claims
+from consensus.state.handlers.spec_credentials import add_credential_key, encrypt_revisions
 from consensus.state.handlers.tokens import apply_token
 from consensus.state.handlers.volume_cleanup import apply_cleanup
 from consensus.state.handlers.volume_moves import apply_move
@@ -98,6 +100,8 @@ def _handlers() -> dict[type, _Handler]:
         (CommitPlan, apply_plan),
         (Autoscale, apply_autoscale),
         (PinImage, pin_image),
+        (AddCredentialKey, add_credential_key),
+        (EncryptRevisions, encrypt_revisions),
         (ClaimSubnet, claim_subnet),
         (SetTunnel, set_tunnel),
         (NodeCommand, apply_node),

@@ -96,7 +96,7 @@ class AutoRemediator:
                 assert remedy.replicas is not None, "a scale remedy has a replica count"
                 await changes.scale(service, ScaleRequest(replicas=remedy.replicas), by=author)
             case RemedyAction.RAISE_MEMORY:
-                spec = self._queries.services.service(service).spec
+                spec = await self._queries.services.deployable_spec(service)
                 resources = msgspec.structs.replace(spec.resources, memory_bytes=remedy.memory_bytes)
                 changed = msgspec.structs.replace(spec, resources=resources)
                 request = DeployRequest(

@@ -26,6 +26,9 @@ class ServiceReads(Protocol):
     def service(self, service: ServiceId) -> ServiceReply:
         """Return one service with its spec. Raises NotFoundError."""
 
+    async def deployable_spec(self, service: ServiceId) -> ServiceSpec:
+        """Return the current spec with its credentials, which the other methods mask."""
+
     def history(self, service: ServiceId) -> HistoryReply:
         """Return the revisions of a service. Raises NotFoundError."""
 

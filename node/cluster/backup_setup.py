@@ -44,7 +44,14 @@ class Backups:
         )
         self.service = BackupManager(cluster.proposer, cluster.reader, self.collector.prepare)
         self.volumes = VolumeBackups(
-            identity, clock, replica, lambda: context.observed.statuses, run_command, volumes, binds
+            identity,
+            clock,
+            replica,
+            lambda: context.observed.statuses,
+            run_command,
+            volumes,
+            binds,
+            credentials=cluster.secrets.credentials,
         )
         self._scheduler = BackupScheduler(
             context.config.backup, replica, keys, self.service, self._read_volume, clock, context.record
@@ -63,7 +70,8 @@ class Backups:
     @asynccontextmanager
     async def _read_volume(self, volume: MarkedVolume) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """Stream an encrypted backup of a volume on any node."""
-        project, name, before = volume.project, volume.name, volume.before
+        project, name = volume.project, volume.name
+        before = await self._cluster.secrets.credentials.reveal_text(project, volume.before)
         if volume.node == self._node:
             async with await self.volumes.save(project, name, is_live=True, before=before) as chunks:
                 yield chunks

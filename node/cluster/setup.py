@@ -120,7 +120,15 @@ class ClusterServices:
         self._trust_service = self.trust.control(
             self.removal, self.reader.observation, lambda: self.addresses.mesh, stop
         )
-        self.secrets = Secrets(self.replica, self.mesh, local.data_keys, clock, ids, others=self.other_nodes)
+        self.secrets = Secrets(
+            self.replica,
+            self.mesh,
+            local.data_keys,
+            clock,
+            ids,
+            others=self.other_nodes,
+            environment=context.environment,
+        )
         self.tokens = ApiTokens(self.proposer)
         self.audit = AuditLog(self.replica)
         self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
@@ -159,6 +167,8 @@ class ClusterServices:
                 "node certificates": self.trust.controller.run,
                 "data key rotation": self.secrets.keeper.run,
                 "own secret migration": self.secrets.migration.run,
+                "credential keys": self.secrets.credentials.keys.run,
+                "credential encryption": self.secrets.spec_encryption.run,
                 "voter selection": self._voters.run,
                 "quorum recovery": self._recovery.run,
                 "epoch comparison": self._recovery.compare_epochs,

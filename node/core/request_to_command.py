@@ -24,6 +24,7 @@ from consensus.state.postgres_queries import deploy_conflict
 from consensus.state.records import RevisionRecord
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
 from consensus.state.volume_writers import added_writers, writer_conflict
+from node.core.credential_masking import ciphertexts_in
 from node.core.mount_summary import with_mounts
 from node.core.spec_diff import field_changes, secret_changes
 from orca.errors import (
@@ -69,7 +70,7 @@ def template_for(record: ServiceRecord | None, spec: ServiceSpec) -> str:
     """Return the template hash that `spec` has in this service.
 
     A revision that was pinned after its deploy keeps the hash that it had without the pin, and so does every spec
-    that asks for the same containers.
+    that asks for the same containers. The same goes for a revision that was encrypted after its deploy.
     """
     digest, own = pin_of(spec).digest, template_hash(spec)
     revisions = () if record is None or not image_of(spec) else record.revisions
@@ -77,6 +78,9 @@ def template_for(record: ServiceRecord | None, spec: ServiceSpec) -> str:
     for other, template in pinned:
         if pin_of(other).digest == digest and _pinned_template(other) == _pinned_template(spec):
             return template
+    for old in reversed(record.revisions) if record is not None and ciphertexts_in((spec,)) else ():
+        if template_hash(old.spec) == own:
+            return old.template.partition("+")[0]
     # An unresolved name may refer to a different image than the one its hash was later pinned to.
     while not digest and any(own == template for _, template in pinned):
         own = hashlib.sha256(own.encode()).hexdigest()[:TEMPLATE_DIGITS]

@@ -1,12 +1,14 @@
 """Field-by-field differences between two specs, for display."""
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
 
 from consensus.state.records import SecretPin
 from consensus.state.secret_pins import Pins
+from node.core.credential_masking import CHANGED_MASK, MASK, KnownValues, masked
 from node.core.listen_addresses import join_host_port
 from orca.model.core_api_view import FieldChange
 from orca.model.ids import StateRevision
@@ -25,16 +27,29 @@ def field_changes(before: ServiceSpec | None, after: ServiceSpec | None) -> tupl
     """Return the fields that differ, by dotted key. Values are JSON, or empty if absent.
 
     Lists of named items are compared by name (`ports.80.host_port`), so that an insertion does not show every later
-    item as changed. Specs contain the names of secrets, never their values.
+    item as changed. Credentials are masked.
     """
     old = {} if before is None else _flatten(before)
     new = {} if after is None else _flatten(after)
-    keys = list(dict.fromkeys((*old, *new)))
-    return tuple(
-        FieldChange(key=key, before=old.get(key, ""), after=new.get(key, ""))
-        for key in sorted(keys)
-        if old.get(key, "") != new.get(key, "")
-    )
+    keys = sorted(key for key in {*old, *new} if old.get(key) != new.get(key))
+    if before is not None and (shown := masked(before)) is not before:
+        old = _flatten(shown)
+    if after is not None and (shown := masked(after)) is not after:
+        new = _flatten(shown)
+    return tuple(_change(key, old.get(key, ""), new.get(key, "")) for key in keys)
+
+
+def mask_changes(changes: Iterable[FieldChange], before: KnownValues, after: KnownValues) -> tuple[FieldChange, ...]:
+    """Also mask the credentials that are known from outside the two specs."""
+
+    def mask(known: KnownValues, value: str) -> str:
+        return known.mask_text(value) if '"' in value else value  # a number stays valid JSON
+
+    return tuple(_change(change.key, mask(before, change.before), mask(after, change.after)) for change in changes)
+
+
+def _change(key: str, before: str, after: str) -> FieldChange:
+    return FieldChange(key=key, before=before, after=after.replace(MASK, CHANGED_MASK) if before == after else after)
 
 
 def secret_changes(before: Pins, after: Pins, unstored: StateRevision | None = None) -> tuple[FieldChange, ...]:

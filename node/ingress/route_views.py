@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from node.core.credential_masking import KnownValues
 from node.ingress.route_builder import routed_service
 from node.proxy.route_table import Target
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
@@ -159,7 +160,7 @@ def _describe_access_rules(rules: RouteRules) -> Iterator[str]:
     if rules.users is not None:
         yield "password"
     if rules.ask is not None:
-        yield f"auth via {rules.ask.url}"
+        yield f"auth via {KnownValues().mask_setting(rules.ask.url)}"
 
 
 def _rate(rate: RateSpec) -> str:

@@ -1,5 +1,9 @@
 """Read this node's own event log."""
 
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
 from consensus.state.cluster import ClusterState
 from node.core.proposer import Log
 from node.core.state_freshness import StateReader
@@ -14,9 +18,15 @@ from orca.model.ids import (
 
 
 class LocalEvents:
-    """Pages of the log, and the retained events that alerts depend on."""
+    """Pages of the log, and the retained events that alerts depend on.
 
-    def __init__(self, events: EventLog, replica: Log, reader: StateReader) -> None:
+    `mask` removes credentials from a message about a service; earlier releases stored them.
+    """
+
+    def __init__(
+        self, events: EventLog, replica: Log, reader: StateReader, mask: Callable[[ServiceId | None, str], str]
+    ) -> None:
+        self._mask = mask
         self._events = events
         self._replica = replica
         self._reader = reader
@@ -43,11 +53,16 @@ class LocalEvents:
         if len(found) < limit and before is None:
             # Events that did not match were scanned too, and must not wake a follower again.
             last = max(last, newest)
-        return EventsReply(observation=self._reader.observation(), events=found, last_sequence=last)
+        return EventsReply(
+            observation=self._reader.observation(), events=tuple(map(self._masked, found)), last_sequence=last
+        )
 
     def retained_events(self) -> tuple[NodeEvent, ...]:
         """Return this node's events that alerts depend on, however old."""
-        return tuple(one for one in self._events.retained if subject_exists(self._replica.state, one))
+        return tuple(self._masked(one) for one in self._events.retained if subject_exists(self._replica.state, one))
+
+    def _masked(self, event: NodeEvent) -> NodeEvent:
+        return replace(event, message=self._mask(event.service, event.message))
 
     async def wait_event(self, after: int) -> None:
         """Wait for an event with a sequence number above `after`."""

@@ -70,7 +70,8 @@ class Monitoring:
             cluster.replica,
             cluster.trust.credentials,
         )
-        self.events = EventQueries(LocalEvents(context.events, replica, cluster.reader), cluster.peers, cluster.reader)
+        local_events = LocalEvents(context.events, replica, cluster.reader, cluster.secrets.credentials.mask_text)
+        self.events = EventQueries(local_events, cluster.peers, cluster.reader)
         store = SeriesStore(context.environment)
         host = HostMetrics(context.data_path, context.environment, credentials, clock, monitored.gpus.metrics)
         self._recorder = MetricsCollector(

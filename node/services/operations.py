@@ -28,6 +28,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
+from consensus.state.commands.spec_credentials import CREDENTIALS_SCHEMA
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.host_ties import HOMES_SCHEMA, host_tie
@@ -38,7 +39,9 @@ from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_
 from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretControl
+from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.core import request_to_command
+from node.core.credential_masking import check_unmasked
 from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.proposer import Proposer
@@ -46,6 +49,7 @@ from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
+from node.services.credential_comparison import compare_credentials
 from node.services.deploy_warnings import (
     left_behind_warnings,
     leftover_warnings,
@@ -114,6 +118,7 @@ class ServiceOperations:
         blob_sharing: BlobSharing,
         blob_replication: BlobReplication,
         secrets: SecretControl,
+        encryption: SpecEncryption,
         images: ImageService,
         storage: StorageService,
         egress: Egress,
@@ -128,6 +133,7 @@ class ServiceOperations:
         self._blob_sharing = blob_sharing
         self._blob_replication = blob_replication
         self._secrets = secrets
+        self._encryption = encryption
         self._images = images
         self._storage = storage
         self._egress = egress
@@ -159,6 +165,8 @@ class ServiceOperations:
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
+        comparison = await compare_credentials(self._encryption, request, is_allowed=may_compare_secrets)
+        request = msgspec.structs.replace(request, specs=comparison.specs)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
@@ -166,16 +174,17 @@ class ServiceOperations:
         notes += (*adapted, *await self._review_omissions(request))
         secrets, unknown = self._compare_secrets(request, is_allowed=may_compare_secrets)
         plans, remarks = await self._forecast(state, request, request_to_command.plan_services(state, request, secrets))
-        notes += remarks
+        notes += (*remarks, *comparison.warnings)
         return PlanReply(
             observation=self._reader.observation(),
-            services=plans,
+            services=await trio.to_thread.run_sync(lambda: tuple(map(comparison.mask, plans))),
             refusal=conflict or request_to_command.quota_refused(state, request),
             warnings=(*warnings, *notes, *unknown, *(f"the deploy would fail: {one}" for one in storage.missing)),
         )
 
     async def _adapt(self, request: DeployRequest, deployer: Deployer) -> tuple[DeployRequest, tuple[str, ...]]:
         """Return the request as this cluster can run it, and warnings about that. The result is yet to be validated."""
+        check_unmasked(request.specs)
         request = request_to_command.without_pins(request)
         if request.keep and (lag := await wait_for_schema(self._replica, PutServices.fields_since["keep"])):
             raise UpgradePendingError(f"`keep` works only once every node is upgraded; {lag}")
@@ -267,6 +276,8 @@ class ServiceOperations:
         self._check_certificates(request)
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
         unsecured = await self._blob_replication.secure(request.specs)
+        schema = self._replica.state.schema
+        request = await self._encrypted(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)
@@ -280,11 +291,19 @@ class ServiceOperations:
         is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, PINS_SCHEMA)
         if request.secrets and not is_atomic:
             await self._secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
+        if self._replica.state.schema != schema:  # the stored revisions may have been encrypted meanwhile
+            request = await self._encrypted(request)
         self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
         command = self._put_command(request, request_id, by)
         reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
         late = await self._images.complete(request, reply, began_at)
         return _with_warnings(reply, (*warnings, *notes, *unsecured, *late))
+
+    async def _encrypted(self, request: DeployRequest) -> DeployRequest:
+        if self._replica.leader is not None:  # without one, the deploy must fail at once
+            await wait_for_schema(self._replica, CREDENTIALS_SCHEMA)
+        specs = await self._encryption.for_deploy(request.specs, frozenset(request.credentials))
+        return msgspec.structs.replace(request, specs=specs)
 
     def _check_reach(self, specs: Sequence[ServiceSpec], projects: Collection[ProjectName]) -> None:
         """Raise ForbiddenError if `specs` reach beyond `projects`. It comes first: other errors name other services."""

@@ -2,10 +2,14 @@
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
+from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core import request_to_command
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.spec_diff import mask_changes
 from node.core.state_freshness import StateReader
 from node.services.batched_views import StateSnapshot
 from node.services.deploy_locks import Locks
@@ -30,7 +34,10 @@ from orca.model.spec import ServiceSpec
 
 
 class ServiceQueries:
-    """Local reads; every response carries its age. `describe_node` returns this node's own view."""
+    """Local reads; every response carries its age. `describe_node` returns this node's own view.
+
+    Credentials are masked in every result but that of `deployable_spec`.
+    """
 
     def __init__(
         self,
@@ -40,7 +47,10 @@ class ServiceQueries:
         reader: StateReader,
         locks: Locks,
         describe_node: Callable[[], NodeView],
+        *,
+        credentials: SpecCredentials,
     ) -> None:
+        self._credentials = credentials
         self._cluster = cluster
         self._replica = replica
         self._observed = beliefs
@@ -79,22 +89,37 @@ class ServiceQueries:
         """Return one service. Raises NotFoundError."""
         record = request_to_command.require_service(self._replica.state, service)
         return ServiceReply(
-            observation=self._reader.observation(), service=self._view(record), spec=without_pin(record.spec)
+            observation=self._reader.observation(),
+            service=self._view(record),
+            spec=self._masked(without_pin(record.spec)),
         )
+
+    async def deployable_spec(self, service: ServiceId) -> ServiceSpec:
+        """Return the current spec with its credentials. Raises NotFoundError or NotAvailableError."""
+        record = request_to_command.require_service(self._replica.state, service)
+        return await self._credentials.reveal(without_pin(record.spec))
+
+    def _masked(self, spec: ServiceSpec) -> ServiceSpec:
+        return self._credentials.masker(spec.project).mask_spec(spec)
 
     def history(self, service: ServiceId) -> HistoryReply:
         """Return the revisions of a service, newest first. Raises NotFoundError."""
         record = request_to_command.require_service(self._replica.state, service)
-        return HistoryReply(observation=self._reader.observation(), service=service, revisions=revision_views(record))
+        known = self._credentials.masker(record.spec.project)
+        views = tuple(replace(view, fields=mask_changes(view.fields, known, known)) for view in revision_views(record))
+        return HistoryReply(observation=self._reader.observation(), service=service, revisions=views)
 
     def project_specs(self, project: ProjectName) -> tuple[ServiceSpec, ...]:
         """Return the current specs of a project."""
-        return tuple(one.spec for one in self._replica.state.services.values() if one.spec.project == project)
+        return tuple(
+            self._masked(one.spec) for one in self._replica.state.services.values() if one.spec.project == project
+        )
 
     def spec_at(self, service: ServiceId, revision: SpecRevision | None) -> ServiceSpec | None:
         """Return the spec of a revision, if it is retained."""
         record = self._replica.state.services.get(service)
-        return next((one.spec for one in (record.revisions if record else ()) if one.revision == revision), None)
+        found = None if record is None or revision is None else record.find(revision)
+        return None if found is None else self._masked(found.spec)
 
     async def allocations(self, service: ServiceId | None = None) -> AllocationsReply:
         """Return allocations by service and slot, including those of removed services that are still stopping."""

@@ -65,7 +65,13 @@ class Services:
         clock, replica, observed, decided = context.clock, cluster.replica, context.observed, cluster.changes.decided
         self._locks = Locks(cluster.proposer, cluster.reader)
         self.queries = ServiceQueries(
-            context.identity.cluster, replica, observed, cluster.reader, self._locks, describe_node
+            context.identity.cluster,
+            replica,
+            observed,
+            cluster.reader,
+            self._locks,
+            describe_node,
+            credentials=cluster.secrets.credentials,
         )
         self._blob_replication = BlobReplication(
             context.identity.node, lambda: replica.state, cluster.blob_sharing, cluster.other_nodes
@@ -79,6 +85,7 @@ class Services:
             blob_sharing=cluster.blob_sharing,
             blob_replication=self._blob_replication,
             secrets=cluster.secrets.control,
+            encryption=cluster.secrets.spec_encryption,
             images=workloads.images,
             storage=workloads.storage,
             egress=self._egress,

@@ -11,6 +11,7 @@ from consensus.scheduler.job_results import completed_elsewhere, status_or_resul
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.volume_queries import describe_losses
 from consensus.state.volume_sharing import split_warnings
+from node.core.credential_masking import masked
 from node.core.outage_recovery import recovery_advice
 from node.core.spec_diff import field_changes, secret_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
@@ -140,7 +141,7 @@ def service_view(
         earlier_revisions=tuple(one.revision for one in record.revisions[:-1]),
         schedule=spec.schedule,
         restarts=sum(one.restarts for one in wanted),
-        routes=spec.routes,
+        routes=masked(spec).routes if any(route.rules for route in spec.routes) else spec.routes,
         rollout=RolloutView(
             revision=rollout.revision,
             state=rollout.state,

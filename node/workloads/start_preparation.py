@@ -55,7 +55,7 @@ class WorkloadBuilder:
             slot=allocation.slot,
             cluster=self.identity.cluster,
             node=self.identity.node,
-            spec=await self.mounts.prepare(allocation, await self._supervised(spec)),
+            spec=await self.mounts.prepare(allocation, await self._supervised(await self.secrets.reveal(spec))),
             files_dir=directory,
             secrets=secrets,
             fence=assignment.permit.fence,

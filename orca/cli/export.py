@@ -11,6 +11,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
     option("--output", "-o", metavar="DIRECTORY", help="Create a directory with service.toml, modules and files."),
     more=(
         "Without names, exports all services. Deploying the result changes nothing, unless an image tag has moved. "
+        "Passwords in variables and commands are included, but masked for a viewer. "
         "Secrets are exported by name, never by value. Wasm modules, files and config bundles are referenced by "
         "digest; use --output to save their content too, for another cluster or for after `orca rm`. --json prints "
         "the specs as a body for POST /v1/deploys."

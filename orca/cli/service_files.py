@@ -97,6 +97,7 @@ def load_input(paths: Sequence[str], options: FileOptions, existing: Sequence[Se
                 blobs=one.blobs,
                 secrets=one.secrets,
                 builds=one.builds,
+                credentials=one.credentials,
             )
             for one in loaded.values()
         ]

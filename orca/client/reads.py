@@ -1,12 +1,13 @@
 """Read-only API calls, independent of the transport."""
 
+import contextlib
 from collections.abc import Sequence
 from typing import Protocol, TypeVar
 from urllib.parse import quote, urlencode
 
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import RawResponse, decoded
-from orca.errors import NotFoundError
+from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.alert import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
 from orca.model.ask_view import AnswerReply
 from orca.model.certificate_view import CertificatesReply
@@ -181,8 +182,11 @@ class NodeReads:
         """List services, optionally of one project."""
         return await self._get(target_of("/v1/services", (("project", project),)), ServicesReply)
 
-    async def service(self, service: ServiceId) -> ServiceReply:
-        """Return one service with its spec."""
+    async def service(self, service: ServiceId, *, is_masked: bool = False) -> ServiceReply:
+        """Return one service with its spec. Its credentials are masked for a viewer, and if it `is_masked`."""
+        if is_masked:
+            with contextlib.suppress(InvalidRequestError):  # a node of an earlier release cannot mask
+                return await self._get(service_path(service, "?masked=true"), ServiceReply)
         return await self._get(service_path(service), ServiceReply)
 
     async def history(self, service: ServiceId) -> HistoryReply:

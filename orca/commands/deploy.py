@@ -40,6 +40,7 @@ class DeployInput(msgspec.Struct, frozen=True, kw_only=True):
     host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
     keep: tuple[ServiceId, ...] = ()
     """Deployed services that are not pruned."""
+    credentials: tuple[str, ...] = ()
 
 
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,6 +77,7 @@ def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
         builds=tuple(build for one in inputs for build in one.builds),
         warnings=tuple(warning for one in inputs for warning in one.warnings),
         logins={registry: login for one in inputs for registry, login in one.logins.items()},
+        credentials=tuple(value for given in inputs for value in given.credentials),
     )
 
 
@@ -118,6 +120,7 @@ async def deploy_services(
             keep_images=options.keep_images,
             ticket=ticket,
             host_binds=given.host_binds,
+            credentials=given.credentials,
         ),
         given.unshipped_specs,
         report,

@@ -40,6 +40,7 @@ async def export_directory(client: NodeClient, specs: Sequence[ServiceSpec], dir
             staged = trio.Path(scratch) / "export"
             await staged.mkdir()
             await _write_blobs(client, specs, staged)
+            await (staged / "service.toml").touch(mode=0o600)  # it may have credentials
             await (staged / "service.toml").write_text(export_specs(specs), encoding="utf-8")
             await staged.rename(target)
     except OSError as error:

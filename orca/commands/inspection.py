@@ -41,7 +41,7 @@ async def describe(client: NodeReads, resource: Resource) -> dict[str, Any]:
     """Return everything that the API knows about `resource`, with its `kind`."""
     fields = msgspec.structs.asdict
     if isinstance(resource, WholeService):
-        reply = await client.service(resource.service.id)
+        reply = await client.service(resource.service.id, is_masked=True)
         return {"kind": "service", **fields(resource.service), "spec": reply.spec}
     if isinstance(resource, OneReplica):
         return {"kind": "replica", "name": slot_name(resource.copy), **fields(resource.copy)}

@@ -27,6 +27,13 @@ async def send_specs(
     report: Report,
 ) -> _Reply:
     """Send `request`, and again without what the node or the cluster is too old for."""
+    if request.credentials:
+        try:
+            return await send(request)
+        except (UpgradePendingError, InvalidRequestError) as error:
+            if not _is_too_old(error):
+                raise
+        request = replace(request, credentials=())
     if request.keep:
         try:
             return await send(request)

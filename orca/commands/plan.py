@@ -46,6 +46,7 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
         logins=given.logins,
         builds=builds,
         host_binds=given.host_binds,
+        credentials=given.credentials,
     )
     reply = await send_specs(partial(_send, client), request, given.unshipped_specs, report)
     for warning in reply.warnings:

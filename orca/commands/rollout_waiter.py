@@ -163,7 +163,7 @@ async def _last_lines(client: NodeClient, failures: tuple[ServiceFailure, ...]) 
         for replica in failure.unhealthy[:REPLICAS_EXPLAINED_MAX]:
             with trio.move_on_after(_LOG_DEADLINE_S):
                 try:
-                    async with client.logs(allocation=replica.id, tail=LOG_LINES_SHOWN) as records:
+                    async with client.logs(allocation=replica.id, tail=LOG_LINES_SHOWN, is_redacted=True) as records:
                         lines[replica.id] = tuple([record.text async for record in records])
                 except OrcaError:
                     # A replica that never started has no logs. Do not mask the failure.

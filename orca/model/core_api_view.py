@@ -4,6 +4,7 @@ Any node responds from its local state, so each response includes an `Observatio
 """
 
 import enum
+from typing import Annotated
 
 import msgspec
 
@@ -222,6 +223,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     With a `ticket` from `POST /v1/deploy-tickets`, the deploy is rejected if a change that started later has committed.
     `host_binds` may replace the shipped mounts at their targets, so that an application can save its settings.
     `prune` does not remove the services in `keep`.
+    `credentials` are values in the specs to mask and encrypt, in addition to those that the node recognizes.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -237,6 +239,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     host_binds: dict[ServiceId, tuple[MountSpec, ...]] = {}
     ticket: int = 0
     keep: tuple[ServiceId, ...] = ()
+    credentials: Annotated[tuple[str, ...], msgspec.Meta(max_length=10_000)] = ()
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"

@@ -19,6 +19,7 @@ ACME_PROJECT: Final = ProjectName("@acme")
 """Reserved project for ACME keys and certificates. It is not a valid project name, so no service can read them."""
 _ZONE_PREFIX: Final = "@dns/"
 _BACKUP_PREFIX: Final = "@backup/"
+_CREDENTIAL_KEY_PREFIX: Final = "@credentials/"
 _REFERENCE: Final = re.compile(r"\$\{secrets\.([^}]*)\}")
 
 
@@ -39,7 +40,7 @@ def zone_secret(zone: str) -> SecretId:
 
 def is_internal(secret: SecretId) -> bool:
     """Return whether `secret` is internal, so that users can neither list nor set it."""
-    return secret.startswith((f"{ACME_PROJECT}/", LOGIN_PREFIX, _ZONE_PREFIX, _BACKUP_PREFIX))
+    return secret.startswith((f"{ACME_PROJECT}/", LOGIN_PREFIX, _ZONE_PREFIX, _BACKUP_PREFIX, _CREDENTIAL_KEY_PREFIX))
 
 
 def split_secret_id(secret: SecretId) -> tuple[ProjectName | None, str]:

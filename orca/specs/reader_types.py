@@ -24,12 +24,14 @@ SERVICES_MAX: Final = 1_000
 class FileAccess:
     """Reads the files that a spec refers to and stores their content by digest.
 
-    `secrets` holds secret values by name; they are never stored as blobs.
+    `secrets` holds secret values by name; they are never stored as blobs. `variables` are the names and values that
+    come from outside the service file.
     """
 
     def __init__(self, read_file: ReadFile | None) -> None:
         self.blobs: dict[BlobDigest, bytes] = {}
         self.secrets: dict[str, bytes] = {}
+        self.variables: set[tuple[str, str]] = set()
         self._read_file = read_file
         self._contents: dict[str, bytes] = {}
         self._digests: dict[bytes, BlobDigest] = {}

@@ -8,6 +8,8 @@ import msgspec
 
 from orca import compat
 from orca.errors import Problem
+from orca.model._credential_rules import is_credential, is_external_credential
+from orca.model._spec_texts import text_fields
 from orca.model.build import BuildSpec
 from orca.model.ids import BlobDigest, ProjectName, SecretId, ServiceId, ServiceName, dns_label, service_id
 from orca.model.secrets import secret_id
@@ -34,7 +36,8 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     `blobs` (Wasm modules and `files`, by digest) and `secrets` (values from a Compose file) must be stored, and
     `builds` built, before the specs are deployed. `ignored` lists harmless settings that have no effect. `kind` is
     `toml` or `compose`; `names` is set for the latter. `documents` are the service files and `sources` the other files
-    that were read. `disabled` are the services of inactive profiles.
+    that were read. `disabled` are the services of inactive profiles. `credentials` are values in the specs that
+    only their origin marks as such.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -48,6 +51,7 @@ class LoadedFile(msgspec.Struct, frozen=True, kw_only=True):
     sources: tuple[str, ...] = ()
     documents: tuple[str, ...] = ()
     disabled: tuple[ServiceId, ...] = ()
+    credentials: tuple[str, ...] = ()
 
 
 def load_text(  # noqa: PLR0913 - the inputs are independent
@@ -132,6 +136,7 @@ def read_sources(sources: Sequence[tuple[str, bytes | str]], context: Context, n
         reading.names = chosen = choose_names(documents, names, context.environment, findings)
         environment = {**context.environment, NAME_VARIABLE: chosen.compose}
         context = msgspec.structs.replace(context, project=chosen.project, environment=environment)
+        context.files.variables.update(environment.items())
         root = assemble(documents, context)
         reading.services = [] if root is None else read_compose_file(root, context)
         if root is not None and (services := as_table(root).get("services")) is not None:
@@ -170,7 +175,20 @@ def validate_readings(readings: list[FileReading], existing: Iterable[ServiceSpe
         sources=tuple(posixpath.join(one.directory, path) for one in readings for path in one.files.paths),
         documents=tuple(path for one in readings for path in one.documents),
         disabled=tuple(service for one in readings for service in one.disabled),
+        credentials=tuple(sorted({value for reading in readings for value in _external_credentials(reading)})),
     )
+
+
+def _external_credentials(reading: FileReading) -> list[str]:
+    """Return the credentials from env files and the shell that the specs contain, but under no revealing name."""
+    values = {value for name, value in reading.files.variables if is_external_credential(name, value)}
+    if not values:
+        return []
+    fields = {field for service in reading.services for field in text_fields(service.spec)}
+    values -= {field.texts[0] for field in fields if is_credential(field.name, field.texts[0])}
+    texts = {text for field in fields for text in field.texts}
+    joined = "\0".join(texts)
+    return [value for value in values if value in texts or value in joined]
 
 
 class _FaultReporter:

@@ -18,6 +18,8 @@ services:
     image: orca-test-web:1
     command: [sh, -c, "exec httpd -f -p 8080 -h /run/secrets"]
     expose: ["8080"]
+    environment: {DB_PASSWORD: canary-old}
+    healthcheck: {test: 'test "$$DB_PASSWORD" = canary-old', interval: 2s}
     secrets: [key]
     labels: {orca.domain: shop.test}
     deploy: {replicas: 3}
@@ -75,6 +77,16 @@ def test_upgrading_node_by_node_replaces_no_container(cluster):
         cluster.wait_for_members()
         check_services(cluster)
         assert cluster.container_starts() == before
+
+
+def test_passwords_of_the_old_release_are_encrypted_in_place(cluster):
+    def is_stored_in_plain_text(host):
+        return bool(host.run("grep", "-rlF", "--devices=skip", "canary-old", str(host.data)).out)
+
+    before = cluster.container_starts()
+    wait_for(lambda: not any(map(is_stored_in_plain_text, cluster.hosts)), "no data directory has the password")
+    assert "canary-old" in cluster.hosts[0].orca("export", "shop/web").good().out
+    assert cluster.container_starts() == before
 
 
 def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster):

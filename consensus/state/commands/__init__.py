@@ -126,6 +126,7 @@ from consensus.state.commands.services_and_plans import (
     StopService,
 )
 from consensus.state.commands.shared_domains import DomainCommand, ShareDomain, UnshareDomain
+from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
 from consensus.state.commands.volume_transfers import CleanupCommand, MoveCommand, StandbyCommand
 from consensus.state.commands.volumes import (
     AcceptEmptyVolumes,
@@ -144,6 +145,8 @@ Command: TypeAlias = (
     | CommitPlan
     | Autoscale
     | PinImage
+    | AddCredentialKey
+    | EncryptRevisions
     | ClaimSubnet
     | SetTunnel
     | NodeCommand

@@ -23,6 +23,8 @@ from node.cluster.backup.restore_target import check_creatable, named_node, repl
 from node.cluster.backup.tar_streams import is_empty_tar
 from node.cluster.backup.thread_streams import iterate_in_thread, stream_from_thread
 from node.cluster.backup.volume_reader import VolumeReader
+from node.cluster.secrets.spec_credentials import SpecCredentials
+from node.core.credential_masking import KnownValues
 from node.core.proposer import Log
 from node.core.request_to_command import raise_if_rejected
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
@@ -75,7 +77,7 @@ class VolumeData(Protocol):
 class VolumeBackups:
     """Locates volumes in the cluster, and backs up and restores those on this node."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - injected dependencies
         self,
         identity: Identity,
         clock: Clock,
@@ -84,7 +86,10 @@ class VolumeBackups:
         open_exec: Exec,
         volumes: Mapping[RuntimeKind, VolumeData],
         binds: VolumeData | None = None,
+        *,
+        credentials: SpecCredentials | None = None,
     ) -> None:
+        self._credentials = credentials
         self._cluster, self._node = identity.cluster, identity.node
         self._name = identity.name
         self._clock = clock
@@ -219,7 +224,7 @@ class VolumeBackups:
         await self._check_identity(data, project, volume)
         writers = self._writers(project, volume)
         if before:
-            await self._run(before, volume, writers)
+            await self._run(project, before, volume, writers)
         server = await self._find_postgres(volume, writers)
         if server and (before or is_live) and not await allows_base_backup(partial(self._open_exec, server[0].id)):
             server = None  # the user has a dump, or has asked for the files as they are
@@ -429,10 +434,14 @@ class VolumeBackups:
         ]
         return sorted(found, key=lambda one: (is_run(state.spec_of(one)), state.spec_of(one).backup is None))
 
-    async def _run(self, command: str, volume: str, writers: list[Allocation]) -> None:
+    async def _run(self, project: ProjectName, command: str, volume: str, writers: list[Allocation]) -> None:
+        known = KnownValues()
+        if self._credentials is not None:
+            command, known = await self._credentials.reveal_text(project, command), self._credentials.masker(project)
+        shown = known.mask_setting(command)[:80]
         if not writers:
             raise ConflictError(
-                f"cannot run {command[:80]!r}: no running replica on this node mounts volume {volume} read-write"
+                f"cannot run {shown!r}: no running replica on this node mounts volume {volume} read-write"
             )
         said = b""
         async with self._open_exec(writers[0].id, ExecRequest(command=("sh", "-c", command))) as session:
@@ -441,10 +450,9 @@ class VolumeBackups:
                     said = (said + piece[1])[-_STDERR_BYTES_MAX:]
             code = await session.exit_code()
         if code:
-            last = said.decode(errors="replace").strip().rpartition("\n")[2]
+            last = known.mask_text(said.decode(errors="replace")).strip().rpartition("\n")[2]
             raise ConflictError(
-                f"backup aborted: {command[:80]!r} exited with code {code} in {_names(writers[:1])}: "
-                f"{last or 'no output'}"
+                f"backup aborted: {shown!r} exited with code {code} in {_names(writers[:1])}: {last or 'no output'}"
             )
 
 

@@ -64,10 +64,17 @@ class DataKeys:
             )
         kept = self._opened.get(version)
         if kept is None or kept[0] != wrapped:
-            private = X25519PrivateKey.from_private_bytes(self._keys.wrap_key)
-            key = unwrap_key(wrapped, private, cluster=self.cluster, node=self._keys.node, version=version)
-            kept = self._opened[version] = (wrapped, key)
+            kept = self._opened[version] = (wrapped, self.unwrap_own(wrapped, version))
         return kept[1]
+
+    def unwrap_own(self, wrapped: bytes, version: int) -> bytes:
+        """Unwrap a key that was wrapped for this node. Raises StoreCorruptError."""
+        private = X25519PrivateKey.from_private_bytes(self._keys.wrap_key)
+        return unwrap_key(wrapped, private, cluster=self.cluster, node=self._keys.node, version=version)
+
+    def wrap_own(self, key: bytes, version: int) -> bytes:
+        """Wrap a key for this node."""
+        return self.wrap(key, self._keys.wrap_public, self._keys.node, version)
 
     def wrap(self, key: bytes, recipient: bytes, node: NodeId, version: int) -> bytes:
         """Wrap data key `version` so that only `node` can unwrap it."""

@@ -2,8 +2,8 @@
 
 **Plaintext** exists only in the request that sets a value, in the process of a node whose replica uses it, and in that
 replica's environment (which Docker stores and shows to anyone with engine access) or private in-memory file. The Raft
-log, snapshots and API responses hold ciphertext or nothing. `orca logs` shows a replica's output unmodified; alerts and
-probe results redact the values (`SecretValues.redactor`).
+log, snapshots and API responses hold ciphertext or nothing. `orca logs` shows a replica's output unmodified to a
+deployer; viewers' logs, alerts and probe results redact the values (`SecretValues.redactor`).
 
 **Encryption** is AES-256-GCM with the cluster's data key, bound to the secret's ID so that ciphertexts cannot be
 swapped (`Vault`). The data key is wrapped for each member. A worker has no key: it requests values from a member over
@@ -14,6 +14,9 @@ forwarded to a member for encryption.
 secret creates a new revision of every service that uses it, which rolls out according to its deploy section. Ingress
 certificates are independent of replicas and apply immediately on every node. A replica whose secrets are unavailable
 does not start: it reports the reason and retries.
+
+**Credentials within specs**, such as a password in `env`, have no name or version. They are encrypted where they stand
+(`spec_credentials`, `spec_encryption`), with a key that workers also get (`credential_keys`).
 """
 
 from node.cluster.secrets.api_operations import SecretControl

@@ -1,7 +1,7 @@
 """Serve secrets to nodes without the data key. A worker gets only the values that it needs."""
 
 import random
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -9,6 +9,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.commands.spec_credentials import KEY_PREFIX
 from consensus.state.secret_pins import allocation_pins
 from node.cluster.secrets.resolver import SecretFetcher, SecretValues
 from node.mesh.driver import Mesh
@@ -61,7 +62,8 @@ read_response: Final = reader(msgspec.msgpack.Decoder(SecretResponse), "secret r
 def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) -> None:
     """Raise ForbiddenError unless the allocation is assigned to `peer` and its spec uses the secrets. No I/O.
 
-    Every node serves every domain, so any node may read ingress, ACME certificate and webhook secrets.
+    Every node serves every domain, so any node may read ingress, ACME certificate and webhook secrets. It may
+    also read the credential keys, because it serves the API for every spec.
     """
     if request.service:
         record = state.services.get(request.service)
@@ -74,6 +76,7 @@ def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) ->
         foreign = set(request.secrets) - {certificate_secret(domain) for domain in state.orders}
         foreign -= {secret for hook in state.webhooks.values() for secret in (hook.secret, hook.credentials) if secret}
         foreign = {secret for secret in foreign if not _may_use_login(state, peer, secret)}
+        foreign = {secret for secret in foreign if not secret.startswith(KEY_PREFIX)}
         if foreign:
             raise ForbiddenError(f"{peer} may not read {min(foreign)}: it is not a certificate or webhook secret")
         return
@@ -116,7 +119,9 @@ class SecretSharing(SecretFetcher):
         *,
         members: Callable[[], Iterable[NodeId]],
         values: Callable[[], SecretValues] | None = None,
+        create_if_due: Callable[[SecretId], Awaitable[None]] | None = None,
     ) -> None:
+        self._create_if_due = create_if_due
         self._state = state
         self._mesh = mesh
         self._members = members
@@ -126,6 +131,8 @@ class SecretSharing(SecretFetcher):
         """Serve one request from `peer`, which the mesh has authenticated."""
         request = read_request(await frames.receive(), peer)
         try:
+            if self._create_if_due is not None and len(request.secrets) == 1:
+                await self._create_if_due(request.secrets[0])  # a worker cannot create a credential key
             answer = SecretResponse(values=self._open(peer, request))
         except OrcaError as error:
             _log.warning("denied secrets to peer", peer=peer, reason=error.message)

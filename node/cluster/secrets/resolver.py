@@ -11,6 +11,8 @@ from consensus.state.own_secrets import is_own_name, own_secret_message, public_
 from consensus.state.records import RevisionRecord, SecretRecord
 from consensus.state.secret_pins import allocation_pins, find_version, pins_of
 from node.cluster.secrets.encryption_interface import Vault
+from node.cluster.secrets.spec_credentials import SpecCredentials
+from node.core.credential_masking import KnownValues
 from node.core.redaction import Redact, without_secrets
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import AllocationId, SecretId, ServiceId, display_name, split_service_id
@@ -37,12 +39,20 @@ class SecretFetcher(Protocol):
 class SecretValues:
     """Resolves the secrets that local replicas reference. `state` returns the current cluster state."""
 
-    def __init__(self, state: Callable[[], ClusterState], vault: Vault, peers: SecretFetcher) -> None:
+    def __init__(
+        self,
+        state: Callable[[], ClusterState],
+        vault: Vault,
+        peers: SecretFetcher,
+        credentials: SpecCredentials | None = None,
+    ) -> None:
+        self._credentials = credentials
         self._state = state
         self._vault = vault
         self._peers = peers
         self._of_ingress: dict[SecretId, tuple[int, bytes]] = {}
         self._given: dict[AllocationId, set[str]] = {}
+        self._services: dict[AllocationId, ServiceId] = {}
 
     async def of(self, allocation: AllocationId, spec: ServiceSpec) -> dict[str, bytes]:
         """Return the value of every secret in `spec`, in the version that the allocation's revision pins, by name.
@@ -66,6 +76,7 @@ class SecretValues:
         for name, value in spec.env.items():
             for reference in referenced_secrets(value):
                 _check_text(ids[reference], opened[ids[reference]], name)
+        self._services[allocation] = spec.id
         self._given.setdefault(allocation, set()).update(one.decode(errors="replace") for one in opened.values())
         return {name: opened[secret] for name, secret in ids.items()}
 
@@ -80,7 +91,27 @@ class SecretValues:
             found[name] = self._decrypt(record)
         return found
 
+    async def reveal(self, spec: ServiceSpec) -> ServiceSpec:
+        """Return a stored spec with its credentials decrypted. Raises NotAvailableError."""
+        return spec if self._credentials is None else await self._credentials.reveal(spec)
+
     async def redactor(self, allocation: AllocationId) -> Redact:
+        """Return a function that removes the allocation's secrets, and the credentials of its project, from text."""
+        replica = self._state().allocations.get(allocation)
+        service = self._services.get(allocation) if replica is None else replica.service
+        redact_secrets = await self._secret_redactor(allocation)
+        try:
+            credentials = self._credentials_of(service)
+        except NotAvailableError:
+            return lambda _text: WITHHELD
+        return lambda text: credentials.mask_text(redact_secrets(text))
+
+    def _credentials_of(self, service: ServiceId | None) -> KnownValues:
+        if service is None or self._credentials is None:
+            return KnownValues()
+        return self._credentials.known(split_service_id(service)[0])
+
+    async def _secret_redactor(self, allocation: AllocationId) -> Redact:
         """Return a function that redacts every value given to the allocation, including outdated ones.
 
         For an allocation that predates this process, the pinned values are used; without them, all text is withheld.
@@ -97,6 +128,7 @@ class SecretValues:
     def forget(self, allocation: AllocationId) -> None:
         """Forget the values of a removed allocation."""
         self._given.pop(allocation, None)
+        self._services.pop(allocation, None)
 
     async def of_ingress(self, service: ServiceId, secrets: tuple[SecretId, ...]) -> tuple[bytes, ...]:
         """Return the values of `secrets` for the ingress of `service`. Raises NotAvailableError."""

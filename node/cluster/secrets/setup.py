@@ -6,14 +6,18 @@ from consensus.driver import ReplicaDriver
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.rotation_policy import is_wrapper
 from node.cluster.secrets.api_operations import SecretControl
+from node.cluster.secrets.credential_keys import CredentialKeys
 from node.cluster.secrets.key_rotation import ExposedKeyRotator, KeyRotation
 from node.cluster.secrets.own_secret_migration import OwnSecretMigration
 from node.cluster.secrets.peer_rpc import SecretSharing
 from node.cluster.secrets.resolver import SecretValues
+from node.cluster.secrets.spec_credentials import SpecCredentials
+from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.core.proposer import Proposer
 from node.mesh.driver import Mesh
+from node.store.lmdb_environment import Environment
 from orca.clock_rng_ids import Clock, IdSource
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, SecretId, ServiceId
 from orca.model.roles_and_ca_states import Author, NodeRole
 
 
@@ -29,6 +33,7 @@ class Secrets:
         ids: IdSource,
         *,
         others: Callable[[], Iterable[NodeId]],
+        environment: Environment | None = None,
     ) -> None:
         def members() -> list[NodeId]:
             nodes = replica.state.nodes
@@ -41,10 +46,19 @@ class Secrets:
             state, alive = replica.state, frozenset(others())
             return bool(state.data_keys) and is_wrapper(state, data_keys.newest, data_keys.node, replica.leader, alive)
 
+        async def fetch(secret: SecretId) -> bytes:
+            return (await self.sharing.ask_for_ingress(ServiceId(""), (secret,)))[secret]
+
+        proposer = Proposer(replica, clock, ids)
+        keys = CredentialKeys(proposer, data_keys, environment, fetch)
+        self.credentials = SpecCredentials(lambda: replica.state, keys)
+        self.spec_encryption = SpecEncryption(proposer, self.credentials, is_responsible)
         by = Author(actor=f"node:{data_keys.node}")
-        self.migration = OwnSecretMigration(Proposer(replica, clock, ids), data_keys, by, is_responsible)
-        self.sharing = SecretSharing(lambda: replica.state, mesh, members=members, values=lambda: self.values)
-        self.values: SecretValues = SecretValues(lambda: replica.state, data_keys, self.sharing)
+        self.migration = OwnSecretMigration(proposer, data_keys, by, is_responsible)
+        self.sharing: SecretSharing = SecretSharing(
+            lambda: replica.state, mesh, members=members, values=lambda: self.values, create_if_due=keys.create_if_due
+        )
+        self.values: SecretValues = SecretValues(lambda: replica.state, data_keys, self.sharing, self.credentials)
         rotation = KeyRotation(replica, data_keys, clock, ids)
         self.control = SecretControl(replica, data_keys, clock, rotation, sealers=sealers)
         self.keeper = ExposedKeyRotator(data_keys.node, replica, rotation, clock, others=others)

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 import trio
@@ -42,6 +42,12 @@ from orca.model.service_export import ServiceExportReply
 
 _NAMED: Final[Mapping[str, str]] = {"project": "Project name", "name": "Service name"}
 _SERVICE: Final = "/v1/services/{project}/{name}"
+
+
+class SpecQuery(ReadQuery, frozen=True):
+    """Parameters of reads that return a spec."""
+
+    masked: Annotated[bool, msgspec.Meta(description="Mask credentials, as is always done for a viewer")] = False
 
 
 def _action(
@@ -120,11 +126,11 @@ class ServiceEndpoints:
         reply=ServiceReply,
         errors=(NotFoundError,),
         variables=_NAMED,
-        query=ReadQuery,
+        query=SpecQuery,
     )
-    async def show_service(self, call: Call[ReadQuery, NoBody]) -> ServiceReply:
+    async def show_service(self, call: Call[SpecQuery, NoBody]) -> ServiceReply:
         alerts = await self.alerts.current()
-        reply = self.queries.service(_service(call))
+        reply = await self._with_spec(call)
         (marked,) = mark_services(
             with_alerts((reply.service,), alerts, call.caller.projects), known_nodes(self.membership.members())
         )
@@ -157,10 +163,16 @@ class ServiceEndpoints:
         reply=ServiceExportReply,
         errors=(NotFoundError,),
         variables=_NAMED,
-        query=ReadQuery,
+        query=SpecQuery,
     )
-    async def export_service(self, call: Call[ReadQuery, NoBody]) -> ServiceExportReply:
-        return await trio.to_thread.run_sync(_export, self.queries.service(_service(call)))
+    async def export_service(self, call: Call[SpecQuery, NoBody]) -> ServiceExportReply:
+        return await trio.to_thread.run_sync(_export, await self._with_spec(call))
+
+    async def _with_spec(self, call: Call[SpecQuery, NoBody]) -> ServiceReply:
+        reply = self.queries.service(_service(call))
+        if call.query.masked or not call.caller.has_role(DEPLOYER):
+            return reply
+        return msgspec.structs.replace(reply, spec=await self.queries.deployable_spec(reply.service.id))
 
     @route(
         "GET",

@@ -83,6 +83,8 @@ class Trials:
         if (record := self._cluster.replica.state.services.get(request.service)) is None:
             raise NotFoundError("the service was removed meanwhile")
         revision = serving_revision(record) or record.current
+        credentials = self._cluster.secrets.credentials
+        revision = replace(revision, spec=await credentials.reveal(revision.spec))
         spec, source = revision.spec, _Splitter(pieces)
         scratch, contents = {}, {part.name: TarSummary() for part in request.parts}
         for part in request.parts:
@@ -109,7 +111,7 @@ class Trials:
             probes=probes_of(spec, (await docker.inventory.with_settings(image)).healthcheck),
             contents={one.mount.target: contents.get(one.id, TarSummary()) for one in volumes},
             expects_postgres=any(one.served_by == spec.id for one in request.parts),
-            redact=lambda text: without_secrets(text, values),
+            redact=lambda text: credentials.mask_text(spec.id, without_secrets(text, values)),
         ).judge()
 
     async def _workload(self, revision: RevisionRecord, slot: int, scratch: dict[str, str]) -> Workload:

@@ -1,14 +1,14 @@
 """Output and resource usage of replicas on any node: `/v1/logs` and `/v1/stats`."""
 
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 
-from node.api.permissions import VIEWER, Permission, Scope
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import LogsQuery, StatsQuery
 from node.api.routing import RUNTIME_ERRORS, Call, NoBody, route
 from node.api.streaming_responses import NDJSON, error_line, lines_response
@@ -19,16 +19,21 @@ from orca.errors import (
 )
 from orca.http import StreamResponse
 from orca.model.core_api_view import LogRecord, StatsReply
+from orca.model.ids import ServiceId
 
 BATCH_BYTES: Final = 32 * 1024
 
 
 @dataclass(frozen=True)
 class LogsStatsEndpoints:
-    """Endpoints that stream replica logs and report resource usage."""
+    """Endpoints that stream replica logs and report resource usage.
+
+    A replica's node redacts its lines. `mask` also removes credentials from those that an earlier release redacted.
+    """
 
     replicas: ClusterReplicas
     reader: StateReader
+    mask: Callable[[ServiceId, str], str] | None = None
 
     @route(
         "GET",
@@ -61,21 +66,29 @@ class LogsStatsEndpoints:
 
     @contextlib.asynccontextmanager
     async def _logs(self, call: Call[LogsQuery, NoBody]) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        caller, query = call.caller, call.query
+        if caller.session is not None or not caller.has_role(DEPLOYER):
+            query = msgspec.structs.replace(query, redacted=True)
+        mask = self.mask if query.redacted else None
         async with (
-            self.replicas.logs(call.caller, call.query) as records,
-            aclosing(_log_lines(records, 0 if call.query.follow else BATCH_BYTES)) as lines,
+            self.replicas.logs(caller, query) as records,
+            aclosing(_log_lines(records, 0 if query.follow else BATCH_BYTES, mask)) as lines,
         ):
             yield lines
 
 
-async def _log_lines(records: AsyncIterator[LogRecord], batch_bytes: int) -> AsyncGenerator[bytes, None]:
+async def _log_lines(
+    records: AsyncIterator[LogRecord], batch_bytes: int, mask: Callable[[ServiceId, str], str] | None
+) -> AsyncGenerator[bytes, None]:
     """Encode records as JSON lines, in chunks of about `batch_bytes` (0: one chunk per record)."""
     encoder = msgspec.json.Encoder()
     batch = bytearray()
     failure: OrcaError | None = None
     try:
         async for record in records:
-            batch += encoder.encode(record)
+            batch += encoder.encode(
+                record if mask is None else msgspec.structs.replace(record, text=mask(record.service, record.text))
+            )
             batch += b"\n"
             if len(batch) >= batch_bytes or not record.allocation:  # a notice may be a heartbeat
                 yield bytes(batch)

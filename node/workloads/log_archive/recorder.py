@@ -13,6 +13,7 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
+from node.core.credential_masking import masked
 from node.core.log_export_queue import ExportBatch, LogExportQueue
 from node.core.redaction import Redact
 from node.core.wakeup import Wakeup
@@ -287,8 +288,8 @@ class LogRecorder:
         placed, service = state.allocations.get(one.allocation), state.services.get(origin.service)
         revision = None if service is None else service.find(origin.revision)
         spec = state.spec_of(placed) if placed is not None else None if revision is None else revision.spec
-        if spec is not None and not secrets_of(spec):
-            one.redact = str
+        if placed is None and spec is not None and not secrets_of(spec) and masked(spec) == spec:
+            one.redact = one.redact or str
         elif one.redact is None or (placed is not None and not one.is_drained):
             one.redact = await self.redactor(one.allocation)
 

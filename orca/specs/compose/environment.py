@@ -82,7 +82,9 @@ def read_env_file(
         item.ignore(f"variable {shown(name)} on line {line} of {shown(path)} is not set; using an empty string")
     item.spend(characters=sum(len(variables.get(name, "")) for name, value in values.items() if value is None))
     filled = ((name, variables.get(name) if value is None else value) for name, value in values.items())
-    return {name: value for name, value in filled if value is not None}
+    found = {name: value for name, value in filled if value is not None}
+    context.files.variables.update(found.items())
+    return found
 
 
 def _names(item: Item) -> list[str]:

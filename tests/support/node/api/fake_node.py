@@ -235,6 +235,9 @@ class FakeControl(FakeBlobs):
         found = self._find(service)
         return ServiceReply(observation=self.observation(), service=self._view(found), spec=found)
 
+    async def deployable_spec(self, service):
+        return self.service(service).spec
+
     def project_specs(self, project):
         return tuple(one for one in self.specs.values() if one.project == project)
 

@@ -116,6 +116,7 @@ from consensus.state.commands.public_address import (
     ReportZone,
 )
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
+from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
@@ -266,6 +267,21 @@ OF_SERVICES: list[Drawn] = [
         service=SERVICES,
         template=st.sampled_from(["t", "u"]),
         pin=st.builds(ImagePin, digest=TEXTS, volumes=st.sampled_from(((), ("/data",)))),
+        at_ms=TIMES,
+    ),
+    st.builds(AddCredentialKey, version=st.integers(0, 2), ciphertext=st.sampled_from([b"", bytes(60)]), at_ms=TIMES),
+    st.builds(
+        EncryptRevisions,
+        service=SERVICES,
+        revisions=st.tuples(
+            st.builds(
+                EncryptedRevision,
+                revision=st.integers(1, 3),
+                created_at_ms=TIMES,
+                template=TEXTS,
+                spec=st.just(make_spec("web", "i:1")),
+            )
+        ),
         at_ms=TIMES,
     ),
     st.builds(

@@ -233,7 +233,9 @@ def test_every_command_kind_is_generated_and_applied() -> None:
     drawn: Counter[type] = Counter()
     worked: Counter[type] = Counter()
     # Few drawn logs reach the latest schema by themselves.
-    tried = [*([*COPYING, *TO_SCHEMA_3, *one[-40:]] for one in draw_many()[:100]), *draw_many()]
+    admitted = [msgspec.structs.replace(old, schema=4) for old in TO_SCHEMA_3 if isinstance(old, AdmitNode)]
+    upgrade = (*TO_SCHEMA_3, *admitted, RaiseSchema(request_id="to 4", at_ms=1, actor="leader", to=4))
+    tried = [*([*COPYING, *upgrade, *one[-40:]] for one in draw_many()[:100]), *draw_many()]
     states = [ClusterState() for _ in tried]
     for commands, state in zip(tried, states, strict=True):
         sent, outcomes = run(commands, state)

@@ -36,7 +36,7 @@ function editor(service, draft) {
 }
 
 export const SpecTab = component(["service", "spec"], (props) => {
-  const exported = usePoll(() => servicePath(props.service.id, "/export"), 30_000);
+  const exported = usePoll(() => servicePath(props.service.id, "/export?masked=true"), 30_000);
   const error = shallowRef(null);
   watch(() => props.service.revision, refreshAll);
 

@@ -54,7 +54,7 @@ function content({ service, spec }) {
 }
 
 export default component(["id"], (props) => {
-  const poll = usePoll(() => servicePath(props.id), 1000);
+  const poll = usePoll(() => servicePath(props.id, "?masked=true"), 1000);
   return () =>
     poll.error?.status === 404
       ? empty(`Service ${serviceName(props.id)} not found`, link("#/services", "View all services"))
