@@ -230,7 +230,7 @@ LIMITS: Final = (
         "Sets those of its projects. Its services can also read **every cluster-wide secret**, but none of "
         "[Orca's own](secrets.md#orcas-own-secrets)",
         fields={
-            DeployRequest: "secrets",
+            DeployRequest: "secrets credentials",
             ServiceSpec: "env",
             FileSpec: "secret",
             TlsSpec: "certificate key",

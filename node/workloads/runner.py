@@ -12,6 +12,7 @@ from consensus.state.cluster import ClusterState
 from node.cluster.setup import ClusterServices
 from node.core.alert_rules.services import OOM_KILL
 from node.core.callback_hooks import Hook
+from node.core.credential_masking import ciphertexts_in
 from node.core.event_identity import EventDraft
 from node.feature import NodeContext
 from node.runtime.docker.runtime import DockerRuntime
@@ -52,7 +53,7 @@ from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
 from orca.model.event import EventKind, Severity
 from orca.model.healthcheck import Healthcheck
 from orca.model.ids import AllocationId, display_name
-from orca.model.spec import RuntimeKind
+from orca.model.spec import RuntimeKind, ServiceSpec
 
 
 class Traffic(typing.Protocol):
@@ -138,7 +139,9 @@ class ReplicaRunner:
                 self.journal.add(effect.allocation)
                 self._cluster.replica.observed_state_changed()
             case RecordEvent():
-                self._record.add(_draft(effect, self._cluster.replica.state))
+                service = None if effect.assignment is None else effect.assignment.spec.id
+                message = self._cluster.secrets.credentials.mask_text(service, effect.message)
+                self._record.add(_draft(msgspec.structs.replace(effect, message=message), self._cluster.replica.state))
             case _:
                 assert_never(effect)
 
@@ -207,7 +210,8 @@ class ReplicaRunner:
         has_only_exited = status.ready_since_ms is None and status.exit_code is not None  # too soon to be watched
         is_on_probation = status.allocation in self.probation or (has_only_exited and self._is_new(status.allocation))
         report = self.members.report_of(status.allocation)
-        status = msgspec.structs.replace(status, is_on_probation=is_on_probation, postgres=report)
+        reason = self._cluster.secrets.credentials.mask_text(status.service, status.reason)  # it may quote a command
+        status = msgspec.structs.replace(status, reason=reason, is_on_probation=is_on_probation, postgres=report)
         if status.phase in {Phase.RUNNING, Phase.STOPPING}:
             status = msgspec.structs.replace(status, address=self._traffic.address_of(status.allocation))
         before = self._observed.statuses.get(status.allocation)
@@ -250,21 +254,23 @@ class ReplicaRunner:
     def _start_probes(self, effect: StartProbes) -> None:
         spec, endpoints = effect.spec, effect.endpoints
         docker = self._docker if spec.runtime is RuntimeKind.DOCKER else None
+        needs_image = spec.healthcheck is not None and spec.runtime is RuntimeKind.DOCKER
 
         def where() -> tuple[Endpoint, ...]:
             return endpoints
 
-        def select(of_image: Healthcheck | None = None) -> ProbeSet:
-            return with_port_gate(probes_of(spec, of_image), spec, self._cluster.replica.state.services.get(spec.id))
+        def select(plain: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSet:
+            return with_port_gate(probes_of(plain, of_image), spec, self._cluster.replica.state.services.get(spec.id))
 
-        async def with_image() -> ProbeSet:
-            if docker is None or (image := await docker.running_image(effect.allocation)) is None:
-                return select()
-            return select((await docker.inventory.with_settings(image)).healthcheck)
+        async def find_probes() -> ProbeSet:
+            plain = await self._cluster.secrets.credentials.reveal(spec)
+            if docker is None or not needs_image or (image := await docker.running_image(effect.allocation)) is None:
+                return select(plain)
+            return select(plain, (await docker.inventory.with_settings(image)).healthcheck)
 
         self.health.start(
             effect.allocation,
-            with_image if spec.healthcheck is not None and spec.runtime is RuntimeKind.DOCKER else select(),
+            find_probes if needs_image or ciphertexts_in((spec,)) else select(spec),
             endpoints=where,
             main_port=spec.main_port,
             exec_=exec_through(self._runtimes[spec.runtime], effect.allocation),

@@ -149,7 +149,7 @@ class Workloads:
         cluster, runner = self._cluster, self._runner
         return Feature(
             routes=routes_of(
-                LogsStatsEndpoints(self.replicas, cluster.reader),
+                LogsStatsEndpoints(self.replicas, cluster.reader, cluster.secrets.credentials.mask_text),
                 ExecEndpoints(self.replicas),
                 FileEndpoints(self.replicas, None if self._runtimes.docker is None else self._runtimes.docker.files),
                 PortForwardEndpoints(self.replicas, self._connect),
