@@ -54,11 +54,23 @@ def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) 
         return f"the primary on {primary} is not responding{detail}; a standby can take over"
     if reports.keys() >= group.members.keys() and not any(one.copy for one in reports.values()):
         volumes = " ".join(group.volumes)
-        return f"no member has the data; restore a backup, or start over: `orca rm {name}`, `orca volume rm {volumes}`"
+        return (
+            f"no member has the data; check that their disks are mounted, or run `orca stop {name}` and restore a "
+            f"backup. To start over with an empty database instead: `orca rm {name}`, `orca volume rm {volumes}`"
+        )
     return (
         f"waiting for the primary on {primary}{detail}: {_lacking_proof(state, group, reports)}. Only if that is "
-        f"permanent, give up those commits: `orca switchover {name} --to NODE --accept-loss`"
+        f"permanent, give up those commits: `orca switchover {name} --to {_best_survivor(state, group, reports)} "
+        "--accept-loss`"
     )
+
+
+def _best_survivor(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
+    """Name the standby that loses the least, or return a placeholder if the reports do not show which that is."""
+    usable = [node for node, report in reports.items() if report.copy and node != group.primary]
+    synchronous = [node for node in usable if node in group.synchronous.values()]
+    candidates = synchronous or usable
+    return _names(state, candidates) if len(candidates) == 1 else "NODE"
 
 
 def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> PostgresView:

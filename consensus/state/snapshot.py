@@ -29,7 +29,7 @@ _BODY_AT: Final = _SCHEMA_AT + 4
 _CHUNK_RECORDS: Final = 256
 _SIZE_MAX: Final = 1 << 30
 _READ_BYTES: Final = 64 * 1024
-_RECOVERY_HINT: Final = "restore the store from a backup, or start the node with an empty data directory and join again"
+_RECOVERY_HINT: Final = "move the data directory aside and join again, or restore a backup if no other node is left"
 
 _FIELDS: Final = {field.name: field.type for field in msgspec.structs.fields(ClusterState)}
 _MAY_BE_ABSENT: Final = {field.name for field in msgspec.structs.fields(ClusterState) if field.default is None}

@@ -40,7 +40,7 @@ def relink_conflict(state: ClusterState, volume: str, path: str, engine_name: st
             if engine_name is not None if own == volume else is_same:
                 return (
                     f"volume {own} has a copy on each member of the replicated database {display_name(service)}; "
-                    "deploy that without `postgres` first, which leaves only the primary's"
+                    "give this service a path or volume name of its own, and copy the data with `pg_dump` if needed"
                 )
     return ""
 

@@ -97,7 +97,7 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
     for loss in losses:
         if any(one.data_at_ms for one in standbys_of(state, (loss.volume.id,), loss.location.node)):
             keep = f". If you put the right files there yourself, {accept} keeps them" if is_present else ""
-            return f"{lost}. Start from its standby: `orca volume promote {loss.volume.id}`{keep}"
+            return f"{lost}. Start from its standby, losing later writes: `orca volume promote {loss.volume.id}`{keep}"
     other = "with whatever is there now, which deletes nothing" if is_present else "without the data"
     return f"{lost}. Restore it with `orca backup restore FILE --on NODE`, or start {other}: {accept}"
 

@@ -174,10 +174,15 @@ def writer_conflict(added: Iterable[AddedWriter], named: Collection[ServiceId] =
             f"{conflict.describe()} until its update has completed. Deploy {name} without the volume first, or remove "
             f"it with `orca rm {name}`, which keeps the data"
         )
-    prune = ", or deploy with --prune" if new.project == old.project else ""
+    if new.project != old.project:  # more often a second environment than a rename
+        return (
+            f"{conflict.describe()}; two servers on the same files corrupt them. Give project {new.project} a path or "
+            f"volume name of its own. It can take these files over only once project {old.project} no longer uses them"
+        )
     return (
         f"{conflict.describe()}; two servers on the same files corrupt them. If one replaces the other, first run "
-        f"`orca rm {name}`, which keeps the data{prune}. If they can share the files, name both in one deploy"
+        f"`orca rm {name}`, which keeps the data, or deploy with --prune. If they can share the files, name both in "
+        "one deploy. For a second environment, deploy under another project name (-p)"
     )
 
 

@@ -13,7 +13,7 @@ from node.alerts.diagnosis.driver import Diagnoser, Situation
 from node.alerts.diagnosis.history import with_kept_diagnosis
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
-from node.alerts.remedies import remedies_of
+from node.alerts.remedies import is_safe_rollback, remedies_of
 from node.alerts.rule_engine import evaluate, service_of
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -137,7 +137,11 @@ class AlertQueries:
         if alert.service is None:
             return RemediesReply(observation=page.observation, alert=named)
         reply = self.services.service(alert.service)
-        kept = {one.revision for one in self.services.history(alert.service).revisions}
+        kept = {
+            view.revision
+            for view in self.services.history(alert.service).revisions
+            if is_safe_rollback(reply.spec, self.services.spec_at(alert.service, view.revision) or reply.spec)
+        }
         completed = {
             one.revision
             for one in page.events

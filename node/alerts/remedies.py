@@ -3,7 +3,8 @@
 A *safe* remedy is a reversible change that a user could make. It goes through the normal rollout, which stops no
 working replica before its replacement is healthy.
 
-- Roll back to the last completed revision, if the alert started with or soon after a newer one.
+- Roll back to the last completed revision, if the alert started with or soon after a newer one, and that
+  leaves the service its data and the protection of it.
 - Double the memory limit, if replicas reach it.
 - Add 50% more replicas, if they are overloaded and no other cause is known.
 - Replace the replicas, if they are running but not responding.
@@ -21,6 +22,7 @@ from orca.model.ids import SpecRevision, display_name
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
+from orca.model.storage import written_volumes
 from orca.model.units import Bytes, format_bytes
 
 LATELY_MS: Final = 600_000
@@ -47,6 +49,18 @@ def remedies_of(
         because = "they are running but not responding correctly"
         found.append(Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because))
     return tuple(one for one in found if one is not None)
+
+
+def is_safe_rollback(current: ServiceSpec, earlier: ServiceSpec) -> bool:
+    """Return whether `earlier` still has the volumes of `current`, and their replication, standby and backups."""
+    protections = (
+        (current.postgres, earlier.postgres),
+        (current.standby, earlier.standby),
+        (current.backup, earlier.backup),
+    )
+    if any(present is not None and former is None for present, former in protections):
+        return False
+    return {volume.id for volume in written_volumes(current)} <= {volume.id for volume in written_volumes(earlier)}
 
 
 def _has_rule(alert: AlertView, rules: Collection[AlertRule]) -> bool:

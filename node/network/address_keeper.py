@@ -149,5 +149,5 @@ def _no_free_address(subnet: str, silent: list[str]) -> RuntimeFailedError:
     return RuntimeFailedError(
         f"the free addresses of the network {subnet} belonged to other services, and {', '.join(silent)} may still "
         "send to them",
-        hint="Start or upgrade that node, or remove it with `orca nodes rm`.",
+        hint="Start or upgrade that node. If it is gone for good, `orca nodes rm` gives it up with its volumes.",
     )

@@ -90,7 +90,7 @@ class SubnetAllocator:
             if silent := await self._drop_stale_routes():
                 raise NotAvailableError(
                     f"the free subnets of {self.whole} belonged to former nodes, and {', '.join(silent)} may still "
-                    "route them; start that node, or remove it with `orca nodes rm`"
+                    "route them; start that node. If it is gone for good, `orca nodes rm` gives it up with its volumes"
                 )
             if await self._commit_subnet(avoided, reusable=retired):
                 return

@@ -15,7 +15,7 @@ def verify_checksum(record: bytes, what: str, salt: bytes = b"") -> bytes:
     payload = record[4:]
     if len(record) < 4 or zlib.crc32(payload, zlib.crc32(salt)) != int.from_bytes(record[:4], "big"):
         raise StoreCorruptError(
-            f"{what} is corrupt: checksum mismatch; restore the data directory from a backup, or move it aside "
-            "and rejoin as a new node"
+            f"{what} is corrupt: checksum mismatch; move the data directory aside and rejoin as a new node, "
+            "or restore a backup if no other node is left"
         )
     return payload

@@ -12,9 +12,7 @@ from orca.errors import UNREADABLE, StoreCorruptError
 SCHEMA_VERSION = 2
 """Version 2 moved the Raft log from LMDB to its own file; an older release would see an empty log."""
 _FORMAT = "orca-store"
-RECOVERY_HINT = (
-    "keep the file, then restore the data directory from a backup, or move it aside and rejoin as a new node"
-)
+RECOVERY_HINT = "move the data directory aside and rejoin as a new node, or restore a backup if no other node is left"
 
 
 class Schema(msgspec.Struct, frozen=True, kw_only=True):

@@ -40,6 +40,7 @@ def show_resource(reply: StatusReply, resource: Resource, console: Console) -> N
         response_tables.nodes_table(reply.nodes, now_ms, console)
     else:
         _summary(resource.service, reply.observation, console)
+        response_tables.data_advice(reply.services, console)
     console.line()
     replicas = replicas_of(reply.services, reply.observation, with_ended=isinstance(resource, OneReplica))
     response_tables.replicas_table(replicas, console)

@@ -157,7 +157,18 @@ def services_table(services: Sequence["ServiceView"], now_ms: int, console: "Con
         for hint in dict.fromkeys(split_hint(clean(one.reason))[1] for one in current_replicas(service)):
             for line in wrap(f"hint: {hint}", console.width - 2) if hint and not service.is_stopped else ():
                 console.line(f"  {line}", "yellow")
-    diagnoses(degraded_of(services), console)
+    data_advice(services, console)
+    diagnoses(degraded_of(services), console, [service.recovery for service in services])
+
+
+def data_advice(services: Sequence["ServiceView"], console: "Console") -> None:
+    """Print how to end each outage of a volume, and the warnings. They are not wrapped, so commands can be copied."""
+    names_by_text: dict[str, list[str]] = {}
+    for service in services:
+        for text in filter(None, (service.recovery, *service.warnings)):
+            names_by_text.setdefault(text, []).append(display_name(service.id))
+    for text, names in names_by_text.items():
+        console.line(clean(f"! {', '.join(names)}: {text}"), "yellow")
 
 
 def _postgres_problems(name: str, view: "PostgresView", console: "Console") -> None:
@@ -172,14 +183,16 @@ def _role_and_lag(replica: "AllocationView", view: "PostgresView | None") -> tup
     return next(((role_text(view, one), lag_text(one)) for one in view.members if one.node == replica.node), ("", ""))
 
 
-def diagnoses(degraded: Sequence[Degraded], console: "Console") -> None:
-    """Print each distinct alert once, with the services that it degrades and its full diagnosis."""
+def diagnoses(degraded: Sequence[Degraded], console: "Console", shown: Sequence[str] = ()) -> None:
+    """Print each distinct alert once, with the services that it degrades and its diagnosis, less what is `shown`."""
     by_alert: dict[str, list[Degraded]] = {}
     for one in degraded:
         by_alert.setdefault(one.alert or one.service, []).append(one)
     for group in by_alert.values():
         names = ", ".join(display_name(one.service) for one in group)
         text = f"! {names} {'is' if len(group) == 1 else 'are'} degraded: {group[0].diagnosis or 'see orca alerts'}"
+        for sentences in shown:
+            text = text.replace(sentences, "")
         for number, line in enumerate(wrap(clean(text), console.width - 2)):
             console.line(f"  {line}" if number else line, "red")
 
@@ -222,6 +235,13 @@ def status(reply: "StatusReply", console: "Console") -> None:
     text = f"cluster {reply.cluster} · {nodes} · {leader} · seen by {observer}, {freshness(reply.observation)}"
     is_doubtful = reply.leader is None or reply.observation.age_ms > STALE_MS
     console.line(cut(clean(text), console.width), "yellow" if is_doubtful else "bold")
+    if reply.leader is None:
+        advice = (
+            "! changes wait for a majority of the voters (`orca quorum`). Only if those are gone for good, run "
+            "`orca quorum recover`, which loses the changes that this node has not received"
+        )
+        for line in wrap(advice, console.width):
+            console.line(line, "yellow")
     console.line()
     if reply.services:
         services_table(reply.services, now_ms, console)

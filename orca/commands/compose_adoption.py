@@ -69,9 +69,11 @@ class FoundProject(msgspec.Struct, frozen=True, kw_only=True):
         exact = {one.options.engine_name for spec in self.specs for one in spec.mounts if one.options is not None}
         left = {volume: name for volume, name in self.unadopted().items() if name not in exact}
         if left:
-            start = "keeps its own" if left.keys() <= self.found.known.keys() else "starts with empty"
+            start, effect = "starts with empty", "takes the data over"
+            if left.keys() <= self.found.known.keys():
+                start, effect = "keeps its own", "would switch to that data, without what was written under Orca"
             listed = ", ".join(name[:12] if len(name) == 64 else name for name in left.values())
-            yield f"{where} has data in {listed}, but Orca {start} volumes; `orca deploy --adopt` takes the data over"
+            yield f"{where} has data in {listed}, but Orca {start} volumes; `orca deploy --adopt` {effect}"
         if self.running:
             yield f"{where} still runs {', '.join(self.running)}; `orca deploy --adopt` replaces it"
 

@@ -170,6 +170,10 @@ def test_promoted_standby_has_every_row_up_to_its_stated_time(cluster, writers):
     wait_for(lambda: all(len(one.get("/v1/status")["nodes"]) == 2 for one in cluster.live), "the host has failed")
     cluster.wait_for_members()
     assert not any(map(cluster.replicas, DATABASES)), "they stay down, as predicted"
+    for volume in volumes.values():
+        command = f"`orca volume promote {volume}`"
+        assert command in cluster.orca("status").out
+        wait_for(lambda command=command: command in str(standby.get("/v1/alerts")), "an alert names the promotion")
     for kind, volume in volumes.items():
         assert promote(cluster, writers[kind], volume, standby) >= first[kind]
 

@@ -258,7 +258,8 @@ def _remove(state: ClusterState, at: StateRevision, command: LeaveNode | RemoveN
     if wanted and not command.is_forced:
         raise CommandRejected(
             "conflict",
-            f"{record.name} still has {wanted} replicas; drain it first, or force removal if it is permanently gone",
+            f"{record.name} still has {wanted} replicas; drain it first, with --with-volumes to move its data. Force "
+            "the removal only if it is permanently gone, because that gives up its volumes",
         )
     keys = {version: key for version, key in state.data_keys.items() if record.id in key.wrapped}
     for version, key in keys.items():

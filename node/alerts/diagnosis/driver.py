@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 import trio
 from msgspec.structs import replace
@@ -18,17 +19,27 @@ from node.alerts.diagnosis.incident_grouping import (
     with_diagnosis,
 )
 from node.alerts.diagnosis.observations import Observation
-from node.alerts.diagnosis.result import Diagnosis, Project
+from node.alerts.diagnosis.result import Diagnosis, Project, with_safe_rollback
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief, service_brief
 from node.alerts.diagnosis.timeline import timeline_of
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.service_interfaces import ServiceReads
 from node.alerts.summaries.summarizer import Summarizer
-from orca.model.alert import AlertState, AlertSummary, AlertView, CauseRanking, DiagnosisReply, SummaryAuthor
+from orca.model.alert import (
+    AlertState,
+    AlertSummary,
+    AlertView,
+    CauseRanking,
+    DiagnosisReply,
+    SummaryAuthor,
+)
 from orca.model.core_api_view import Observation as ObservedAt
 from orca.model.event import EventKind, NodeEvent
-from orca.model.ids import ProjectName, ServiceId, split_service_id
+from orca.model.ids import ProjectName, ServiceId, display_name, split_service_id
+
+RECOVERIES_MAX: Final = 3
+"""The number of services whose recovery one summary spells out."""
 
 
 @dataclass(frozen=True)
@@ -74,7 +85,7 @@ class Diagnoser:
         visible = [one for one in situation.alerts if not projects or not one.projects.isdisjoint(projects)]
         if all(one.state is AlertState.RESOLVED for one in visible):
             return tuple(visible)
-        merged = merge_by_service(visible)
+        merged = [self._with_safe_causes(alert) for alert in merge_by_service(visible)]
         current = current_alerts(merged)
         found = await self._findings(tuple(current), current, situation)
         by_alert = {current[service].id: one for service, one in found.diagnoses.items()}
@@ -82,6 +93,7 @@ class Diagnoser:
         grouped = merge_by_root(merged, found.diagnoses)
         grouped = merge_by_host(grouped, by_alert, found.faults, stranded, situation.now_ms)
         firing = [_completed(one, by_alert.get(one.id), found) for one in grouped if one.state is AlertState.FIRING]
+        firing = [self._with_recovery(alert) for alert in firing]
         if uses_model:
             firing = [replace(one, summary=self._summarizer.summary(one)) for one in firing]
         if not projects:
@@ -109,6 +121,31 @@ class Diagnoser:
         return DiagnosisReply(
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
+
+    def _with_safe_causes(self, alert: AlertView) -> AlertView:
+        """The causes of a rule come from events alone, which do not show what a rollback would undo."""
+        if alert.service is None or alert.state is not AlertState.FIRING:
+            return alert
+        name, scope = display_name(alert.service), self._collector.cluster.rollback_scope(alert.service)
+        return replace(alert, causes=tuple(with_safe_rollback(cause, name, scope) for cause in alert.causes))
+
+    def _with_recovery(self, alert: AlertView) -> AlertView:
+        """Add the commands that end the outage of the alert's services to its summary."""
+        advice = list(dict.fromkeys(filter(None, map(self._recovery, alert.services))))
+        if not advice or alert.summary is None:
+            return alert
+        advice.sort(key=lambda text: "orca volume promote" not in text)  # the steps that lose the least come first
+        if len(advice) > RECOVERIES_MAX:
+            advice[RECOVERIES_MAX:] = ["`orca status` has the commands for the other services."]
+        return replace(alert, summary=replace(alert.summary, text=" ".join((alert.summary.text, *advice))))
+
+    def _recovery(self, service: ServiceId) -> str:
+        cluster = self._collector.cluster
+        if service in cluster.state().postgres and service in cluster.state().services:
+            view = self._services.service(service).service.postgres
+            if view is not None and not (view.accepts_writes or view.can_fail_over):
+                return f"{display_name(service)}: {view.problem}."
+        return cluster.recovery(service)
 
     async def _findings(
         self, services: Sequence[ServiceId], alerts: Mapping[ServiceId, AlertView], situation: Situation

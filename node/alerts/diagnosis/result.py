@@ -75,7 +75,7 @@ def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogC
         found[0] = replace(found[0], command=f"orca rollback {seen.name}")
     return Diagnosis(
         root=seen.view.id,
-        causes=tuple(_with_safe_rollback(seen, cause) for cause in found),
+        causes=tuple(with_safe_rollback(cause, seen.name, seen.rollback_scope) for cause in found),
         evidence=tuple(evidence_of(seen, line, found[0].kind if found else None)),
         line=line,
         advice=advice,
@@ -83,8 +83,8 @@ def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogC
     )
 
 
-def _with_safe_rollback(seen: Observation, cause: PossibleCause) -> PossibleCause:
-    if seen.rollback_scope is None or cause.command != f"orca rollback {seen.name}":
+def with_safe_rollback(cause: PossibleCause, name: str, scope: str | None) -> PossibleCause:
+    """Make a cause that would roll back service `name` roll back `scope` instead, or nothing if that is empty."""
+    if scope is None or cause.command != f"orca rollback {name}":
         return cause
-    command = f"orca rollback {seen.rollback_scope}" if seen.rollback_scope else f"orca logs {seen.name} --tail 50"
-    return replace(cause, command=command)
+    return replace(cause, command=f"orca rollback {scope}" if scope else f"orca logs {name} --tail 50")

@@ -20,10 +20,10 @@ class ServerLimit(msgspec.Struct, frozen=True):
 
 _K = CauseKind
 _POOL: Final = "Close idle connections, shrink the clients' pools or raise the limit; more replicas make it worse"
-_WRITABLE: Final = "Make it writable, or connect to the primary"
+_WRITABLE: Final = "Connect to the primary; make this server writable only if it is not a standby"
 _LIMITS: Final = (
     ServerLimit(r"when used memory >", "redis", _K.OUT_OF_MEMORY, "is full at its maxmemory setting",
-                "Raise maxmemory, set an eviction policy or delete keys"),
+                "Raise maxmemory; set an eviction policy or delete keys only if it is a cache"),
     ServerLimit(r"max number of clients", "redis", _K.CONNECTION_LIMIT, "has reached maxclients", _POOL),
     ServerLimit(r"against a read only (?:replica|slave)", "redis", _K.PERMISSION_DENIED, "is read-only", _WRITABLE),
     ServerLimit(r"not enough good (?:replicas|slaves)", "redis", _K.INVALID_CONFIG,

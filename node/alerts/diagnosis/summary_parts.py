@@ -18,7 +18,7 @@ _ADVICE: Final = {
     _K.AUTHENTICATION: "Check the user name and password",
     _K.CERTIFICATE: "Check the certificate and its CA",
     _K.CONNECTION_LIMIT: "Open fewer connections or raise the limit",
-    _K.CORRUPT_DATA: "Repair the data or restore a backup",
+    _K.CORRUPT_DATA: "Copy the damaged data first, then repair it or restore a backup",
     _K.CPU_LIMIT: "Raise the CPU limit or add replicas",
     _K.DEPENDENCY_DOWN: "Bring it back",
     _K.DEPENDENCY_UNREACHABLE: "Check the address and port that it connects to",
@@ -27,7 +27,7 @@ _ADVICE: Final = {
     _K.HEALTH_CHECK: "Correct the health check",
     _K.IMAGE_NOT_FOUND: "Check the image name and tag",
     _K.INVALID_CONFIG: "Correct the configuration",
-    _K.LOCKED: "Stop the other process or remove the stale lock",
+    _K.LOCKED: "Find the process that holds the lock; remove a lock file only if none does",
     _K.LOOPBACK_LISTENER: "Make it listen on 0.0.0.0",
     _K.MISSING_FILE: "Add the file or correct its path",
     _K.MISSING_LIBRARY: "Install the module and rebuild the image",
@@ -53,6 +53,10 @@ _HOST_ADVICE: Final = {
     _K.NODE_DOWN: "Bring {} back",
     _K.OUT_OF_MEMORY: "Free up memory on {} or move services away",
 }
+_QUORUM_ADVICE: Final = (
+    "Bring the voters back, which loses nothing. Only if they are gone for good, run `orca quorum recover` on a "
+    "survivor, which loses the changes that it has not received"
+)
 _RECOVERING: Final = "That is over, and the alert resolves once the errors have stopped"
 
 
@@ -75,7 +79,7 @@ def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
     return Brief(
         opening=f"{symptom}, {'probably' if alert.root_node and len(alert.causes) == 1 else 'possibly'} because",
         cause=first.cause,
-        advice=_advice(first.kind, alert.root_node),
+        advice=_QUORUM_ADVICE if is_quorum_loss(alert) else _advice(first.kind, alert.root_node),
         command=first.command,
         log="" if diagnosis is None else _quote(diagnosis.line),
     )

@@ -227,9 +227,7 @@ class PkiService:
         for service in sorted(users):
             name = display_name(service)
             if state.schema >= STORAGE_SCHEMA:
-                notes.append(
-                    f"{name} waits for `orca backup restore FILE --on NODE` or `orca start {name} --accept-empty`"
-                )
+                notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
                 continue
             await self._propose(
                 StopService(
@@ -256,14 +254,14 @@ class PkiService:
         if set(state.nodes) <= {self._node}:
             raise ConflictError(
                 "cannot leave: this is the only node of the cluster",
-                hint="stop it, and delete its data directory if it is no longer needed",
+                hint="stop it instead; its data directory has the only copy of the cluster's state and secrets",
             )
         own = state.allocation_table.of_node(self._node).values()
         running = sum(one.desired is DesiredStatus.RUNNING for one in own)
         if running and not is_forced:
             raise ConflictError(
-                f"{running} replicas are assigned to this node; scale down or move them first, or leave with "
-                "--force to reschedule them on other nodes"
+                f"{running} replicas are assigned to this node; move them and their data first with `orca drain "
+                f"{state.nodes[self._node].name} --with-volumes`. Leaving with --force gives up its volumes"
             )
         await self._leave_raft_group()
         await self._protect_volumes(self._node, is_forced=is_forced, by=Author(actor="leave", origin="local"))

@@ -39,7 +39,7 @@ _HINTS: Final = (
         "Choose another subnet, or remove the network that has it (see `docker network ls`).",
     ),
     (r"no available IPv\d addresses", "The network is full; give it a larger subnet."),
-    (r"no space left on device", "Free disk space on this node, for example with `docker system prune`."),
+    (r"no space left on device", "Free disk space on this node, for example with `docker builder prune`."),
 )
 """Hints by the engine's message. They take precedence over `_PORT_TAKEN`: a bind also fails for other reasons."""
 _LOGIN_HINT: Final = "Check the name; for a private registry run `orca registry login{}`, or `docker login` first."
@@ -55,7 +55,7 @@ _PULL_HINTS: Final = (
         ),
         "The image is not built for this node's platform; build it for that, or add a placement constraint on `arch`.",
     ),
-    (r"no space left|disk quota", "Free disk space on this node, for example with `docker system prune`."),
+    (r"no space left|disk quota", "Free disk space on this node, for example with `docker builder prune`."),
     (
         r"x509:|tls: failed to verify",
         "The engine does not trust the registry's certificate; renew it, or add its CA to /etc/docker/certs.d.",

@@ -115,5 +115,5 @@ def _check_driver(name: str, found: dict[str, Any], options: MountOptions) -> No
     if options.driver_options and (found.get("Options") or {}) != options.driver_options:
         raise RuntimeFailedError(
             f"volume {name} exists with other driver options, and Docker cannot change them; "
-            f"use another volume name, or move its data and run `docker volume rm {name}`"
+            "deploy the previous options again, or copy its files to the new storage and give that another volume name"
         )

@@ -21,7 +21,7 @@ from orca.model.ids import ServiceId, display_name, service_id
 from orca.model.image_pin import image_of, pin_of
 from orca.model.node_loss_view import LossImpact, LossTopic
 from orca.model.spec import DependencyCondition, ServiceSpec
-from orca.model.storage import Volume, local_volumes
+from orca.model.storage import Volume, local_volumes, needs_exclusive_data
 from orca.model.units import format_duration
 
 _REDEPLOY: Final = "deploy it again while another node is up and has disk space, which makes a second copy"
@@ -133,6 +133,8 @@ def _targets(scenario: Scenario, replicas: Replicas) -> str:
 def _redundancy_fix(spec: ServiceSpec) -> str:
     if spec.singleton is not None:
         return "shorten the singleton's `lease`"
+    if needs_exclusive_data(spec) and spec.replicas <= 1:
+        return ""  # a second replica would write to the same files
     if spec.replicas > 1:
         return f"spread its replicas: set `placement.replicas_per_node_max` to {spec.replicas - 1}"
     return "raise `scale.min` to 2" if spec.scale else "set `replicas` to 2, if it can run twice"
@@ -165,7 +167,7 @@ def _data_tie(scenario: Scenario, spec: ServiceSpec, volume: Volume) -> tuple[st
         for one in standbys_of(scenario.state, (volume.id,), scenario.node)
     ):
         reason = f"its standby waits for `orca volume promote {volume.id}`"
-        fix = "to fail over without a command, keep the data on shared storage and mark the mount `shared`"
+        fix = f"if {scenario.name} is lost, run that command; it loses the writes since the standby's last refresh"
     return reason, POSTGRES_FIX if is_postgres(spec) else fix
 
 

@@ -30,7 +30,6 @@ from orca.model.job_derivation import is_run
 from orca.model.spec import MountKind, MountSpec, ServiceSpec, template_of
 from orca.model.storage import (
     Volume,
-    VolumeKind,
     local_volumes,
     needs_exclusive_data,
     pinned_volumes,
@@ -75,20 +74,6 @@ def plan_storage(
     warnings = [*binds.warnings, *(text for spec in specs for text in _warnings(state, spec))]
     warnings += [text for _, corrections in corrected for text in corrections]
     return StoragePlan(specs=specs, reservations=binds.changes(), warnings=tuple(dict.fromkeys(warnings)))
-
-
-def scale_warnings(spec: ServiceSpec, before: int, after: int) -> tuple[str, ...]:
-    """Explain what data additional replicas get."""
-    volumes = pinned_volumes(spec)
-    if after <= max(before, 1) or not volumes or spec.is_global:
-        return ()
-    text = (
-        f"{display_name(spec.id)} keeps data in {', '.join(one.mount.target for one in volumes)}, which is not "
-        "replicated: new replicas get their own empty data"
-    )
-    if any(one.kind is not VolumeKind.IMAGE for one in volumes):
-        text += ", except that replicas on one node write to the same files (unsafe for a database)"
-    return (text,)
 
 
 def _normalize(spec: ServiceSpec, findings: Findings) -> ServiceSpec:

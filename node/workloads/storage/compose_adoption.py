@@ -111,7 +111,10 @@ class ComposeAdoption:
             if exact not in owned or not 0 < len(volume) <= 128 or "/" in volume:
                 raise InvalidRequestError(f"cannot adopt {exact[:80]!r} as {volume[:80]!r}: no such Compose volume")
             if volume in mounted:
-                raise ConflictError(f"volume {request.project}/{volume} is in use", hint="remove its services first")
+                raise ConflictError(
+                    f"volume {request.project}/{volume} is in use",
+                    hint="adopting would replace its present data; only if that is intended, remove its services first",
+                )
             if record is not None and record.lost:
                 raise ConflictError(f"volume {record.id} is recorded as lost", hint="restore it or give it up first")
 

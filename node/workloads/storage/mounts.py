@@ -155,7 +155,8 @@ class Mounts:
         )
         if mount.shared or mount.must_exist or (mount.is_data and not is_planned):
             raise NotAvailableError(
-                f"bind source {volume.path} does not exist on this node; create or mount it, then deploy again"
+                f"bind source {volume.path} does not exist on this node; correct the path, or mount or copy its "
+                "files there, then deploy again. A new, empty directory would start the service without them"
             )
         await _make_directory(real)
 

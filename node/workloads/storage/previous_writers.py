@@ -42,7 +42,7 @@ class PreviousWriters:
             if scope.cancelled_caught:
                 nodes = self._state().nodes
                 node = nodes[old.node].name if old.node in nodes else old.node
-                hint = "" if old.node == allocation.node else f"; if that node is gone, run `orca nodes rm {node}`"
+                hint = "" if old.node == allocation.node else f"; once it is off for good, run `orca nodes rm {node}`"
                 name = f"{display_name(old.service)}.{old.slot + 1}"
                 raise NotAvailableError(f"{name} on {node} may still be writing to volume {data.volume.label}{hint}")
 

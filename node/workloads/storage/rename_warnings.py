@@ -74,6 +74,11 @@ def _warning(
     state: ClusterState, spec: ServiceSpec, volume: Volume, service: ServiceId, old: VolumeRecord, *, can_link: bool
 ) -> str:
     name, target, (project, _) = display_name(spec.id), volume.mount.target, split_service_id(service)
+    fact = f"{name} starts with an empty {target}; the data of {display_name(service)} stays in volume {old.id}"
+    if project != spec.project and service in state.services:
+        # Most likely staging beside production, which must be neither removed nor deployed over.
+        docker_name = f" (Docker volume {engine_name_of(state, old.id)})" if can_link and image_of(spec) else ""
+        return f"{fact}{docker_name}, in use in project {project}. A second environment needs no further step"
     steps = [f"run `orca rm {display_name(service)}`"] if service in state.services else []
     if project == spec.project:
         source = old.id.partition("/")[2]
@@ -86,7 +91,4 @@ def _warning(
         )
     else:
         steps = [f"deploy it in project {project}"]
-    return (
-        f"{name} starts with an empty {target}; the data of {display_name(service)} stays in volume {old.id}. "
-        f"If this is a rename, keep the data: {', then '.join(steps)}"
-    )
+    return f"{fact}. If this is a rename, keep the data: {', then '.join(steps)}"

@@ -50,6 +50,21 @@ def test_wasm_volume_moves_and_is_removed_and_bad_requests_change_nothing(monkey
         until(lambda: not old.exists(), "the source deletes its data")
         assert "move_volume" in first.cli("audit").good().out
 
+        first.cli("undrain", "n1").good()
+        apart = f"{SERVICE}replicas = 2\nplacement = {{ replicas_per_node_max = 1 }}\n"
+        first.cli("deploy", first.file("hello.toml", apart)).good()
+        (old / "other").write_text("split off")
+        assert "can use no other" in first.cli("volume", "rm", "notes", "--from", "n1").err
+        first.cli("deploy", first.file("hello.toml", SERVICE)).good()
+        for command in (("status",), ("doctor",), ("volume", "ls")):
+            assert "is split into separate copies" in first.cli(*command).out
+        assert first.cli("scale", "hello=2").code == 4
+        first.cli("volume", "rm", "notes", "--from", "n1").good()
+        assert "no other node" in first.cli("volume", "rm", "notes", "--from", "n2").err
+        first.cli("scale", "hello=2").good()
+        assert {one["node"] for one in first.get("/v1/allocations").json()["allocations"]} == {second.id}
+        assert (old.exists(), (new / "note").read_text()) == (False, "kept")
+
         first.cli("rm", "hello", "--yes").good()
         until(lambda: not first.get("/v1/allocations").json()["allocations"], "the replica is gone")
         assert re.search(r"default/notes +n2 +[\d.]+ K?i?B +orphan", first.cli("volume", "ls").good().out)

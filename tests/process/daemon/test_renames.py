@@ -40,7 +40,7 @@ def test_renamed_service_and_project_keep_their_data_by_following_the_advice(nod
     warning = node.cli("deploy", write(tmp_path, "second", "database", [f"{source}:/data"], {source: None})).good().err
     exact = {"kept": {"external": True, "name": re.search(r"orca-first-\S+", warning)[0]}}
     linked = write(tmp_path, "second", "database", ["kept:/data"], exact)
-    assert "orca rm first/database" in node.cli("deploy", linked, "--prune").err
+    assert "first/database also writes" in node.cli("deploy", linked, "--prune").err
     node.cli("rm", "first/database", "--yes", "--detach").good()
     node.cli("deploy", linked).good()
     assert log(node, "second/database") == ["start", "stop"] * 2 + ["start"]
@@ -52,7 +52,7 @@ def test_renamed_project_directory_gets_no_second_writer(node, tmp_path):
     node.cli("deploy", write(old, "shop", "db", ["./data:/data"])).good()
     node.wait_ready("shop/db")
     moved = write(old.rename(tmp_path / "store"), "store", "db", ["./data:/data"])
-    assert "orca rm shop/db" in node.cli("deploy", moved).err
+    assert "shop/db also writes" in node.cli("deploy", moved).err
     node.cli("rm", "shop/db", "--yes", "--detach").good()
     node.cli("deploy", moved).good()
     assert log(node, "store/db") == ["start", "stop", "start"]

@@ -78,7 +78,8 @@ class Receiver:
                 raise ConflictError(f"both nodes use the same directory {volume.directory.path}; they share a host")
             if await on_disk(volume.directory.has_data):
                 raise ConflictError(
-                    f"{volume.directory.path} on {self._context.name} already has files; move them away or delete them"
+                    f"{volume.directory.path} on {self._context.name} already has files; choose another node, or "
+                    "move them away if nothing uses them"
                 )
             copy = await on_disk(volume.directory.stage, directory, generation)
             self.volumes.append(volume)

@@ -187,7 +187,7 @@ def test_changes_that_would_endanger_the_data_are_rejected():
     assert "pg_dumpall" in site.deploy(database(image="postgres:18.1-alpine", postgres=PostgresSpec()))
     assert "mounts the volume" in site.deploy(site.spec, database("sidecar"))
     link = Reservation(volume="renamed/data", path="", nodes=("n1",), engine_name="orca-default-data")
-    assert "without `postgres` first" in site.commit(ReserveVolumes(at_ms=site.wall(), reservations=(link,)))
+    assert "volume name of its own" in site.commit(ReserveVolumes(at_ms=site.wall(), reservations=(link,)))
 
 
 def test_forced_promotion_needs_no_node_for_a_standby():

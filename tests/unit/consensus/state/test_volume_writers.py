@@ -96,7 +96,7 @@ def test_renamed_project_is_rejected_on_the_same_files_only():
     here, there = writer("db", BIND, project="new"), writer("db", BIND, node="b", project="staging")
     reserve(cluster, here)
     reserve(cluster, there, "n-b")
-    assert_rejected(cluster, lambda: cluster.put(here, prune=("new",)))
+    assert_rejected(cluster, lambda: cluster.put(here, prune=("new",)), "of its own")
     assert_rejected(cluster, lambda: cluster.put(replace(here, name="database")))
     cluster.deploy(there)
     cluster.deploy(writer("db", BIND), here)
@@ -108,18 +108,18 @@ def test_renamed_directory_is_recognized_by_its_fingerprint():
     for (volume,) in map(volumes_of, (old, new)):
         fields = {"volume": volume.id, "path": volume.path, "node": "n-a", "fingerprint": "directory:host:7"}
         assert not cluster.apply(ConfirmVolume(at_ms=cluster.at_ms, **fields)).error
-    assert_rejected(cluster, lambda: cluster.put(new))
+    assert_rejected(cluster, lambda: cluster.put(new), "of its own")
 
 
 def test_docker_volume_of_another_project_is_the_same_volume():
     cluster, new = Upgraded.running(writer("db")), writer("db", project="new")
     assert engine_name_of(cluster.state, "default/pgdata") == volume_name("default", "pgdata")
     reserve(cluster, new, engine_name="orca-default-pgdata")
-    assert_rejected(cluster, lambda: cluster.put(new))
+    assert_rejected(cluster, lambda: cluster.put(new), "of its own")
     cluster.remove("default/db")
     cluster.deploy(new)
     assert linked_writers(cluster.state, "default/pgdata") == ["new/db"]
-    assert_rejected(cluster, lambda: cluster.put(writer("db")), "orca rm new/db")
+    assert_rejected(cluster, lambda: cluster.put(writer("db")), "volume name of its own")
 
 
 @pytest.mark.parametrize(("image", "command"), [("tagger:1", None), ("player:1", ("tag",))])

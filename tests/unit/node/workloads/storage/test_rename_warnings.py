@@ -60,3 +60,12 @@ def test_no_warning_for_an_update_a_sibling_or_a_kept_volume():
     cluster = Upgraded.running(service("image", "db"), service("named", "files"))
     assert not warnings(cluster, service("image", "db"), service("image", "second"))
     assert not warnings(cluster, service("named", "renamed"))
+
+
+@pytest.mark.parametrize("projects", [(), ("shop", "staging")])
+def test_staging_is_not_told_to_touch_production(projects):
+    cluster, staging = Upgraded.running(service("named", "db")), service("named", "db", "staging")
+    (warning,) = warnings(cluster, staging, projects=projects)
+    assert not [step for step in ("orca rm", "external", "deploy") if step in warning]
+    cluster.remove("shop/db")
+    assert "keep the data: deploy" in warnings(cluster, staging, projects=projects)[0]
