@@ -132,6 +132,9 @@ class ClusterServices:
         self.tokens = ApiTokens(self.proposer)
         self.audit = AuditLog(self.replica)
         self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
+        self._subscribe()
+
+    def _subscribe(self) -> None:
         self.mesh.removed_by.subscribe(self.removal.mark_removed)
         self.peer_facts.changed.subscribe(self._peers_changed)
         self.changes.on_stored.subscribe(self._stored)

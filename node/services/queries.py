@@ -47,7 +47,6 @@ class ServiceQueries:
         reader: StateReader,
         locks: Locks,
         describe_node: Callable[[], NodeView],
-        *,
         credentials: SpecCredentials,
     ) -> None:
         self._credentials = credentials

@@ -64,14 +64,9 @@ class Services:
         self._egress = workloads.egress
         clock, replica, observed, decided = context.clock, cluster.replica, context.observed, cluster.changes.decided
         self._locks = Locks(cluster.proposer, cluster.reader)
+        credentials = cluster.secrets.credentials
         self.queries = ServiceQueries(
-            context.identity.cluster,
-            replica,
-            observed,
-            cluster.reader,
-            self._locks,
-            describe_node,
-            credentials=cluster.secrets.credentials,
+            context.identity.cluster, replica, observed, cluster.reader, self._locks, describe_node, credentials
         )
         self._blob_replication = BlobReplication(
             context.identity.node, lambda: replica.state, cluster.blob_sharing, cluster.other_nodes

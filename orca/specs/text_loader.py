@@ -187,8 +187,8 @@ def _external_credentials(reading: FileReading) -> list[str]:
     fields = {field for service in reading.services for field in text_fields(service.spec)}
     values -= {field.texts[0] for field in fields if is_credential(field.name, field.texts[0])}
     texts = {text for field in fields for text in field.texts}
-    joined = "\0".join(texts)
-    return [value for value in values if value in texts or value in joined]
+    joined = "\0".join(sorted(texts))
+    return [value for value in sorted(values) if value in texts or value in joined]
 
 
 class _FaultReporter:

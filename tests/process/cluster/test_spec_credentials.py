@@ -21,6 +21,13 @@ labels = {{ copy = "canary-{word}" }}
 env = {{ DB_PASSWORD = "canary-{word}", URL = "redis://:canary-url@kv/0", LICENSE = "declared-later", SITE = "plain" }}
 placement = {{ labels = {{ zone = "worker" }} }}
 """
+JOB = """[[service]]
+name = "job"
+runtime = "wasm"
+module = "job.wat"
+restart = "never"
+env = { API_TOKEN = "printed-token" }
+"""
 
 
 @pytest.fixture
@@ -58,6 +65,13 @@ def check_viewer(node, right, wrong):
     assert "env.DB_PASSWORD" in rejected.text
     plans = [json.loads(node.cli(*viewer, "plan", "--json", guess).out)["services"] for guess in (right, wrong)]
     assert plans[0] == plans[1]
+
+    node.file("job.wat", SAY_ENVIRONMENT)
+    node.cli("deploy", node.file("job.toml", JOB)).good()
+    assert "API_TOKEN=printed-token" in node.cli("logs", "job").good().out
+    for search in ((), ("--since", "1h")):
+        assert f"API_TOKEN={MASK}" in node.cli(*viewer, "logs", "job", *search).good().out
+    assert "API_TOKEN" not in node.cli(*viewer, "logs", "job", "--grep", "printed").out
 
 
 def check_encryption_in_place(member, worker, file):
