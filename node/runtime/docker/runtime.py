@@ -1,6 +1,7 @@
 """The Docker runtime: `node.runtime.interface.Runtime` on a Docker Engine."""
 
 import math
+from collections import ChainMap
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
@@ -155,6 +156,7 @@ class DockerRuntime:
         self._samples = StatsSampler(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
         self._records: dict[AllocationId, Record] = {}
+        self._creating: dict[AllocationId, None] = {}
         self.neighbours = ContainerAddresses(cluster, self._records.values, self._networks.bridges)
         self._cluster_network: ClusterNetwork | None = None
         self._static: StaticAddresses | None = None
@@ -172,7 +174,9 @@ class DockerRuntime:
     def join_network(self, network: ClusterNetwork) -> None:
         """Make the Docker networks that are created from now on part of `network`."""
         self._cluster_network, self._networks.subnet_source = network, network.subnet_for
-        self._static = StaticAddresses(self.calls, network.addresses, self._records)
+        # Concurrent runs of one service share their leases, so one that is being created must count as existing.
+        existing = ChainMap[AllocationId, Any](self._records, self._creating)
+        self._static = StaticAddresses(self.calls, network.addresses, existing)
 
     def borrow_images(self, borrow: FetchFromPeer) -> None:
         """Use `borrow` to fetch images that cannot be pulled from other nodes."""
@@ -409,7 +413,11 @@ class DockerRuntime:
         wanted = networks_of(workload.spec)
         async with self._networks.in_use(wanted):
             names = await self._networks.ensure(workload.spec)
-            await self._create(workload, names, volumes)
+            self._creating[workload.allocation] = None
+            try:
+                await self._create(workload, names, volumes)
+            finally:
+                self._creating.pop(workload.allocation, None)
 
     async def _renew_addresses(self, record: Record, workload: Workload) -> bool:
         """Prepare a stopped container for its next start. Return False if it has to be created again."""
