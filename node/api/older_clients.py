@@ -1,74 +1,211 @@
-"""Reduce responses to what the client of release 0.1.0 can decode. No I/O.
+"""Serve the clients of earlier releases, which reject a whole response for an unknown spec field or enum value. No I/O.
 
-It ignores a view's new fields, but rejects a whole response for an unknown field in a spec or an unknown enum value.
+The two tables say what each release added. It is hidden from older clients, and restored when they write a spec back.
+Every other client gets the same, complete response. `tests/recorded/test_older_clients.py` checks the tables.
 """
 
-from typing import Final
+import enum
+from typing import Any, Final, TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
 
+from orca._release import Release, release_of
+from orca.errors import ConflictError
 from orca.http import Request
-from orca.model.alert import (
-    AlertCausesReply,
-    AlertRule,
-    AlertsReply,
-    AlertView,
-    CauseKind,
-    DiagnosisReply,
-    PossibleCause,
-    RulesReply,
+from orca.model._open_enum import OpenEnum, is_known
+from orca.model.alert import AlertRule, CauseKind, EvidenceKind, RulesReply
+from orca.model.core_api_view import EventsReply
+from orca.model.event import EventKind
+from orca.model.job_derivation import job_of
+from orca.model.options_for_older_nodes import for_released_client
+from orca.model.rollout_settings import DeploySpec
+from orca.model.spec import (
+    ContainerImage,
+    DependencySpec,
+    FileSpec,
+    MountSpec,
+    PlacementSpec,
+    RestartSpec,
+    ScheduleSpec,
+    ServiceSpec,
+    WasmModule,
 )
-from orca.model.core_api_view import ServiceReply, ServicesReply, ServiceView, StatusReply
-from orca.model.options_for_older_nodes import without_file_owners
-from orca.model.spec import ServiceSpec
+from orca.version import VERSION
 
-_KNOWN_RULES: Final = """
-crash-loop out-of-memory start-failed unhealthy rollout-failed copy-failed runtime-down store-full node-suspect
-node-failed node-flapping node-cloned memory-pressure error-surge slow-answers queue-full node-memory disk-pressure
-store-pressure clock-skew certificate-ends part-failed gpu-fault gpu-heat gpu-memory certificate-refused
-webhook-failed quorum-at-risk backup-overdue gossip-slow gossip-false-positives scale-limit volume-lost standby-stale
-relay-full own
-"""
-_NEWER_RULES: Final = frozenset(one for one in AlertRule if one.value not in _KNOWN_RULES.split())
-_NEWER_CAUSES: Final = frozenset({CauseKind.ENGINE_DOWN, CauseKind.NETWORK_BLOCKED, CauseKind.NODE_DOWN})
+T = TypeVar("T")
+
+FIRST_BUILD: Final[Release] = (0, 0)
+"""The first of the two builds that were released as 0.1.0."""
+OPEN_ENUMS_SINCE: Final[Release] = (0, 3)
+
+ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
+    (0, 1): {
+        ServiceSpec: "network healthcheck",
+        ContainerImage: "digest volumes origin options",
+        WasmModule: "allowed_hosts has_orca_env",
+        MountSpec: "shared is_data must_exist content options",
+        DependencySpec: "is_required restarts",
+        RestartSpec: "may_finish",
+        DeploySpec: "allows_overlap",
+    },
+    (0, 2): {
+        ServiceSpec: "standby postgres",
+        FileSpec: "uid gid",
+        PlacementSpec: "rebalance",
+        ScheduleSpec: "timeout_s",
+    },
+}
+ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
+    (0, 1): {
+        AlertRule: "node-cloned volume-lost standby-stale relay-full",
+        EventKind: "node.cloned volume.lost volume.recovered volume.moved volume.move_failed volume.set_aside "
+        "standby.stale standby.current relay.full",
+    },
+    (0, 2): {
+        AlertRule: "address-failed run-overdue run-timed-out service-blocked tunnel-down",
+        CauseKind: "engine-down network-blocked node-down",
+    },
+}
+SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {
+    AlertRule: AlertRule.OWN,
+    CauseKind: CauseKind.OTHER,
+    EvidenceKind: EvidenceKind.RUNTIME,
+}
+"""What a client gets for a value that it lacks. An event of such a kind is omitted instead."""
+
+_IDENTITIES: Final[dict[type, tuple[str, ...]]] = {
+    MountSpec: ("target", "kind", "source"),
+    FileSpec: ("target",),
+    DependencySpec: ("service",),
+}
+"""The fields by which a changed item of a list is recognized."""
+_HEADERS_OF_0_1: Final = frozenset({"host", "authorization", "content-type", "content-length"})
+_CURRENT: Final = release_of(VERSION) or OPEN_ENUMS_SINCE
 
 
-def for_client(request: Request, reply: msgspec.Struct) -> msgspec.Struct:
+def older_release(request: Request) -> Release | None:
+    """Return the release of the Orca client that sent `request`; None for a current one, or any other program."""
+    if (agent := request.header("user-agent")) is not None:
+        release = release_of(agent.removeprefix("orca/")) if agent.startswith("orca/") else None
+        return release if release is not None and release < _CURRENT else None
+    # Release 0.1.0 does not always name itself. It is recognized by its exact headers, which it writes in lower case.
+    if not request.has_lowercase_headers or request.header("host") is None:
+        return None
+    match [header for header in request.headers if header[0] not in _HEADERS_OF_0_1]:
+        case [] | [("accept", "text/event-stream")]:
+            return FIRST_BUILD
+        case [("connection", "close")]:  # blocking reads, with which only the CLI of the second build reads specs
+            return (0, 1)
+    return None
+
+
+def hidden_fields(release: Release, kind: type[msgspec.Struct]) -> list[str]:
+    """Return the fields of `kind` that the client of `release` rejects."""
+    return [name for since, added in ADDED_FIELDS.items() if release < since for name in added.get(kind, "").split()]
+
+
+def can_decode(release: Release | None, member: enum.Enum) -> bool:
+    """Return whether the client of `release` accepts `member`."""
+    if release is None or (isinstance(member, OpenEnum) and release >= OPEN_ENUMS_SINCE):
+        return True
+    if isinstance(member, OpenEnum) and not is_known(member):
+        return False  # it comes from a newer node
+    newer = (added.get(type(member), "") for since, added in ADDED_VALUES.items() if release < since)
+    return not any(member.value in values.split() for values in newer)
+
+
+def for_client(request: Request, reply: T) -> T:
     """Return `reply` in the form for the sender of `request`."""
-    # Some of its requests have no User-Agent. The few other HTTP libraries without one send Accept-Encoding.
-    agent = request.header("user-agent") or request.header("accept-encoding")
-    if agent not in {None, "orca/0.1.0"}:
-        return reply
-    match reply:
-        case StatusReply() | ServicesReply():
-            return replace(reply, services=tuple(map(_service, reply.services)))
-        case ServiceReply():
-            return replace(reply, service=_service(reply.service), spec=_spec(reply.spec))
-        case AlertsReply():
-            return replace(reply, alerts=tuple(map(_alert, reply.alerts)))
-        case AlertCausesReply():
-            return replace(reply, alert=_alert(reply.alert))
-        case DiagnosisReply():
-            return replace(reply, causes=_causes(reply.causes))
+    release = older_release(request)
+    return reply if release is None else cast("T", _reduced(release, reply))
+
+
+def _reduced(release: Release, value: Any) -> Any:
+    """Return `value` without what is hidden. Unchanged parts stay the same objects, so that defaults are omitted."""
+    if isinstance(value, enum.Enum):
+        return value if can_decode(release, value) else SUBSTITUTES[type(value)]
+    if isinstance(value, msgspec.Struct):
+        return _reduced_struct(release, value)
+    if isinstance(value, dict) and value:
+        return {key: _reduced(release, item) for key, item in value.items()}
+    if isinstance(value, tuple):
+        items = tuple(_reduced(release, item) for item in value)
+        return value if all(new is old for new, old in zip(items, value, strict=True)) else items
+    return value
+
+
+def _reduced_struct(release: Release, value: msgspec.Struct) -> msgspec.Struct:
+    match value:
+        case EventsReply():
+            events, standing = (
+                tuple(event for event in listed if can_decode(release, event.kind))
+                for listed in (value.events, value.standing)
+            )
+            return replace(value, events=events, standing=standing)
         case RulesReply():
-            return replace(reply, rules=tuple(one for one in reply.rules if one.rule not in _NEWER_RULES))
-    return reply
+            value = replace(value, rules=tuple(view for view in value.rules if can_decode(release, view.rule)))
+        case ServiceSpec() if release == FIRST_BUILD:
+            value = for_released_client(value)  # turns a health check into the probes that stood for it
+    changes: dict[str, Any] = {}
+    if hidden := hidden_fields(release, type(value)):
+        for field in msgspec.structs.fields(value):
+            if field.name in hidden:
+                changes[field.name] = field.default_factory() if callable(field.default_factory) else field.default
+    for name in value.__struct_fields__:
+        if name not in hidden and (reduced := _reduced(release, getattr(value, name))) is not getattr(value, name):
+            changes[name] = reduced
+    return replace(value, **changes) if changes else value
 
 
-def _spec(spec: ServiceSpec) -> ServiceSpec:
-    schedule = spec.schedule and replace(spec.schedule, timeout_s=None)
-    placement = replace(spec.placement, rebalance=True)
-    return replace(without_file_owners(spec), standby=None, postgres=None, schedule=schedule, placement=placement)
+def hides_settings(release: Release, spec: ServiceSpec) -> bool:
+    """Return whether `spec` has settings that the client of `release` cannot see."""
+    return bool(_reduced(release, spec) != spec)
 
 
-def _service(view: ServiceView) -> ServiceView:
-    return view if view.schedule is None else replace(view, schedule=replace(view.schedule, timeout_s=None))
+def with_hidden_settings(release: Release, stored: ServiceSpec, written: ServiceSpec) -> ServiceSpec:
+    """Add what its client could not see of `stored` to `written`, a new spec of that service or a run of it.
+
+    Raises ConflictError if it is unclear where a hidden setting belongs.
+    """
+    shown = _reduced(release, stored)
+    if written.name != stored.name:
+        stored, shown = (job_of(spec, written.name, {}) for spec in (stored, shown))
+    try:
+        return cast("ServiceSpec", _merged(stored, shown, written))
+    except ValueError as error:
+        raise ConflictError(
+            f"{written.id} has settings that this older client cannot see, and the change would drop them: {error}",
+            hint="upgrade the client; any other program should send a User-Agent header",
+        ) from error
 
 
-def _alert(view: AlertView) -> AlertView:
-    return replace(view, rule=AlertRule.OWN if view.rule in _NEWER_RULES else view.rule, causes=_causes(view.causes))
+def _merged(stored: Any, shown: Any, written: Any) -> Any:
+    """Apply the change from `shown` to `written` to `stored`. Raises ValueError."""
+    if stored == shown:
+        return written
+    if written == shown:
+        return stored
+    if isinstance(written, msgspec.Struct) and type(stored) is type(shown) is type(written):
+        merged = {
+            name: _merged(getattr(stored, name), getattr(shown, name), getattr(written, name))
+            for name in written.__struct_fields__
+        }
+        return replace(written, **merged)
+    if isinstance(written, tuple) and shown and isinstance(shown[0], msgspec.Struct):
+        return _merged_items(stored, shown, written)
+    return written
 
 
-def _causes(causes: tuple[PossibleCause, ...]) -> tuple[PossibleCause, ...]:
-    return tuple(replace(one, kind=CauseKind.OTHER) if one.kind in _NEWER_CAUSES else one for one in causes)
+def _merged_items(stored: tuple[Any, ...], shown: tuple[Any, ...], written: tuple[Any, ...]) -> tuple[Any, ...]:
+    before = {_identity(seen): (whole, seen) for whole, seen in zip(stored, shown, strict=True)}
+    after = set(map(_identity, written))
+    for identity, (whole, seen) in before.items():
+        if whole != seen and identity not in after and after - before.keys():
+            raise ValueError(f"it replaces {identity}")
+    return tuple(_merged(*before[_identity(item)], item) if _identity(item) in before else item for item in written)
+
+
+def _identity(item: msgspec.Struct) -> str:
+    names = _IDENTITIES.get(type(item), item.__struct_fields__)
+    return msgspec.json.encode({name: getattr(item, name) for name in names}).decode()

@@ -23,11 +23,12 @@ from orca.client.retrying_caller import Caller
 from orca.client.ssh import MAY_PROMPT
 from orca.errors import InvalidRequestError, NotFoundError, OrcaError
 from orca.http import HttpStream, Request, Response, StreamResponse, serve_http
+from orca.version import VERSION
 
 CHUNK_TIMEOUT_S: Final = 300.0
 """Timeout for one chunk of a push. Git on the node processes each chunk as it arrives."""
 BODY_BYTES_MAX: Final = 2**40
-_PASSED_ON: Final = frozenset({"accept", "content-type", "user-agent"})
+_PASSED_ON: Final = frozenset({"accept", "content-type"})
 _FORM: Final = "orca::PROJECT or orca::ADDRESS/PROJECT, such as orca::https://10.0.0.5:6880/shop"
 
 
@@ -56,6 +57,8 @@ class Relay:
         if not secrets.compare_digest(way.encode(), self._way.encode()):
             raise NotFoundError("not found")
         fields = tuple(one for one in request.headers if one[0] in _PASSED_ON)
+        # Git's name stays first, because the node formats errors for it.
+        fields = (*fields, ("user-agent", f"{request.header('user-agent') or 'git/0'} orca/{VERSION}"))
         body = request.chunks(BODY_BYTES_MAX) if request.has_body else b""
         async with AsyncExitStack() as stack:
             answer = await stack.enter_async_context(self._node.open(request.method, target, headers=fields, body=body))

@@ -56,7 +56,7 @@ class WebSocketChannel:
                 message = await self._websocket.get_message()
             except trio_websocket.ConnectionClosed as error:
                 raise NodeUnreachableError(
-                    f"lost the connection to the node at {self._address} while the command was running"
+                    f"lost the connection to {self._address} while the command was running"
                 ) from error
             if isinstance(message, str):
                 self._end = decoded(message.encode(), _End, "exec")

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import h11
 
 from orca import compat
+from orca._release import USER_AGENT
 from orca.client.credentials import NO_CREDENTIALS, Credentials
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import NodeReads
 from orca.client.responses import decode_error, lost, reason_of, unreachable
 from orca.errors import NodeUnreachableError, NotLeaderError, PeerProtocolError
-from orca.version import VERSION
 
 TIMEOUT_S: Final = 30.0
 CONNECT_TIMEOUT_S: Final = 5.0
@@ -113,7 +113,7 @@ class BlockingReader:
     def _exchange(self, connection: socket.socket, method: str, target: str, deadline: float) -> _Response:
         parser = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
         fields = [("host", self._address.authority), ("connection", "close"), *self._credentials.headers]
-        fields.append(("user-agent", f"orca/{VERSION}"))  # without it, the node responds as to release 0.1.0
+        fields.append(USER_AGENT)
         request = parser.send(h11.Request(method=method, target=target, headers=fields)) or b""
         connection.settimeout(_left(deadline))
         connection.sendall(request + (parser.send(h11.EndOfMessage()) or b""))

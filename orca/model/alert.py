@@ -5,13 +5,14 @@ from collections.abc import Collection
 
 import msgspec
 
+from orca.model._open_enum import OpenEnum, is_known
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, RequestId, ServiceId, SilenceId, split_service_id
 from orca.model.units import WallMs
 
 
-class AlertRule(enum.Enum):
+class AlertRule(OpenEnum):
     """The rule that raised an alert. The names are stable."""
 
     CRASH_LOOP = "crash-loop"
@@ -65,7 +66,7 @@ class AlertState(enum.Enum):
     RESOLVED = "resolved"
 
 
-class CauseKind(enum.Enum):
+class CauseKind(OpenEnum):
     """The category of a possible cause. The names are stable."""
 
     APPLICATION_ERROR = "application-error"
@@ -119,7 +120,7 @@ class PossibleCause(msgspec.Struct, frozen=True, kw_only=True):
     kind: CauseKind = CauseKind.OTHER
 
 
-class EvidenceKind(enum.Enum):
+class EvidenceKind(OpenEnum):
     """The source of a piece of evidence."""
 
     LOG = "log"
@@ -380,3 +381,7 @@ class SilenceRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     node: str = ""
     rule: AlertRule | None = None
     request_id: RequestId | None = None
+
+    def __post_init__(self) -> None:
+        if self.rule is not None and not is_known(self.rule):
+            raise ValueError(f"unknown alert rule {self.rule.value[:80]!r}; `orca alerts rules` lists them")

@@ -4,11 +4,12 @@ import enum
 
 import msgspec
 
+from orca.model._open_enum import OpenEnum
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId, SpecRevision
 from orca.model.units import WallMs
 
 
-class EventKind(enum.Enum):
+class EventKind(OpenEnum):
     """The type of an event. Names and values are stable: they appear in the API and in fingerprints."""
 
     SERVICE_DEPLOYED = "service.deployed"

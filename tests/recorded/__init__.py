@@ -4,4 +4,6 @@
 is released and never after, with `python -m tests.recorded`; recordings of releases are kept for as long as nodes of
 theirs may meet nodes of this one. A piece that is recorded already is kept, so that what is added to a release on its
 way has to understand what its earlier builds said; what was never released may be removed and recorded again.
+
+`api/` and `exports/` are written by `interfaces.py`, and `clients/` by `client_types.py`.
 """

@@ -1,4 +1,4 @@
-"""The API names and Python exports of release 0.1.0 still exist."""
+"""The API names and Python exports of every release still exist."""
 
 import importlib
 import importlib.util
@@ -16,14 +16,16 @@ from orca import compat
 from tests.support.node.api.endpoints import ROUTES
 
 HERE = Path(__file__).parent
-API = json.loads((HERE / "api" / "0.1.0.json").read_text())
-EXPORTS = json.loads((HERE / "exports" / "0.1.0.json").read_text())
+RELEASES = ("0.1.0", "0.2.0")
+APIS = {release: json.loads((HERE / "api" / f"{release}.json").read_text()) for release in RELEASES}
+EXPORTS = {release: json.loads((HERE / "exports" / f"{release}.json").read_text()) for release in RELEASES}
 MODULES = (HERE / "exports" / "0.1.0-modules.txt").read_text().split()
 
 
-def test_every_released_operation_keeps_its_id_parameters_and_statuses():
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_released_operation_keeps_its_id_parameters_and_statuses(release):
     paths = make_document(ROUTES)["paths"]
-    for key, released in API["operations"].items():
+    for key, released in APIS[release]["operations"].items():
         method, path = key.split()
         operation = paths[path][method.lower()]
         assert operation["operationId"] == released["id"]
@@ -31,16 +33,17 @@ def test_every_released_operation_keeps_its_id_parameters_and_statuses():
         assert set(operation["responses"]) >= set(released["statuses"]), key
 
 
-def test_every_released_schema_keeps_its_name_and_fields():
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_released_schema_keeps_its_name_and_fields(release):
     schemas = make_document(ROUTES)["components"]["schemas"]
-    for name, fields in API["schemas"].items():
+    for name, fields in APIS[release]["schemas"].items():
         assert set(schemas[name].get("properties") or schemas[name].get("enum") or ()) >= set(fields), name
 
 
-@pytest.mark.parametrize("package", EXPORTS)
-def test_released_package_exports_the_same_names_and_arguments(package):
+@pytest.mark.parametrize(("release", "package"), [(release, name) for release in RELEASES for name in EXPORTS[release]])
+def test_released_package_exports_the_same_names_and_arguments(release, package):
     module = importlib.import_module(package)
-    for name, arguments in EXPORTS[package].items():
+    for name, arguments in EXPORTS[release][package].items():
         found = reduce(getattr, name.split("."), module)
         if arguments:
             present = [one for one in inspect.signature(found).parameters if one in arguments]
@@ -51,7 +54,7 @@ def test_released_package_exports_the_same_names_and_arguments(package):
 def test_star_import_gives_the_released_names(package):
     starred = {}
     exec(f"from {package} import *", starred)
-    assert set(starred) >= {name for name in EXPORTS[package] if "." not in name}
+    assert set(starred) >= {name for name in EXPORTS["0.1.0"][package] if "." not in name}
 
 
 def test_old_path_gives_the_same_objects_as_the_new_one():

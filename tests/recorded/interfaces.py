@@ -1,0 +1,71 @@
+"""Print a release's interface: `PYTHONPATH=CHECKOUT python -P tests/recorded/interfaces.py api|exports`."""
+
+import enum
+import importlib
+import inspect
+import json
+import pkgutil
+import sys
+
+from node.api.openapi import make_document
+from tests.support.hosts.releases import PACKAGES
+from tests.support.node.api.endpoints import ROUTES
+
+
+def api():
+    document = make_document(ROUTES)
+    operations = {
+        f"{method.upper()} {path}": {
+            "id": operation["operationId"],
+            "parameters": [parameter["name"] for parameter in operation.get("parameters", ())],
+            "statuses": sorted(operation["responses"]),
+        }
+        for path, methods in document["paths"].items()
+        for method, operation in methods.items()
+    }
+    schemas = document["components"]["schemas"].items()
+    return {
+        "operations": operations,
+        "schemas": {name: sorted(schema.get("properties") or schema.get("enum") or ()) for name, schema in schemas},
+    }
+
+
+def exports():
+    found = {}
+    for package in PACKAGES:
+        for entry in pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}."):
+            is_public = package == "orca" and not entry.name.startswith(("orca.cli.", "orca.repl.", "orca.setuptools"))
+            if (is_public or entry.ispkg) and "._" not in entry.name and ".examples" not in entry.name:
+                module = importlib.import_module(entry.name)
+                own = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == entry.name]
+                if names := getattr(module, "__all__", own if is_public else ()):
+                    found[entry.name] = dict(signatures(module, names))
+    return found
+
+
+def signatures(module, names):
+    for name in (name for name in names if not name.startswith("_")):
+        value = getattr(module, name)
+        yield name, arguments(value)
+        for member, method in vars(value).items() if inspect.isclass(value) else ():
+            if not member.startswith("_") and (inspect.isfunction(method) or isinstance(method, (property, enum.Enum))):
+                yield f"{name}.{member}", arguments(method)
+
+
+def arguments(value):
+    if isinstance(value, enum.EnumType) or not (inspect.isclass(value) or inspect.isfunction(value)):
+        return []
+    try:
+        return [name for name in inspect.signature(value).parameters if name not in {"self", "args", "kwargs"}]
+    except ValueError:  # a subclass of a built-in type
+        return []
+
+
+def section(entries):
+    return ",\n".join(f'  "{name}": {json.dumps(entries[name])}' for name in sorted(entries))
+
+
+if __name__ == "__main__":
+    recorded = {"api": api, "exports": exports}[sys.argv[1]]()
+    sections = (f' "{name}": {{\n{section(recorded[name])}\n }}' for name in sorted(recorded))
+    sys.stdout.write("{\n" + ",\n".join(sections) + "\n}\n")

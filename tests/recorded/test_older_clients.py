@@ -1,0 +1,132 @@
+"""Released clients get only what they can decode, and lose nothing by it. Everyone else gets everything."""
+
+import enum
+import json
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from node.api import older_clients
+from node.api.older_clients import FIRST_BUILD, for_client, older_release, with_hidden_settings
+from orca.commands.run_one_off import RunOptions, run_of
+from orca.errors import ConflictError
+from orca.http import Request
+from orca.model.alert import AlertView, SilenceRequest
+from orca.model.core_api_view import EventsReply
+from orca.model.event import EventKind
+from orca.model.spec import ServiceSpec
+from orca.version import VERSION
+from tests.support.node.api.endpoints import ROUTES
+
+RELEASES = {"0.1.0-first": FIRST_BUILD, "0.1.0": (0, 1), "0.2.0": (0, 2)}
+DATABASE = msgspec.convert(
+    {
+        "name": "db",
+        "source": {"type": "container", "image": "postgres:15"},
+        "mounts": [{"target": "/data", "source": "data", "options": {"is_external": True}}],
+        "files": [{"target": "/key", "secret": "key", "uid": 70}],
+        "healthcheck": {"command": ["true"]},
+        "postgres": {"standbys": 1},
+    },
+    ServiceSpec,
+)
+
+
+def request(*headers):
+    made = Request("GET", "/", tuple((name.lower(), value) for name, value in headers), "test", None)
+    made.has_lowercase_headers = all(name.islower() for name, _ in headers)
+    return made
+
+
+def decoded_types(recorded):
+    """Return the structs and enums in responses that a client with the `recorded` types looks at."""
+    found, pending = set(), list(msgspec.inspect.multi_type_info([route.reply for route in ROUTES if route.reply]))
+    while pending:
+        info = pending.pop()
+        kind = getattr(info, "cls", None)
+        if kind is not None and kind not in found and kind.__name__ in recorded:
+            found.add(kind)
+            names = recorded[kind.__name__]["names"]
+            pending += [field.type for field in getattr(info, "fields", ()) if field.name in names]
+        variants = [variant.cls.__name__ for variant in getattr(info, "types", ()) if hasattr(variant, "cls")]
+        assert len(variants) < 2 or set(variants) <= recorded.keys(), "a released client lacks a variant"
+        pending += [*getattr(info, "types", ()), *getattr(info, "item_types", ())]
+        pending += [getattr(info, name) for name in ("type", "item_type", "value_type") if hasattr(info, name)]
+    return found
+
+
+@pytest.mark.parametrize("name", RELEASES)
+def test_tables_list_exactly_what_a_released_client_rejects(name):
+    release, recorded = RELEASES[name], json.loads((Path(__file__).parent / "clients" / f"{name}.json").read_text())
+    strict = [kind for kind in decoded_types(recorded) if recorded[kind.__name__]["strict"]]
+    assert {ServiceSpec, EventKind} <= set(strict)
+    for kind in strict:
+        known = set(recorded[kind.__name__]["names"])
+        if issubclass(kind, enum.Enum):
+            hidden = {member.value for member in kind if not older_clients.can_decode(release, member)}
+            assert hidden == {member.value for member in kind} - known, f"update ADDED_VALUES for {kind}"
+            assert not hidden or kind is EventKind or older_clients.SUBSTITUTES[kind].value in known
+        else:
+            hidden = set(older_clients.hidden_fields(release, kind))
+            assert hidden == set(kind.__struct_fields__) - known, f"update ADDED_FIELDS for {kind}"
+            assert not hidden or kind.__struct_config__.omit_defaults
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        (),
+        (("Host", "a"),),
+        (("Host", "a"), ("Connection", "close")),
+        (("host", "a"), ("connection", "keep-alive")),
+        (("host", "a"), ("accept", "*/*")),
+        *(
+            (("host", "a"), ("user-agent", agent))
+            for agent in ("", "0.1.0", "orca/x", "orca/0.10.0", f"orca/{VERSION}")
+        ),
+    ],
+)
+def test_other_clients_get_the_whole_response(headers):
+    assert for_client(request(*headers), DATABASE) is DATABASE
+
+
+@pytest.mark.parametrize("header", [("host", "a"), ("user-agent", "orca/0.1.0")])
+def test_write_back_and_run_keep_hidden_settings(header):
+    release, shown = older_release(request(header)), for_client(request(header), DATABASE)
+    assert (shown.postgres, shown.files[0].uid) == (None, 0)
+
+    def edited(spec):
+        return replace(spec, env={"A": "b"}, files=(replace(spec.files[0], mode=0o400),))
+
+    def run(spec):
+        return run_of(spec, "db", ("psql",), RunOptions(), "abcdef")
+
+    for change in (edited, run, lambda spec: replace(spec, files=())):
+        assert with_hidden_settings(release, DATABASE, change(shown)) == change(DATABASE)
+    with pytest.raises(ConflictError, match="/key"):
+        with_hidden_settings(release, DATABASE, replace(shown, files=(replace(shown.files[0], target="/moved"),)))
+
+
+def test_unknown_kinds_pass_through_except_to_released_clients():
+    event = {"sequence": 1, "at_ms": 1, "node": "n-1", "kind": "moon.rose", "message": "up"}
+    observation = {"observer": "n-1", "at_ms": 1, "state_revision": 1}
+    events = msgspec.json.decode(
+        json.dumps({"observation": observation, "events": [event], "last_sequence": 1}), type=EventsReply
+    )
+    assert json.loads(msgspec.json.encode(events))["events"] == [event]
+    fields = {"id": "a", "rule": "tide", "severity": "error", "state": "firing", "subject": "s", "facts": []}
+    fields |= {"since_ms": 1, "last_ms": 1, "causes": [{"cause": "c", "because": "b", "command": "", "kind": "moon"}]}
+    alert = msgspec.json.decode(json.dumps(fields), type=AlertView)
+    assert json.loads(msgspec.json.encode(alert)) == fields
+
+    released = request(("user-agent", "orca/0.2.0"))
+    reduced = for_client(released, alert)
+    assert (for_client(released, events).events, reduced.rule.value, reduced.causes[0].kind.value) == (
+        (),
+        "own",
+        "other",
+    )
+    with pytest.raises(msgspec.ValidationError, match="tide"):
+        msgspec.convert({"reason": "typo", "ttl_s": 1, "rule": "tide"}, SilenceRequest)
