@@ -108,7 +108,7 @@ class ReplicaRunner:
         self.probation = Probation(self._publish_again)
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
-        self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached)
+        self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached.launch)
         self.singletons = make_singletons(
             config, context.identity, context.data_path, cluster.replica, cluster.mesh, clock, self._assign
         )

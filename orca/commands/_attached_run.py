@@ -64,7 +64,7 @@ async def run_attached(
             starting.cancel()
             has_started = True
             on_start()
-            code = await relay(channel, options, terminal)
+            code = await relay(channel, terminal, stdin=options.stdin, tty=options.tty)
         with trio.move_on_after(_REPORT_S), suppress(OrcaError):  # or the events would show it as stopped
             await _wait_for_replica(client, spec.id, lambda view: view.phase in TERMINAL_PHASES)
     except NodeUnreachableError as error:

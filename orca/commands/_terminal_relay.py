@@ -1,33 +1,49 @@
 """Relay between a remote command and the local terminal, for `orca exec` and `orca run`."""
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from orca._task_scope import task_scope
-from orca.client import ExecChannel
-
-if TYPE_CHECKING:
-    from orca.commands.exec import ExecOptions, Terminal
+from orca.client import ExecChannel, ExecOutput
 
 
-async def relay(channel: ExecChannel, options: "ExecOptions", terminal: "Terminal") -> int:
+class Terminal(Protocol):
+    """The local end of an exec session."""
+
+    rows: int
+    columns: int
+
+    async def read(self) -> bytes:
+        """Return the next input chunk, or empty bytes at EOF."""
+        ...
+
+    async def resized(self) -> tuple[int, int]:
+        """Wait for a resize and return the new rows and columns."""
+        ...
+
+    def write(self, output: ExecOutput, chunk: bytes) -> None:
+        """Write a chunk of output."""
+        ...
+
+
+async def relay(channel: ExecChannel, terminal: Terminal, *, stdin: bool, tty: bool) -> int:
     """Relay input, output and window sizes until the command exits, and return its exit code."""
     async with task_scope() as tasks:
-        if options.stdin:
+        if stdin:
             tasks.start_soon(_send_input, channel, terminal)
-        if options.tty:
+        if tty:
             tasks.start_soon(_send_sizes, channel, terminal)
         while (output := await channel.receive()) is not None:
             terminal.write(*output)
     return await channel.exit_code()
 
 
-async def _send_input(channel: ExecChannel, terminal: "Terminal") -> None:
+async def _send_input(channel: ExecChannel, terminal: Terminal) -> None:
     while chunk := await terminal.read():
         await channel.send(chunk)
     await channel.close_stdin()
 
 
-async def _send_sizes(channel: ExecChannel, terminal: "Terminal") -> None:
+async def _send_sizes(channel: ExecChannel, terminal: Terminal) -> None:
     while True:
         rows, columns = await terminal.resized()
         await channel.resize(rows, columns)

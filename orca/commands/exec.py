@@ -1,34 +1,16 @@
 """`orca exec`: run a command in a replica."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from orca import compat
-from orca.client import ExecOutput, NodeClient
+from orca.client import NodeClient
+from orca.commands._terminal_relay import Terminal as Terminal  # noqa: PLC0414 - exported
 from orca.commands._terminal_relay import relay
 from orca.commands.name_resolution import resolve_replica
 from orca.model.ids import AllocationId
-
-
-class Terminal(Protocol):
-    """The local end of an exec session."""
-
-    rows: int
-    columns: int
-
-    async def read(self) -> bytes:
-        """Return the next input chunk, or empty bytes at EOF."""
-        ...
-
-    async def resized(self) -> tuple[int, int]:
-        """Wait for a resize and return the new rows and columns."""
-        ...
-
-    def write(self, output: ExecOutput, chunk: bytes) -> None:
-        """Write a chunk of output."""
-        ...
 
 
 class ExecRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -76,7 +58,7 @@ async def run_inside(
         env=options.env,
     ) as channel:
         entered()
-        return await relay(channel, options, terminal)
+        return await relay(channel, terminal, stdin=options.stdin, tty=options.tty)
 
 
 if not TYPE_CHECKING:

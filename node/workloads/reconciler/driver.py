@@ -14,7 +14,6 @@ import structlog
 import trio
 
 from node.runtime.interface import InstanceState, Runtime, Workload
-from node.workloads.attached_runs import AttachedRuns
 from node.workloads.reconciler.events_and_effects import (
     Action,
     ActionEnded,
@@ -47,6 +46,9 @@ from orca.model.spec import RuntimeKind
 _log = structlog.get_logger("orca.reconciler")
 LIST_DEADLINE_S = 10.0
 PROGRESS_BACKLOG_MAX = 1000
+
+LaunchAttached = Callable[[Runtime, Workload], Awaitable[str]]
+"""Launches a run together with its client. Returns why it must never start, or nothing on success."""
 
 
 class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,9 +98,9 @@ class ReconcilerDriver:
         surroundings: ReconcilerHost,
         clock: Clock,
         config: ReconcilerConfig,
-        attached: AttachedRuns | None = None,
+        launch_attached: LaunchAttached | None = None,
     ) -> None:
-        self._attached = attached
+        self._launch_attached = launch_attached
         self._machine = machine
         self._runtimes = runtimes
         self._host = surroundings
@@ -225,10 +227,10 @@ class ReconcilerDriver:
         workload = await self._host.workload(_assignment(order))
         if workload.fence is not None:
             await self._remove_if_stale_fence(runtime, workload)
-        if self._attached is None or not is_attached(workload.spec):
+        if self._launch_attached is None or not is_attached(workload.spec):
             await runtime.create(workload)
             await runtime.start(order.allocation)
-        elif failure := await self._attached.launch(runtime, workload):
+        elif failure := await self._launch_attached(runtime, workload):
             return ActionResult(final_error=failure)
         return await self._inspect(order)
 

@@ -169,14 +169,16 @@ def test_run_at_a_terminal_gets_a_tty_and_input(node):
             assert process.wait(30) == 9
 
 
-def test_wasm_run_passes_exact_bytes_and_is_stopped_without_its_client(node):
-    node.file("echo.wat", guests.ECHO)
+@pytest.mark.parametrize(("guest", "head"), [(guests.ECHO, guests.HEAD), (guests.CAT_COMPONENT, "")], ids=["p1", "p2"])
+def test_wasm_run_passes_exact_bytes_and_is_stopped_without_its_client(node, guest, head):
+    node.file("echo.wat", guest)
     spec = '[[service]]\nname = "echo"\nmodule = "echo.wat"\nschedule = "0 0 29 2 *"\n'
     node.cli("deploy", node.file("echo.toml", spec)).good()
-    assert node.cli("run", "echo").good().out == guests.HEAD
+    assert node.cli("run", "echo").good().out == head
     with client(node, "run", "-i", "echo") as process:
-        assert (*process.communicate(DUMP, 90), process.returncode) == (guests.HEAD.encode() + DUMP, b"", 0)
+        assert (*process.communicate(DUMP, 90), process.returncode) == (head.encode() + DUMP, b"", 0)
     with client(node, "run", "-i", "echo") as process:
+        os.write(process.stdin.fileno(), b"half\n")
         assert process.stdout.readline()
     (run,) = set(names(node)) - {"default/echo"}
     assert node.wait_rollout(run, "failed")["allocations"][0]["exit_code"] == 143

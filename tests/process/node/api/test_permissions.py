@@ -63,7 +63,7 @@ def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> 
         is_change = key.split()[0] not in {"GET", "HEAD"} and key != "POST /v1/plan"
         # Git asks `info/refs` whether it may push, and goes no further when it may not.
         tells_of_itself = (
-            key.endswith(("/exec", "/files", "/info/refs", "/ports/{port}")) or key == "GET /v1/gossip/key"
+            key.endswith(("/exec", "/attach", "/files", "/info/refs", "/ports/{port}")) or key == "GET /v1/gossip/key"
         )
         assert bool(rule.action) == (is_change or tells_of_itself), key
         assert not is_change or key in own_session or rule.role in {ApiRole.DEPLOYER, ApiRole.ADMIN}, key

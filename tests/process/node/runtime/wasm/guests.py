@@ -130,6 +130,48 @@ ECHO = program(
     HEAD,
 )
 
+CAT_COMPONENT = """(component
+  (import "wasi:io/error@0.2.0" (instance $errors (export "error" (type (sub resource)))))
+  (alias export $errors "error" (type $error))
+  (import "wasi:io/streams@0.2.0" (instance $streams
+    (export "input-stream" (type $in (sub resource)))
+    (export "output-stream" (type $out (sub resource)))
+    (alias outer 1 $error (type $outer))
+    (export "error" (type $error (eq $outer)))
+    (type $failure (variant (case "last-operation-failed" (own $error)) (case "closed")))
+    (export "stream-error" (type $stream-error (eq $failure)))
+    (export "[method]output-stream.blocking-splice" (func (param "self" (borrow $out)) (param "src" (borrow $in))
+      (param "len" u64) (result (result u64 (error $stream-error)))))))
+  (alias export $streams "input-stream" (type $in))
+  (alias export $streams "output-stream" (type $out))
+  (import "wasi:cli/stdin@0.2.0" (instance $stdin (alias outer 1 $in (type $outer))
+    (export "input-stream" (type $stream (eq $outer))) (export "get-stdin" (func (result (own $stream))))))
+  (import "wasi:cli/stdout@0.2.0" (instance $stdout (alias outer 1 $out (type $outer))
+    (export "output-stream" (type $stream (eq $outer))) (export "get-stdout" (func (result (own $stream))))))
+  (core module $memory (memory (export "memory") 1))
+  (core instance $memory (instantiate $memory))
+  (alias core export $memory "memory" (core memory $m))
+  (core func $in (canon lower (func $stdin "get-stdin")))
+  (core func $out (canon lower (func $stdout "get-stdout")))
+  (core func $splice (canon lower (func $streams "[method]output-stream.blocking-splice") (memory $m)))
+  (core module $code
+    (import "host" "memory" (memory 1))
+    (import "host" "in" (func $in (result i32)))
+    (import "host" "out" (func $out (result i32)))
+    (import "host" "splice" (func $splice (param i32 i32 i64 i32)))
+    (func (export "run") (result i32) (local $in i32) (local $out i32)
+      (local.set $in (call $in))
+      (local.set $out (call $out))
+      (loop $again
+        (call $splice (local.get $out) (local.get $in) (i64.const 65536) (i32.const 0))
+        (br_if $again (i32.eqz (i32.load8_u (i32.const 0)))))
+      (i32.const 0)))
+  (core instance $code (instantiate $code (with "host" (instance (export "memory" (memory $m))
+    (export "in" (func $in)) (export "out" (func $out)) (export "splice" (func $splice))))))
+  (func $run (result (result)) (canon lift (core func $code "run")))
+  (instance $exported (export "run" (func $run)))
+  (export "wasi:cli/run@0.2.0" (instance $exported)))"""
+
 
 class RealClock:
     """The host's clocks."""
