@@ -28,6 +28,7 @@ from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.git.push_receiver import PushReceiver, ServeAs
 from node.services.git.webhook_listener import WebhookListener
 from node.services.git.webhook_management import WebhookService
+from node.services.hidden_settings import HiddenSettings
 from node.services.node_claims import claims_of
 from node.services.node_loss.driver import LossPredictor
 from node.services.operations import ServiceOperations
@@ -121,7 +122,7 @@ class Services:
         return Feature(
             routes=routes_of(
                 ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts),
-                DeployEndpoints(self.operations, self._registries),
+                DeployEndpoints(self.operations, self._registries, HiddenSettings(self.queries, reader)),
                 ServiceBlobEndpoints(self.queries, self.operations.fetch_blob),
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),

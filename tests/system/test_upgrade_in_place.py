@@ -1,4 +1,4 @@
-"""A rolling upgrade from the last release, without cordons, and what its containers and volumes do afterwards."""
+"""Rolling upgrades through the last two releases, without cordons, and what containers and volumes do afterwards."""
 
 import pytest
 
@@ -10,6 +10,7 @@ from tests.system.echo_service import Client, echo
 
 pytestmark = pytest.mark.steps
 OLD_COMMIT = "44ad23f"
+LAST_RELEASE = "ca2448c6"
 SERVERS = ("a", "b", "c")
 COMPOSE = """
 name: shop
@@ -69,12 +70,33 @@ def test_old_release_runs_stateless_and_stateful_services(cluster):
     check_services(cluster)
 
 
+def test_last_release_takes_over_and_deploys(cluster):
+    for host in cluster.hosts:
+        host.install(export_commit(LAST_RELEASE))
+        host.reload_daemon()
+        cluster.wait_for_members()
+    cluster.hosts[0].deploy(echo("recent", node="n1"))
+
+
+def check_run_on_older_node(host):
+    def run(*arguments):
+        return host.orca("run", "--on", "n1", *arguments)
+
+    text = run("recent", "echo", "text").good()
+    assert (text.out, "older release" in text.err) == ("text\n", True)
+    binary = run("recent", "sh", "-c", r"printf '\377'")
+    assert (binary.code, "may be corrupt" in binary.err) == (1, True), binary
+    assert run("-i", "recent", "cat").code == 5
+
+
 def test_upgrading_node_by_node_replaces_no_container(cluster):
     before = cluster.container_starts()
     for host in reversed(cluster.hosts):
         host.install(working_tree())
         host.reload_daemon()
         cluster.wait_for_members()
+        if host is cluster.hosts[-1]:
+            check_run_on_older_node(host)
         check_services(cluster)
         assert cluster.container_starts() == before
 
@@ -92,7 +114,7 @@ def test_passwords_of_the_old_release_are_encrypted_in_place(cluster):
 def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster):
     before = cluster.container_starts()
     cluster.hosts[0].orca("deploy", "compose.yaml").good()
-    cluster.hosts[0].deploy("".join(map(server, SERVERS)))
+    cluster.hosts[0].deploy("".join(map(server, SERVERS)) + echo("recent", node="n1"))
     cluster.orca("volume", "standby", "default/a")
     assert cluster.container_starts() == before
 

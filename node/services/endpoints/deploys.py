@@ -31,6 +31,7 @@ from node.api.routing import (
 from node.api.streaming_responses import NDJSON, error_line, lines_response
 from node.cluster.endpoints.secrets import check_secrets
 from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
+from node.services.hidden_settings import HiddenSettings
 from node.services.host_access_policy import check_confined
 from node.services.operations import ServiceOperations
 from node.workloads.endpoints.registries import RegistryEndpoints
@@ -70,6 +71,7 @@ class DeployEndpoints:
 
     operations: ServiceOperations
     registries: RegistryEndpoints
+    hidden: HiddenSettings
 
     @route(
         "POST",
@@ -101,7 +103,7 @@ class DeployEndpoints:
         """Blobs embedded in a service file are stored before its specs."""
         request, blobs = await _read_specs(call)
         call.subject = ", ".join(display_name(spec.id) for spec in request.specs[:5])
-        _check_projects(call.caller, request)
+        request = await self._checked(call, request)
         for digest, content in blobs.items():
             if not self.operations.has_blob(digest):
                 await self.operations.put_blob(digest, _Once(content))
@@ -123,10 +125,20 @@ class DeployEndpoints:
     )
     async def plan(self, call: Call[SpecsQuery, NoBody]) -> PlanReply:
         request, _ = await _read_specs(call)
-        _check_projects(call.caller, request)
+        request = await self._checked(call, request, is_plan=True)
         return await self.operations.plan(
             request, deployer=Deployer(call.caller.projects), may_compare_secrets=call.caller.has_role(DEPLOYER)
         )
+
+    async def _checked(
+        self, call: Call[SpecsQuery, NoBody], request: DeployRequest, *, is_plan: bool = False
+    ) -> DeployRequest:
+        """Return `request` with its hidden settings, which the caller must be allowed to deploy as well."""
+        _check_projects(call.caller, request)
+        complete = await self.hidden.restore(call.request, request, is_plan=is_plan)
+        if complete is not request:
+            _check_projects(call.caller, complete)
+        return complete
 
     @route(
         "PUT",

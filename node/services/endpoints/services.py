@@ -35,7 +35,6 @@ from orca.model.core_api_view import (
     StatusReply,
 )
 from orca.model.ids import ProjectName, ServiceId, ServiceName, service_id
-from orca.model.options_for_older_nodes import for_released_client
 from orca.model.removal import RemovalRequest
 from orca.model.route_view import MaintenanceRequest
 from orca.model.service_export import ServiceExportReply
@@ -134,11 +133,7 @@ class ServiceEndpoints:
         (marked,) = mark_services(
             with_alerts((reply.service,), alerts, call.caller.projects), known_nodes(self.membership.members())
         )
-        # The client of 0.1.0 rejects a spec with unknown fields, which nearly every Compose service has. Unlike later
-        # clients and other HTTP libraries, it sends none of these headers.
-        is_strict = not any(map(call.request.header, ("user-agent", "accept", "accept-encoding")))
-        spec = for_released_client(reply.spec) if is_strict else reply.spec
-        return msgspec.structs.replace(reply, service=marked, spec=spec)
+        return msgspec.structs.replace(reply, service=marked)
 
     @route(
         "GET",

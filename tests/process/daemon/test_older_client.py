@@ -1,9 +1,11 @@
-"""The CLI of the previous release against a node that uses everything newer."""
+"""The CLIs of earlier releases against a node that uses everything newer."""
 
 import json
 import signal
 import subprocess
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
@@ -24,9 +26,22 @@ schedule = {{ cron = "* * * * *", timeout = "1s" }}
 placement = {{ rebalance = false }}
 files = {{ "/run/secrets/key" = {{ secret = "key", uid = 70, gid = 70 }} }}
 """
+WRITE_BACK = """
+import os, sys, msgspec, trio
+from orca.client import discover_node, open_client
+from orca.client.api import DeployRequest
+
+async def main():
+    async with open_client(discover_node(None, os.environ)) as client:
+        await client.status(), await client.alerts(), await client.events()
+        spec = (await client.service("default/tick")).spec
+        await client.deploy(DeployRequest(specs=(msgspec.structs.replace(spec, env={"BY": sys.argv[1]}),)))
+
+trio.run(main)
+"""
 
 
-def test_previous_cli_reads_newer_specs_and_alerts():
+def test_released_clients_read_newer_specs_and_alerts_and_drop_no_setting():
     ensure_image()
     release = export_commit("44ad23f")
     with running_node(program=short_timers.PROGRAM) as node:
@@ -39,3 +54,20 @@ def test_previous_cli_reads_newer_specs_and_alerts():
         command = [sys.executable, "-m", "orca", "shell", "-c", script]
         assert "run-timed-out" in subprocess.check_output(command, cwd=release, env=env, timeout=120, text=True)
         assert '"uid": 70' in json.dumps(json.loads(node.cli("inspect", "tick").good().out))
+        check_write_backs(node)
+
+
+def check_write_backs(node):
+    def stored():
+        return node.get("/v1/services/default/tick").json()["spec"]
+
+    before = stored()
+    with closing(HTTPConnection("127.0.0.1", node.api)) as plain:
+        plain.putrequest("GET", "/v1/services/default/tick", skip_accept_encoding=True)
+        plain.endheaders()
+        assert json.load(plain.getresponse())["spec"] == before
+    for commit in ("dbbb153", "44ad23f", "ca2448c6"):
+        release = export_commit(commit)
+        env = {**node.environ(), "PYTHONPATH": str(release)}
+        subprocess.run([sys.executable, "-c", WRITE_BACK, commit], cwd=release, env=env, timeout=120, check=True)
+        assert stored() == {**before, "env": {"BY": commit}}

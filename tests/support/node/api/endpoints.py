@@ -48,6 +48,7 @@ from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
+from node.services.hidden_settings import HiddenSettings
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.compose_projects import ComposeProjectEndpoints
 from node.workloads.endpoints.exec import ExecEndpoints
@@ -128,7 +129,7 @@ class Endpoints:
             SeriesEndpoints(series),
             DiagnosticsEndpoints(fake.metrics.scrape, fake.examine, firing),
             ServiceEndpoints(fake, fake, fake.membership, firing),
-            DeployEndpoints(fake, registries),
+            DeployEndpoints(fake, registries, HiddenSettings(fake, fake)),
             WatchEndpoints(fake, fake, fake.membership, firing),
             ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
             NodeLossEndpoints(fake.predict_loss),
