@@ -4,7 +4,7 @@
 - It exits 0: `test_service_that_ends_with_exit_code_0_is_started_again`
 - It hangs: `test_replica_that_fails_its_liveness_probe_is_stopped_and_started_again`
 - A host loses power: `test_leader_power_loss_fails_no_request_after_three_seconds`
-- Every host loses power: `test_power_cut_of_every_host_loses_nothing`
+- Every host loses power: `test_apps_return_with_their_data_after_every_host_loses_power`
 - A node is cut off: `test_partitioned_host_keeps_serving_and_leaves_no_duplicates_after_healing`
 - A node with a singleton is cut off: `test_partitioned_host_stops_its_singleton_and_opted_in_services_and_nothing_else`
 - Two hosts cannot reach each other: `test_two_disconnected_hosts_relay_through_the_third_and_nothing_moves`

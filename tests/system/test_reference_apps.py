@@ -1,6 +1,8 @@
 """WordPress, Django and Isso on three hosts, through releases that succeed and fail, with visitors throughout."""
 
 import contextlib
+import os
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -9,6 +11,7 @@ from tests.support.apps.images import push_app_images
 from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
+from tests.support.hosts.host import WAIT_S
 from tests.support.http_client import request
 
 pytestmark = pytest.mark.steps
@@ -123,6 +126,26 @@ def test_dump_through_run_brings_back_deleted_data(cluster, sites, traffic):
 
     traffic.close()
     for_each(sites, dump_and_reload)
+
+
+def test_createsuperuser_asks_at_a_terminal(cluster, docs):
+    command = docs.host.inside("timeout", "--foreground", str(WAIT_S), "orca", "run", "docs/web", "--")
+    replies = {b"Username": b"admin", b"Email": b"", b"Password:": b"not shown 42", b"(again):": b"not shown 42"}
+    keyboard, terminal = os.openpty()
+    streams, screen = dict.fromkeys(("stdin", "stdout", "stderr"), terminal), b""
+    with (
+        os.fdopen(keyboard, "r+b", buffering=0) as user,
+        subprocess.Popen([*command, "python3", "manage.py", "createsuperuser"], **streams) as process,
+    ):
+        os.close(terminal)
+        for prompt, reply in replies.items():
+            while prompt not in screen:
+                screen += user.read(4096)
+            user.write(reply + b"\r")
+    assert (process.returncode, b"not shown" in screen) == (0, False), screen
+    (database,) = docs.replicas("db")
+    query = ("psql", "-U", "docs", "-Atc", "select username from auth_user where is_superuser")
+    assert database.host.docker("exec", database.container["Id"], *query).split() == ["admin"]
 
 
 def test_no_password_is_shown_or_stored(cluster, sites, docs):

@@ -109,6 +109,7 @@ def wishes_about(project: str, name: str) -> dict[str, dict[str, object]]:
 async def call(address: Address, route: Route, token: str, project: str = "default", name: str = "web") -> Answer:
     """One call of `route` that is right in everything but, perhaps, who makes it."""
     target = re.sub(r"\{project\}/\{name\}", f"{project}/{name}", route.path)
+    target = target.replace("/projects/{project}", f"/projects/{project}")
     target = target.replace("{digest}", DIGEST)
     target = target.replace("{id}", "zzzz" if "api-tokens" in target else REPLICA)
     target = target.replace("{token}", "zzzz").replace("{node}", "n2")
