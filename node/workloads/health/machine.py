@@ -32,11 +32,15 @@ class PortGate(msgspec.Struct, frozen=True, kw_only=True):
     """Ports that must accept a connection before the instance is first ready: all if `needs_all`, otherwise any.
 
     After `patience_s` it is ready without them. They are never checked again, so load cannot take an instance out.
+
+    For the first `accept_wait_s`, the program itself must take the connection, not only the kernel: gunicorn opens its
+    port before it loads an app that may fail. That shows only if it closes the connection or writes, hence the limit.
     """
 
     ports: tuple[int, ...]
     needs_all: bool = True
     patience_s: float = math.inf
+    accept_wait_s: float = 0.0
 
 
 class StartPeriod(msgspec.Struct, frozen=True, kw_only=True):

@@ -51,6 +51,10 @@ class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
 
 
+class AcceptCheck(TcpCheck, frozen=True):
+    """Passes if the program reacts to a connection that ends without a request. No spec has this check."""
+
+
 class _Rejected(CheckResult, frozen=True, kw_only=True):
     """An HTTP failure that the Host header may have caused."""
 
@@ -266,7 +270,10 @@ async def _check_tcp(check: TcpCheck, endpoints: Sequence[Endpoint], main_port: 
     if endpoint is None:
         return _no_endpoint(port)
     stream = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
-    stream.socket.close()
+    with stream.socket:
+        if isinstance(check, AcceptCheck):
+            await stream.send_eof()
+            await stream.receive_some(1)  # the kernel resets a connection that the program never took
     return CheckResult(ok=True, detail=f"port {port} accepts connections")
 
 
@@ -462,8 +469,9 @@ class HealthDriver:
         )
         if kind is not ProbeKind.PORT or probes.gate is None:
             return await run(spec.check, hosts=watch.hosts.setdefault(spec.check, HostHeaders(probes.domains)))
+        check = AcceptCheck if self._clock.now() - watch.started_at < probes.gate.accept_wait_s else TcpCheck
         for port in probes.gate.ports:
-            result = await run(TcpCheck(port=port))
+            result = await run(check(port=port))
             is_decided = not result.ok if probes.gate.needs_all else result.ok
             if is_decided:
                 break

@@ -11,11 +11,11 @@ from node.workloads.health.machine import PortGate, StartPeriod
 from orca.model.core_api_view import RolloutState
 from orca.model.healthcheck import DOCKER_DEFAULTS, Healthcheck
 from orca.model.rollout_settings import UpdateOrder
-from orca.model.spec import ExecCheck, ProbeSpec, Protocol, RuntimeKind, ServiceSpec
+from orca.model.spec import ExecCheck, HttpCheck, ProbeSpec, Protocol, RuntimeKind, ServiceSpec, TcpCheck
 
 _INTERVAL_S_MIN: Final = 0.1
-EXPOSED_PORT_WAIT_S: Final = 30.0
-"""Compose's `expose` is only a note, which a worker may inherit without ever opening the port."""
+SIGN_WAIT_S: Final = 30.0
+"""The wait for a sign of life that a working program may never give, such as opening a port that it only exposes."""
 
 
 class ProbeSet(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,19 +67,20 @@ def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | 
         return probes
     is_new = record is not None and record.spec == spec and record.rollout.state is not RolloutState.COMPLETED
     is_update = is_new and record is not None and record.base is not None
-    gate = None
+    gate, wait_s = None, min(SIGN_WAIT_S, spec.deploy.deadline_s / 2)
     if routed := routed_ports(spec):
         checks = [probe.check for probe in (probes.startup, probes.readiness) if probe is not None]
-        probed = {check.port or spec.main_port for check in checks if not isinstance(check, ExecCheck)}
+        probed = {check.port or spec.main_port for check in checks if isinstance(check, HttpCheck)}
+        if not is_new:
+            probed |= {check.port or spec.main_port for check in checks if isinstance(check, TcpCheck)}
         unprobed = tuple(port for port in routed if port not in probed)
         # Only a rollout needs every port: one broken route must not cost a deployed service its other routes.
         if unprobed and (is_new or unprobed == routed):
-            gate = PortGate(ports=unprobed, needs_all=is_new)
+            gate = PortGate(ports=unprobed, needs_all=is_new, accept_wait_s=wait_s if is_new else 0.0)
     elif is_update and spec.healthcheck is not None and probes.readiness is None:
         exposed = tuple(port.port for port in spec.ports if port.protocol is Protocol.TCP)
         if exposed and effective_order(spec) is UpdateOrder.START_FIRST:
-            patience_s = min(EXPOSED_PORT_WAIT_S, spec.deploy.deadline_s / 2)
-            gate = PortGate(ports=exposed, needs_all=False, patience_s=patience_s)
+            gate = PortGate(ports=exposed, needs_all=False, patience_s=wait_s, accept_wait_s=wait_s)
     return msgspec.structs.replace(probes, gate=gate)
 
 

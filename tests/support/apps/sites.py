@@ -175,7 +175,7 @@ class Comments(Site):
     def prepare(self, release, *, is_broken=False):
         self.edit("isso.cfg", "max-age = .*", f"max-age = {release}m")
         if is_broken:
-            self.edit("isso.cfg", r"\[admin\]", "[admin")
+            self.edit("isso.cfg", "dbpath = .*", "dbpath = /no/such/directory/comments.db")
 
     def releases(self):
         self.replicas("isso")

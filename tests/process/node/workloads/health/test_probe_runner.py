@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock
 
 from node.workloads.health.host_header import HostHeaders
-from node.workloads.health.probe_runner import CheckResult, run_check
+from node.workloads.health.probe_runner import AcceptCheck, CheckResult, run_check
 from orca.model.allocation import Endpoint
 from orca.model.spec import HttpCheck, TcpCheck
 from tests.unit.node.workloads.health.test_probe_runner import ask
@@ -92,6 +92,21 @@ async def test_tcp_probe_passes_when_the_port_accepts() -> None:
     refused = await ask(TcpCheck(), endpoint)
     assert not refused.ok
     assert "port 8080" in refused.detail
+
+
+async def test_accept_check_passes_only_if_the_program_takes_the_connection() -> None:
+    async with workload(answering(b"")) as endpoint:
+        assert (await ask(AcceptCheck(), endpoint)).ok
+
+    async def exit_without_accepting():
+        await trio.lowlevel.wait_readable(listener.socket)
+        await listener.aclose()
+
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(exit_without_accepting)
+        endpoint = Endpoint(port=8080, host="127.0.0.1", host_port=listener.socket.getsockname()[1])
+        assert not (await ask(AcceptCheck(), endpoint)).ok
 
 
 async def test_invalid_path_is_a_probe_failure_and_not_an_exception() -> None:

@@ -6,7 +6,7 @@ from node.workloads.health.machine import BecameReady, BecameUnready, HealthMoni
 from node.workloads.health.probe_selection import needs_new_probes, probes_of, with_port_gate
 from orca.model.healthcheck import Healthcheck
 from orca.model.ingress import IngressSpec, RelayedPort
-from orca.model.spec import ExecCheck, HttpCheck, PortSpec, ProbeSpec, RouteSpec
+from orca.model.spec import ExecCheck, HttpCheck, PortSpec, ProbeSpec, RouteSpec, TcpCheck
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import ThreeNodes, volumes
 
@@ -21,6 +21,7 @@ HTTP, COMMAND = ProbeSpec(check=HttpCheck(path="/")), ProbeSpec(check=ExecCheck(
         ({"routes": (MAIN,)}, (80,), (80,)),
         ({"routes": (MAIN,), "readiness": COMMAND}, (80,), (80,)),
         ({"routes": (MAIN,), "readiness": HTTP}, None, None),
+        ({"routes": (MAIN,), "readiness": ProbeSpec(check=TcpCheck())}, (80,), None),
         ({"routes": (SECOND,), "readiness": HTTP}, (81,), (81,)),
         ({"routes": (MAIN, SECOND)}, (80, 81), (80, 81)),
         ({"routes": (MAIN, SECOND), "readiness": HTTP}, (81,), None),
@@ -31,13 +32,16 @@ HTTP, COMMAND = ProbeSpec(check=HttpCheck(path="/")), ProbeSpec(check=ExecCheck(
 )
 def test_update_needs_every_routed_port_and_a_restart_any(fields, in_update, afterwards):
     assert gates(**fields) == (
-        in_update and PortGate(ports=in_update),
+        in_update and PortGate(ports=in_update, accept_wait_s=30),
         afterwards and PortGate(ports=afterwards, needs_all=False),
     )
 
 
 def test_update_of_a_compose_backend_waits_a_while_for_an_exposed_port():
-    assert gates(healthcheck=Healthcheck()) == (PortGate(ports=(80, 81), needs_all=False, patience_s=30), None)
+    assert gates(healthcheck=Healthcheck()) == (
+        PortGate(ports=(80, 81), needs_all=False, patience_s=30, accept_wait_s=30),
+        None,
+    )
 
 
 def gates(**fields):
