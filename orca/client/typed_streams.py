@@ -8,9 +8,9 @@ import trio
 
 from orca.client._liveness import SILENT, NodeSilentError
 from orca.client.node_discovery import NodeAddress
-from orca.client.responses import BuildLine, LogLine, decode_error, decoded, unreachable
+from orca.client.responses import BuildLine, LogLine, decode_error, decoded
 from orca.client.stream_parser import LineSplitter, SseMessage, SseParser
-from orca.errors import OrcaError, PeerProtocolError, from_body
+from orca.errors import NodeUnreachableError, OrcaError, PeerProtocolError, from_body
 from orca.http import HttpStream
 from orca.model.core_api_view import LogRecord, NodeSilence
 from orca.model.event import NodeEvent
@@ -32,11 +32,17 @@ class Guarded(AsyncIterator[T]):
         try:
             return await anext(self._items)
         except NodeSilentError as error:
-            raise unreachable(self._address, SILENT) from error
+            raise self._cut_off(SILENT) from error
         except trio.BrokenResourceError as error:
-            raise unreachable(self._address, "the connection was closed mid-stream") from error
+            raise self._cut_off("the connection was closed mid-stream") from error
         except trio.TooSlowError as error:
-            raise unreachable(self._address, f"no data for {SSE_SILENCE_S:g} s") from error
+            raise self._cut_off(f"no data for {SSE_SILENCE_S:g} s") from error
+
+    def _cut_off(self, why: str) -> NodeUnreachableError:
+        return NodeUnreachableError(
+            f"lost the stream from {self._address}: {why}",
+            hint="check `orca nodes`; if this node is down, select another with --node or ORCA_NODE",
+        )
 
 
 async def _messages(stream: HttpStream) -> AsyncGenerator[SseMessage, None]:
