@@ -12,7 +12,7 @@ from typing import Final, TypeAlias, TypeVar
 import trio
 
 from orca._release import USER_AGENT
-from orca._task_scope import task_scope
+from orca.client._task_scope import task_scope
 from orca.errors import OrcaError
 from orca.http import Connect, HttpClient
 

@@ -7,9 +7,9 @@ from typing import Final
 import trio
 
 from orca._release import release_of
-from orca._task_scope import task_scope
 from orca.client import NodeClient
 from orca.client._attach import attach
+from orca.client._task_scope import task_scope
 from orca.commands._terminal_relay import relay
 from orca.commands.exec import ExecOptions, Terminal
 from orca.commands.progress import Report

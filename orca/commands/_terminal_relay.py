@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
-from orca._task_scope import task_scope
 from orca.client import ExecChannel, ExecOutput
+from orca.client._task_scope import task_scope
 
 
 class Terminal(Protocol):

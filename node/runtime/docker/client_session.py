@@ -5,18 +5,16 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO
 
 import trio
 
+from node.runtime.docker import input_guard
 from node.runtime.docker.exec import DockerCommand
 from node.runtime.docker.output_buffer import Chunk, OutputBuffer
 from node.runtime.interface import ExecSession
-from orca._task_scope import task_scope
+from orca.client._task_scope import task_scope
 from orca.errors import RuntimeFailedError
-
-_INPUT_GUARD: Final = Path(__file__).with_name("input_guard.py")
 
 
 class _ClientSession:
@@ -58,7 +56,7 @@ async def client_session(command: DockerCommand, container: str, exec_id: str = 
         try:
             if command.request.stdin and not command.request.tty:
                 await trio.run_process(
-                    [sys.executable, "-I", "-S", _INPUT_GUARD, command.engine.address.url, container, exec_id],
+                    [sys.executable, "-I", "-S", input_guard.__file__, command.engine.address.url, container, exec_id],
                     stdin=read_end,
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL,
