@@ -27,6 +27,7 @@ from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
 from node.store.raft_log_store import FileLogStore
 from node.workloads import finished_job_disk_writer
+from node.workloads.attached_runs import AttachedRuns
 from node.workloads.reconciler.events_and_effects import (
     AssignmentsChanged,
     Event,
@@ -95,7 +96,13 @@ class Parts:
         )
         traffic = SimpleNamespace(publish_routes=lambda: None, address_of=lambda _: "", addresses_changed=Hook())
         self.runner = ReplicaRunner(
-            self.context, self.cluster, {RuntimeKind.DOCKER: FakeRuntime()}, builder, traffic, None
+            self.context,
+            self.cluster,
+            {RuntimeKind.DOCKER: FakeRuntime()},
+            builder,
+            traffic,
+            None,
+            attached=AttachedRuns(lambda _: False),
         )
         self.runner.reconciler = self.inbox
         self.ended = self.runner.journal._jobs
