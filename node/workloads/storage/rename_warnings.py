@@ -77,8 +77,10 @@ def _warning(
     fact = f"{name} starts with an empty {target}; the data of {display_name(service)} stays in volume {old.id}"
     if project != spec.project and service in state.services:
         # Most likely staging beside production, which must be neither removed nor deployed over.
-        docker_name = f" (Docker volume {engine_name_of(state, old.id)})" if can_link and image_of(spec) else ""
-        return f"{fact}{docker_name}, in use in project {project}. A second environment needs no further step"
+        text = f"{fact}, in use in project {project}. A second environment needs no further step"
+        if can_link and image_of(spec):
+            text += f". For a rename, see the manual; the volume's Docker name is {engine_name_of(state, old.id)}"
+        return text
     steps = [f"run `orca rm {display_name(service)}`"] if service in state.services else []
     if project == spec.project:
         source = old.id.partition("/")[2]

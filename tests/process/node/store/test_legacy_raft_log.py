@@ -121,7 +121,7 @@ def test_record_of_a_newer_release_is_rejected_with_a_remedy(
 def test_garbage_with_a_valid_checksum_is_rejected_with_a_remedy(environment: Environment, body: bytes) -> None:
     key = (1).to_bytes(8, "big")
     environment.write_blocking(putting(Database.LOG, key, add_checksum(body, salt=key)))
-    with pytest.raises(StoreCorruptError, match=r"restore the data directory from a backup"):
+    with pytest.raises(StoreCorruptError, match=r"move the data directory aside"):
         FileLogStore.open(environment)
 
 

@@ -25,7 +25,7 @@ from tests.support.contracts.log_store import LOG_STORE_CHECKS, OpenStore, entri
 
 MakePlace = Callable[[], OpenStore]
 NODE = NodeId("n-a")
-WAY_OUT = "restore the data directory from a backup"
+WAY_OUT = "move the data directory aside"
 
 
 @pytest.fixture

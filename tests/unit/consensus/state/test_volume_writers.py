@@ -97,7 +97,7 @@ def test_renamed_project_is_rejected_on_the_same_files_only():
     reserve(cluster, here)
     reserve(cluster, there, "n-b")
     assert_rejected(cluster, lambda: cluster.put(here, prune=("new",)), "of its own")
-    assert_rejected(cluster, lambda: cluster.put(replace(here, name="database")))
+    assert_rejected(cluster, lambda: cluster.put(replace(here, name="database")), "of its own")
     cluster.deploy(there)
     cluster.deploy(writer("db", BIND), here)
 

@@ -1,7 +1,6 @@
 from django.conf import settings
 from django.core.files.base import ContentFile
 from django.http import JsonResponse
-
 from files.models import Document
 from files.tasks import measure
 
