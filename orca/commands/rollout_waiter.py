@@ -150,7 +150,9 @@ async def _wait_for_all_nodes(client: NodeClient, goals: tuple[Goal, ...]) -> tu
 async def _diagnoses(client: NodeClient, failures: tuple[ServiceFailure, ...]) -> dict[ServiceId, DiagnosisReply]:
     """Ask the node why the first few services failed. Older nodes cannot say."""
     found = {}
-    for failure in failures[:REPLICAS_EXPLAINED_MAX]:
+    # Services that only waited for a failed job, or went back with another, have no unhealthy replica to explain.
+    with_replicas = [failure for failure in failures if failure.unhealthy]
+    for failure in (with_replicas or failures)[:REPLICAS_EXPLAINED_MAX]:
         with trio.move_on_after(_LOG_DEADLINE_S), suppress(OrcaError):
             found[failure.service] = await client.diagnosis(failure.service)
     return {service: one for service, one in found.items() if one.summary is not None}

@@ -78,7 +78,6 @@ def test_failed_migration_replaces_no_container(cluster, docs):
     docs.prepare(3, is_broken=True)
     with docs.api_clients.without_errors(), docs.visitors.without_errors():
         failed = docs.shell("orca deploy")
-        print(failed)
         assert (failed.code, "no_such_table" in failed.err) == (1, True), failed
         docs.check(2)
     assert django_containers(docs) == before
@@ -90,7 +89,6 @@ def test_release_that_does_not_start_is_rolled_back_whole(cluster, sites, docs):
         if site is docs:  # the migration and the worker succeed, but gunicorn exits; `web` has `auto_rollback`
             site.edit("config/wsgi.py", "application =", "app =")
         failed = site.shell("orca deploy")
-        print(failed)
         assert failed.code == 1, failed
         if site is not docs:
             site.shell(f"orca rollback {site.name}").good()

@@ -117,6 +117,8 @@ class Diagnoser:
         seen, found = findings.observed.get(service), findings.diagnoses.get(service)
         if seen is None or found is None or not found.causes or not (seen.failures or seen.is_down):
             return DiagnosisReply(observation=at)
+        if seen.view.rollout.is_way_back and not seen.failures:
+            return DiagnosisReply(observation=at)  # it is down only while it goes back with another service
         summary = AlertSummary(text=service_brief(service, None, found, ()).template, by=SummaryAuthor.TEMPLATE)
         return DiagnosisReply(
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
