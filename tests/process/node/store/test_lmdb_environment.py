@@ -326,7 +326,7 @@ def test_non_store_file_is_rejected_and_left_alone(directory: DataDirectory, con
     directory.store_path.mkdir()
     data_path = directory.store_path / "data.mdb"
     data_path.write_bytes(content)
-    with pytest.raises(StoreCorruptError, match=r"data\.mdb .*move it aside"):
+    with pytest.raises(StoreCorruptError, match=r"data\.mdb .*move the data directory aside"):
         Environment.open(directory)
     assert data_path.read_bytes() == content
 
