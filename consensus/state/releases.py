@@ -17,7 +17,8 @@ from orca.model.allocation import Phase
 from orca.model.ids import ProjectName, ServiceId, ServiceName, SpecRevision, display_name, service_id
 from orca.model.image_pin import pin_of
 from orca.model.job_derivation import DEPLOY_JOB, is_healthy_on_completion, is_run
-from orca.model.spec import WasmModule
+from orca.model.spec import ServiceSpec, WasmModule
+from orca.model.storage import written_volumes
 
 RELEASES_SCHEMA: Final = 4
 
@@ -155,3 +156,15 @@ def rollback_scope(state: ClusterState, record: ServiceRecord) -> str:
         if targets.get(record.id) and any(follower.id in targets for follower in followers):
             return f"{project}/"
     return display_name(record.id)
+
+
+def is_safe_rollback(current: ServiceSpec, earlier: ServiceSpec) -> bool:
+    """Return whether `earlier` still has the volumes of `current`, and their replication, standby and backups."""
+    protections = (
+        (current.postgres, earlier.postgres),
+        (current.standby, earlier.standby),
+        (current.backup, earlier.backup),
+    )
+    if any(present is not None and former is None for present, former in protections):
+        return False
+    return {volume.id for volume in written_volumes(current)} <= {volume.id for volume in written_volumes(earlier)}

@@ -8,12 +8,13 @@ from typing import Final
 import msgspec
 import trio
 
+from consensus.state.releases import is_safe_rollback
 from node.alerts.acknowledgements import resolutions, with_operator_actions
 from node.alerts.diagnosis.driver import Diagnoser, Situation
 from node.alerts.diagnosis.history import with_kept_diagnosis
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
-from node.alerts.remedies import is_safe_rollback, remedies_of
+from node.alerts.remedies import remedies_of
 from node.alerts.rule_engine import evaluate, service_of
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller

@@ -22,7 +22,6 @@ from orca.model.ids import SpecRevision, display_name
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
-from orca.model.storage import written_volumes
 from orca.model.units import Bytes, format_bytes
 
 LATELY_MS: Final = 600_000
@@ -49,18 +48,6 @@ def remedies_of(
         because = "they are running but not responding correctly"
         found.append(Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because))
     return tuple(one for one in found if one is not None)
-
-
-def is_safe_rollback(current: ServiceSpec, earlier: ServiceSpec) -> bool:
-    """Return whether `earlier` still has the volumes of `current`, and their replication, standby and backups."""
-    protections = (
-        (current.postgres, earlier.postgres),
-        (current.standby, earlier.standby),
-        (current.backup, earlier.backup),
-    )
-    if any(present is not None and former is None for present, former in protections):
-        return False
-    return {volume.id for volume in written_volumes(current)} <= {volume.id for volume in written_volumes(earlier)}
 
 
 def _has_rule(alert: AlertView, rules: Collection[AlertRule]) -> bool:

@@ -19,7 +19,7 @@ from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
 from consensus.state.records import ReleaseRecord, RevisionRecord, ServiceRecord
-from consensus.state.releases import Targets, project_targets, services_of
+from consensus.state.releases import Targets, has_been_placed, is_safe_rollback, project_targets, services_of
 from consensus.state.secret_pins import pins_of
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.model.core_api_view import RolloutState, ServiceChange
@@ -59,6 +59,7 @@ def roll_back_project(state: ClusterState, at: StateRevision, command: RollbackP
         )
     restored = [_kept_revision(state.services[service], to) for service, to in targets.items() if to is not None]
     _check_something_remains(state, command, targets)
+    _check_data_is_kept(state, restored)
     unrouted = _without_contested_routes([record for record in stopping if not targets.get(record.id)], restored)
     _check_restorable(state, [*restored, *unrouted])
     _check_project_quota(state, [*restored, *(record.current for record in starting)], targets)
@@ -126,6 +127,18 @@ def _check_something_remains(state: ClusterState, command: RollbackProject, targ
         if targets.get(record.id) is not None or first is None or first.number != command.release:
             return
     raise CommandRejected("not_found", f"{command.project} has no earlier deploy to roll back to")
+
+
+def _check_data_is_kept(state: ClusterState, restored: Sequence[RevisionRecord]) -> None:
+    """Undoing a bad release must not, as a side effect, take a volume or its protection away."""
+    for revision in restored:
+        record = state.services[revision.spec.id]
+        if has_been_placed(state, record) and not is_safe_rollback(record.spec, revision.spec):
+            raise CommandRejected(
+                "conflict",
+                f"{display_name(record.id)} would lose a volume, or its replication, standby or backups; nothing was "
+                "changed. Deploy the earlier code with the present storage settings instead",
+            )
 
 
 def _check_restorable(state: ClusterState, revisions: Sequence[RevisionRecord]) -> None:

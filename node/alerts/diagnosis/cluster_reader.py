@@ -5,11 +5,10 @@ from dataclasses import dataclass
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.host_ties import home_of
-from consensus.state.releases import rollback_scope
+from consensus.state.releases import is_safe_rollback, rollback_scope
 from consensus.state.volume_queries import data_nodes, slots_of
 from node.alerts.diagnosis.host_faults import HostState
 from node.alerts.diagnosis.observations import SecretChange
-from node.alerts.remedies import is_safe_rollback
 from node.core.outage_recovery import recovery_advice
 from node.workloads.stale_status import known_nodes, mark_services
 from orca.model.connectivity import network_id

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import re
 import secrets
 import signal
 import subprocess
@@ -302,3 +303,25 @@ def test_later_deploy_runs_its_own_build_whichever_ends_last(node, project):
     assert submit(older).status == 409
     assert submit(0).json()["changes"][0]["action"] == "nothing", "a deploy without a build adopted another's"
     assert project.shell(node, "echo $TICKET") == [str(newer)]
+
+
+def test_targets_of_one_context_wait_for_its_migration_and_roll_back_as_hinted(node, project):
+    def releases():
+        return [node.cli("exec", f"{project.name}/{name}", "--", "cat", f"/{name}").good().out for name in names]
+
+    names = ("app", "worker")
+    worker = "  worker: {build: {context: ., target: worker}, command: [sleep, '600'], stop_grace_period: 100ms}\n"
+    project.compose("{context: ., target: app}", service="x-orca: {deploy: {before: grep 1 /app}}", top=worker)
+    dockerfile = "".join(f"FROM {WEB_IMAGE} AS {name}\nCOPY release /{name}\n" for name in names)
+    project.write({"Dockerfile": dockerfile, "release": "1"})
+    project.deploy(node).good()
+    before = node.containers(service=f"{project.name}/worker")
+
+    project.write({"release": "2"})
+    failed = project.deploy(node)
+    assert (failed.code, releases()) == (1, ["1", "1"]), failed
+    assert set(re.findall(r"orca rollback ([\w/-]+)", failed.err)) == {f"{project.name}/"}, failed
+
+    assert node.cli("rollback", project.name, "--to", "1").code == 2
+    node.cli("rollback", f"{project.name}/").good()
+    assert node.containers(service=f"{project.name}/worker") == before

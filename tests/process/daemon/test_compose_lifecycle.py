@@ -13,7 +13,7 @@ import yaml
 
 from orca.client import NodeClient, parse_address
 from tests.process.node.runtime.test_docker_engine import needs_own_engine, own_engine
-from tests.support.daemon import running_node
+from tests.support.daemon import fetch, running_node
 from tests.support.hosts.releases import export_commit
 from tests.support.images import WEB_IMAGE, docker, ensure_image
 from tests.support.waiting import until
@@ -220,3 +220,24 @@ def test_request_in_flight_gets_the_stop_grace_period(node):
         node.cli("stop", "grace/web", "--detach").good()
         assert response.read().endswith(b"finished\n")
     (node.directory / "out/received").touch()
+
+
+def test_update_without_a_health_check_routes_only_to_a_replica_that_listens(node):
+    def release(number, boot):
+        script = f"echo {number} >/tmp/index.html; {boot}; {SERVE}"
+        return shell(script, expose=[8080], **{"x-orca": {"domain": "boot.test"}})
+
+    def responses():
+        return {fetch(node.ingress, "GET", "/", headers={"host": "boot.test"}).text for _ in range(10)}
+
+    deploy(node, "boot", web=release(1, "true")).good()
+    old = node.containers(service="boot/web")
+    services = {"web": release(2, "until test -f /tmp/go; do sleep 0.1; done")}
+    node.cli("deploy", "--detach", node.file("boot/compose.yaml", yaml.safe_dump({"services": services}))).good()
+    wait_for(node, "boot/web", revision=2, reason="port 8080: Connection refused")
+    assert responses() == {"1\n"}
+
+    (new,) = set(node.containers(service="boot/web")) - set(old)
+    docker("exec", new, "busybox", "touch", "/tmp/go")
+    deploy(node, "boot", **services).good()
+    assert responses() == {"2\n"}

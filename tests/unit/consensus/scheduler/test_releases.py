@@ -273,3 +273,9 @@ def test_suggested_rollback_neither_mixes_releases_nor_repeats_a_migration(auto_
         rollback_scope(project.state, project.record(f"default/{name}")) for name in ("web-before", "web", "cache")
     ]
     assert scopes == [expected, expected, "cache"]
+
+
+def test_project_rollback_takes_no_volume_away():
+    project = failing()
+    project.deploy(*release(2)[:3], make_spec("cache", "cache:1", mounts=volumes("data")))
+    assert "cache would lose a volume" in project.undo("conflict")

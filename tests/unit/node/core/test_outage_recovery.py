@@ -1,7 +1,7 @@
 """Advice during an outage names a command that works in that situation, and never one that loses more than needed."""
 
+from consensus.state.releases import is_safe_rollback
 from node.alerts.diagnosis.cluster_reader import ClusterReader
-from node.alerts.remedies import is_safe_rollback
 from node.services.views import service_view
 from orca.model.postgres import PostgresSpec
 from tests.unit.consensus.volume_cluster import A, VolumeCluster, database
