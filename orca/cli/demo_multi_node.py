@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from orca.cli.demo_node import DemoNode
+from orca.cli.demo_node import DemoNode, removal_command
 from orca.errors import NotAvailableError, OrcaError
 
 if TYPE_CHECKING:
@@ -109,9 +109,7 @@ class DemoCluster:
         self.say("The nodes are still running:", "bold")
         for node in self.nodes:
             self.say(f"  export ORCA_NODE={node.address}; orca status   # {node.name}")
-        processes = " ".join(str(node.process.pid) for node in self.nodes if node.process is not None)
-        directories = " ".join(str(node.directory) for node in self.nodes)
-        self.result["end"] = f"kill {processes}; rm -r {directories}"
+        self.result["end"] = removal_command(self.nodes)
         self.say(f"  to clean up: {self.result['end']}")
 
     async def clean(self) -> None:

@@ -2,11 +2,13 @@
 
 import http.client
 import os
+import shlex
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -186,3 +188,11 @@ def docker_clean(cluster: str, image: str) -> list[str]:
     except (docker.errors.DockerException, OSError) as error:
         left.append(f"Docker: {error}")
     return left
+
+
+def removal_command(nodes: Sequence[DemoNode]) -> str:
+    """Return a shell command that stops `nodes` and then deletes their files, to which they write until they exit."""
+    pids = [str(node.process.pid) for node in nodes if node.process is not None]
+    running = " ".join(f"/proc/{pid}/cmdline" for pid in pids)  # unlike `kill -0`, this does not count a zombie
+    directories = shlex.join(str(node.directory) for node in nodes)
+    return f"kill {' '.join(pids)}; while grep -qs . {running}; do sleep 0.1; done; rm -r {directories}"

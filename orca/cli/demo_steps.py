@@ -218,11 +218,12 @@ class Demo:
 
     def _cleanup_command(self) -> str:
         """Return a shell command that removes everything the demo created. It requires ORCA_NODE to be set."""
+        from orca.cli.demo_node import removal_command
         from orca.model.image_reference import HOLD_REGISTRY
 
         has_container = f"{CONTAINER_HOST}/" in self.result.get("answers", {})
         names = f"{WASM_SERVICE} {CONTAINER_SERVICE}" if has_container else WASM_SERVICE
-        steps = [f"orca rm {names} --yes", f"kill {self._process_id()}", f"rm -r {self.node.directory}"]
+        steps = [f"orca rm {names} --yes", removal_command([self.node])]
         holds = f"docker images '{HOLD_REGISTRY}/{self.cluster}/*' --format '{{{{.Repository}}}}:{{{{.Tag}}}}'"
         return "; ".join([*steps, f"docker rmi {self.image} $({holds})"] if has_container else steps)
 
