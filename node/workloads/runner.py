@@ -103,6 +103,7 @@ class ReplicaRunner:
         for status in finished.values():
             self._observed.put_status(status)  # final, so the reconciler never reports them again
         self.journal = JobJournal(jobs, cluster.local_node)
+        self._clock = clock
         self.health = HealthDriver(clock, None if docker is None else docker.pause_gate)
         self.members = MemberDriver(node, cluster.replica, self._observed)
         self.probation = Probation(self._publish_again)
@@ -260,7 +261,8 @@ class ReplicaRunner:
             return endpoints
 
         def select(plain: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSet:
-            return with_port_gate(probes_of(plain, of_image), spec, self._cluster.replica.state.services.get(spec.id))
+            record = self._cluster.replica.state.services.get(spec.id)
+            return with_port_gate(probes_of(plain, of_image), spec, record, self._age_s(effect.allocation))
 
         async def find_probes() -> ProbeSet:
             plain = await self._cluster.secrets.credentials.reveal(spec)
@@ -278,6 +280,12 @@ class ReplicaRunner:
             redactor=lambda: self._builder.secrets.redactor(effect.allocation),
             listeners=None if docker is None else lambda: docker.listeners(effect.allocation),
         )
+
+    def _age_s(self, allocation: AllocationId) -> float:
+        status = self._observed.statuses.get(allocation)
+        if status is None or status.started_at_ms is None:
+            return 0.0
+        return max(0.0, (self._clock.wall() - status.started_at_ms) / 1000)
 
     def _health_changed(self, allocation: AllocationId, transition: HealthTransition) -> None:
         self.reconciler.post(verdict_of(allocation, transition))

@@ -61,8 +61,11 @@ def probes_of(spec: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSe
     )
 
 
-def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | None) -> ProbeSet:
-    """Keep traffic from a container of `spec` until it listens. `record` is its service, unless that was removed."""
+def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | None, age_s: float = 0.0) -> ProbeSet:
+    """Keep traffic from a container of `spec` until it listens.
+
+    `record` is its service, unless that was removed. `age_s` is how long the container has been running.
+    """
     if spec.runtime is not RuntimeKind.DOCKER:
         return probes
     is_new = record is not None and record.spec == spec and record.rollout.state is not RolloutState.COMPLETED
@@ -77,6 +80,9 @@ def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | 
         # Only a rollout needs every port: one broken route must not cost a deployed service its other routes.
         if unprobed and (is_new or unprobed == routed):
             gate = PortGate(ports=unprobed, needs_all=is_new, accept_wait_s=wait_s if is_new else 0.0)
+            is_first = is_new and record is not None and record.rollout.base is None
+            if not (is_update or is_first):  # its route may always have been wrong, while others use another port
+                gate = msgspec.structs.replace(gate, patience_s=max(0.0, spec.deploy.deadline_s - age_s))
     elif is_update and spec.healthcheck is not None and probes.readiness is None:
         exposed = tuple(port.port for port in spec.ports if port.protocol is Protocol.TCP)
         if exposed and effective_order(spec) is UpdateOrder.START_FIRST:

@@ -33,7 +33,7 @@ HTTP, COMMAND = ProbeSpec(check=HttpCheck(path="/")), ProbeSpec(check=ExecCheck(
 def test_update_needs_every_routed_port_and_a_restart_any(fields, in_update, afterwards):
     assert gates(**fields) == (
         in_update and PortGate(ports=in_update, accept_wait_s=30),
-        afterwards and PortGate(ports=afterwards, needs_all=False),
+        afterwards and PortGate(ports=afterwards, needs_all=False, patience_s=120),
     )
 
 
@@ -84,3 +84,15 @@ def test_corrected_route_reaches_a_replica_that_waits_for_the_wrong_port():
     wrong, right = make_spec(ports=PORTS, routes=(SECOND,)), make_spec(ports=PORTS, routes=(MAIN,))
     assert needs_new_probes(wrong, right, is_ready=False)
     assert not needs_new_probes(wrong, right, is_ready=True)
+
+
+def test_adopted_replica_with_a_wrong_route_stays_in_service_unless_it_was_never_rolled_out():
+    def last_transition():
+        gate = with_port_gate(probes_of(spec), spec, cluster.record(), age_s=3600).gate
+        return transitions(HealthMonitor(None, None, None, 0, gate=gate), 1000)[-1]
+
+    cluster, spec = ThreeNodes.running(), make_spec(ports=PORTS, routes=(SECOND,))
+    cluster.put(spec)
+    assert last_transition() == (1, BecameUnready(reason="refused"))
+    cluster.settle()
+    assert last_transition() == (0, BecameReady())
