@@ -10,6 +10,7 @@ etcd:3. The script gets these commands:
     bed disk n1             print the host's root directory, as this machine sees it
     bed log n1              print the daemon's log
     bed off|on n1           cut the power; boot and start the daemon
+    bed shut-down n1        stop the daemon, the engine and the power in order, as a reboot does
     bed kill|start n1       kill -9 the daemon; start it (further words replace `up`)
     bed restart-engine n1   stop dockerd cleanly and start it again
     bed unplug|plug n1      take the host's link down or up
@@ -96,6 +97,7 @@ class Bed:
             "disk": lambda: host.path("/"),
             "log": lambda: host.log,
             "off": host.cut_power,
+            "shut-down": host.shut_down,
             "on": lambda: self._power_on(host),
             "kill": host.kill,
             "start": lambda: host.spawn(*(words or ["up"])),

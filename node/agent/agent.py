@@ -9,8 +9,9 @@ from contextlib import AsyncExitStack
 
 import trio
 
+from node.agent.handover.driver import Handover
 from node.agent.node_info import announce, api_url, own_facts
-from node.agent.shutdown import drain_node, stop_when_left
+from node.agent.shutdown import drain_node, hand_over_if_host_stops, stop_when_left
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.setup import alerts_feature
 from node.api.audit_writer import AuditTrail
@@ -188,6 +189,7 @@ class Agent:
             announce(view, cluster.addresses.mesh)
             task_status.started(view)
             await self._stop.wait()
+            await hand_over_if_host_stops(Handover(context, cluster, self._ingress))
             await drain_node(cluster.local_node, self._ingress, self._proxy)
             if cluster.has_left:
                 await self._decommission.stop_replicas()

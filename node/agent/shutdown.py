@@ -10,6 +10,8 @@ from typing import Final
 import structlog
 import trio
 
+from node.agent.handover.driver import Handover
+from node.agent.handover.host_state import is_host_shutting_down
 from node.cluster.fact_publisher import LocalNode
 from node.ingress.setup import Ingress
 from node.proxy.server import ProxyServer
@@ -26,6 +28,12 @@ async def stop_when_left(left: trio.Event, stop: trio.Event) -> None:
     _log.info("left the gossip pool, shutting down; containers keep running")
     await trio.sleep(LEFT_LINGER_S)
     stop.set()
+
+
+async def hand_over_if_host_stops(handover: Handover) -> None:
+    """Hand over this node's roles if its containers are about to stop too."""
+    if not socket_handoff().has_successor and await is_host_shutting_down():
+        await handover.run()
 
 
 async def drain_node(node: LocalNode, ingress: Ingress, proxy: ProxyServer) -> None:

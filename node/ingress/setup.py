@@ -122,8 +122,19 @@ class Ingress:
         self.local.is_reloading = is_reload
         self.local.update(is_stopping=not is_reload)
         with trio.move_on_after(WITHDRAW_S):
-            while self._floating.delays_exit() or (not is_reload and self._dns.awaits_withdrawal()):  # noqa: ASYNC110 - brief
-                await trio.sleep(0.05)
+            await self._wait_withdrawn(is_reload=is_reload)
+
+    async def hand_over(self) -> None:
+        """Withdraw before the host stops, and wait until resolvers have forgotten it. The caller limits the time."""
+        self.local.update(is_stopping=True)
+        was_published = self._dns.awaits_withdrawal()
+        await self._wait_withdrawn(is_reload=False)
+        if was_published:
+            await trio.sleep(max((zone.ttl_s for zone in self._cluster.replica.state.dns_zones.values()), default=0))
+
+    async def _wait_withdrawn(self, *, is_reload: bool) -> None:
+        while self._floating.delays_exit() or (not is_reload and self._dns.awaits_withdrawal()):  # noqa: ASYNC110 - brief
+            await trio.sleep(0.05)
 
     def publish_routes(self) -> None:
         """Give the proxy the current routes."""

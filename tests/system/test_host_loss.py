@@ -1,4 +1,4 @@
-"""A client that knows only the domain writes to the guestbook while each host loses power in turn."""
+"""A client that knows only the domain writes to the guestbook while each host loses power, and one reboots."""
 
 import itertools
 import shutil
@@ -138,6 +138,41 @@ def test_site_and_rows_survive_a_power_cut_as_predicted(cluster, zone, visitor, 
     wait_for(lambda: floating.request(DOMAIN, "/").status == 200, "the floating IP serves the site again")
     floating.assert_exclusive()
     cluster.power_on(host)
+
+
+def test_shutdown_hands_over_the_primary_the_leadership_and_the_address(cluster, zone, visitor, floating):
+    host = cluster.leader()
+    others = cluster.others(host)
+    wait_for_primary(cluster)
+    cluster.orca("switchover", DB, "--to", host.name)
+    assert wait_for_primary(cluster) == host.name
+    zone.wait_for_hosts(DOMAIN, cluster.hosts)
+    wait_for(lambda: host.address in zone.resolve(DOMAIN), "the client uses the host")
+
+    with host.showing_shutdown():
+        host.stop_daemon()
+        view = others[0].get(f"/v1/services/{DB}")["service"]["postgres"]
+        assert view["primary"] in {other.get("/v1/node")["facts"]["id"] for other in others}
+        assert any(other.get("/v1/node")["is_leader"] for other in others)
+        assert host.address not in zone.resolve(DOMAIN)
+        assert not floating.is_on(host)
+    (database,) = (replica for replica in cluster.replicas(DB) if replica.host is host)
+    assert database.sql("select pg_is_in_recovery()") == ["t"]
+
+    host.shut_down()
+    visitor.wait_served(time.monotonic())
+    visitor.assert_stored(set(visitor.acknowledged))
+    cluster.power_on(host)
+
+
+def test_restart_of_the_daemon_moves_no_database(cluster, visitor):
+    primary = wait_for_primary(cluster)
+    epoch = cluster.service(DB)["postgres"]["epoch"]
+    host = next(host for host in cluster.hosts if host.name == primary)
+    host.stop_daemon()
+    cluster.heal()
+    assert wait_for_primary(cluster) == primary
+    assert cluster.service(DB)["postgres"]["epoch"] == epoch
 
 
 @needs_s3

@@ -39,6 +39,7 @@ SHARED = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/alternatives", "/etc/
 COPIED = ("passwd", "group", "nsswitch.conf", "ld.so.cache", "os-release", "protocols", "services")
 RESOLV_CONF = "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n"
 """Lookups fail at once. An engine searches for a registry for ten seconds if the name server is unreachable."""
+STOPPING_SYSTEMCTL = '#!/bin/sh\n[ "$1" = is-system-running ] && echo stopping\nexit 1\n'
 
 
 @dataclass(eq=False)
@@ -176,6 +177,30 @@ class Host:
         if self._shell:
             self._shell.stdin.close()
         self.init = 0
+
+    def shut_down(self):
+        """Stop the daemon, then the engine, then the power, as systemd does. Each may have stopped already."""
+        with self.showing_shutdown():
+            if self.process is not None and not self.has_ended:
+                self.stop_daemon()
+            if self._engine_process is not None and self._engine_process.poll() is None:
+                self.stop_engine()
+            self.cut_power()
+
+    @contextlib.contextmanager
+    def showing_shutdown(self):
+        """Give programs the signs of a shutdown, although the host has no systemd."""
+        systemctl, nologin = self.path("/opt/bin/systemctl"), Path(f"/proc/{self.init}/root/run/nologin")
+        systemctl.parent.mkdir(parents=True, exist_ok=True)
+        systemctl.write_text(STOPPING_SYSTEMCTL)
+        systemctl.chmod(0o755)
+        nologin.touch()
+        try:
+            yield
+        finally:
+            systemctl.unlink()
+            if self.init:
+                nologin.unlink()
 
     def _thaw_containers(self):
         """Under cgroup v1, a paused container does not die of SIGKILL until it is thawed."""
