@@ -11,6 +11,7 @@ import trio
 
 from node.agent.handover.driver import Handover
 from node.agent.node_info import announce, api_url, own_facts
+from node.agent.oom_protection import protect_daemon
 from node.agent.shutdown import drain_node, hand_over_if_host_stops, stop_when_left
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.setup import alerts_feature
@@ -163,6 +164,7 @@ class Agent:
             stack.enter_context(marked_as_node())
             nursery = await stack.enter_async_context(trio.open_nursery())
             await nursery.start(context.events.run)
+            start_supervised(nursery, context.record, {"OOM protection": protect_daemon})
             await nursery.start(self._network.remote.run)
             handlers = {purpose: serve for feature in features for purpose, serve in feature.mesh_handlers.items()}
             streams = {Purpose.API: self._api.serve_node, Purpose.TUNNEL: self._network.remote.serve}

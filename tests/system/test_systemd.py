@@ -46,6 +46,8 @@ def test_install_reload_crash_reboot_and_uninstall(host):
     assert (first["state"], first["starts_at_boot"], first["node"]["data_dir"]) == ("active", True, DATA)
     assert (first["node"]["facts"]["name"], first["node"]["facts"]["labels"]) == ("n1", {"cost": "5% $x"})
     assert host.show("StatusText") == "Running as node n1"
+    assert host.show("OOMScoreAdjust") == "-900"
+    assert host.show("MemoryMin") == host.show("MemoryMin", "system.slice") == str(256 * 2**20)
     host.orca("deploy", HELLO, ORCA_DATA_DIR=DATA).good()
 
     again = host.orca("system", "install", "--json").good().json()
@@ -68,7 +70,7 @@ def test_install_reload_crash_reboot_and_uninstall(host):
     until(lambda: serves(host), "the service is back")
 
     assert f"its data is kept in {DATA}" in host.orca("system", "uninstall").good().out
-    assert not list(host.path("/etc/systemd/system").rglob("orca*"))
+    assert not list(host.path("/etc/systemd/system").rglob("*orca*"))
     assert host.path(f"{DATA}/store").is_dir()
     assert not serves(host)
     assert host.orca("system", "status").code == 3

@@ -11,6 +11,7 @@ from typing import Final
 from orca.cli.node_options import node_arguments
 from orca.cli.systemd.installed_units import installed_units
 from orca.cli.systemd.systemctl import Systemd
+from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN
 from orca.cli.systemd.unit_plan import UnitPlan
 from orca.cli.systemd.unit_status import Installed, UnitStatus, failure_reason, last_run, read_status
 from orca.errors import (
@@ -54,6 +55,8 @@ def install_unit(
     sockets = _listening_sockets(systemd, before)
     _write(path, plan.text.encode())
     try:
+        if not systemd.is_user:
+            _write(_slice_drop_in(systemd), SYSTEM_SLICE_DROP_IN.encode())
         systemd.run("daemon-reload")
         if prepare is not None:
             systemd.run("stop", *sockets, path.name)
@@ -146,9 +149,15 @@ def _remove(systemd: Systemd, name: str) -> None:
         systemd.run("reset-failed", f"{name}.service")
     try:
         systemd.path(name).unlink(missing_ok=True)
+        if not (systemd.is_user or installed_units(systemd)):
+            _slice_drop_in(systemd).unlink(missing_ok=True)
     except OSError as error:
         raise ForbiddenError(f"cannot remove {systemd.path(name)}: {error.strerror}") from error
     systemd.run("daemon-reload")
+
+
+def _slice_drop_in(systemd: Systemd) -> Path:
+    return systemd.directory / "system.slice.d" / DROP_IN_NAME
 
 
 def _listening_sockets(systemd: Systemd, shown: dict[str, str]) -> list[str]:

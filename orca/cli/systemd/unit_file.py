@@ -18,8 +18,7 @@ _TEMPLATE: Final = """\
 
 [Unit]
 Description=Orca node
-{dependencies}
-RequiresMountsFor={data_dir}
+{dependencies}RequiresMountsFor={data_dir}
 StartLimitIntervalSec=0
 
 [Service]
@@ -39,12 +38,30 @@ RestartPreventExitStatus={no_restart}
 KillMode=process
 # Keep the daemon if the kernel kills a child, such as the language model.
 OOMPolicy=continue
-LimitNOFILE=524288
+{protection}LimitNOFILE=524288
 TasksMax=infinity
 
 [Install]
 WantedBy={target}
 """
+_MEMORY_MIN: Final = "MemoryMin=256M"
+"""Memory that the kernel does not reclaim. Without its code in memory, a node misses its heartbeats."""
+_PROTECTION: Final = f"""\
+# Outlive an app that takes all memory. The daemon resets its workers' scores.
+OOMScoreAdjust=-900
+{_MEMORY_MIN}
+"""
+_STOPS_BEFORE: Final = (
+    "# At a shutdown, the node needs these to hand over its roles.\n"
+    "After=network.target nss-lookup.target docker.service snap.docker.dockerd.service\n"
+)
+DROP_IN_NAME: Final = "10-orca.conf"
+"""Sorts before the files of `systemctl edit` and `systemctl set-property`, which therefore win."""
+SYSTEM_UNIT_DROP_IN: Final = f"# Written by `orca upgrade`.\n[Unit]\n{_STOPS_BEFORE}\n[Service]\n{_PROTECTION}"
+"""Gives a unit that the user wrote the order and the protection of Orca's own."""
+SYSTEM_SLICE_DROP_IN: Final = (
+    f"# Written by Orca. The kernel protects no more of a unit's memory than of its slice's.\n[Slice]\n{_MEMORY_MIN}\n"
+)
 
 
 class Unit(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,7 +102,8 @@ def render_unit(unit: Unit) -> str:
         marker=_MARKER,
         scope="--user " if unit.is_user else "",
         name=unit.name,
-        dependencies="\n".join(dependencies),
+        dependencies="".join(f"{line}\n" for line in dependencies) + ("" if unit.is_user else _STOPS_BEFORE),
+        protection="" if unit.is_user else _PROTECTION,
         data_dir=_quote(unit.data_dir),
         environment="".join(f"{line}\n" for line in environment),
         start=" ".join(map(_quote, (f":{unit.python}", *_UP, *unit.arguments))),
