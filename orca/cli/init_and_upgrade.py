@@ -17,6 +17,13 @@ SETUP_OPTIONS: Final = (
         metavar="CIDR|HOST=IP",
         help="Network or address at which other nodes reach a new host (repeatable; default: one that they reach).",
     ),
+    option(
+        "--public-address",
+        "public_addresses",
+        multiple=True,
+        metavar="HOST=IP",
+        help="Address to publish in managed DNS for a host, as behind NAT (repeatable; default: its own public ones).",
+    ),
     _YES,
 )
 
@@ -41,19 +48,20 @@ SETUP_OPTIONS: Final = (
         "after a failure, to change settings, or to get the context on another machine."
     ),
 )
-def init_command(
+def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     session: Session,
     hosts: tuple[str, ...],
     backup_dir: str | None,
     backup_every: float | None,
     config_file: str | None,
     advertise: tuple[str, ...],
+    public_addresses: tuple[str, ...],
     is_confirmed: bool,
     **source: str | None,
 ) -> None:
     """Create a cluster."""
     from orca.cli.servers.cluster_restore import ClusterRestore
-    from orca.cli.servers.commands import init_cluster, read_settings
+    from orca.cli.servers.commands import AddressOptions, init_cluster, read_settings
     from orca.cli.servers.node_settings import merged
     from orca.errors import InvalidRequestError
 
@@ -72,7 +80,8 @@ def init_command(
         )
     elif any(source.values()):
         raise InvalidRequestError("--at and --recovery-key-file require --restore")
-    init_cluster(session.console, hosts, name, changes, advertise, is_confirmed=is_confirmed, restore=restore)
+    addresses = AddressOptions(advertise, public_addresses)
+    init_cluster(session.console, hosts, name, changes, addresses, is_confirmed=is_confirmed, restore=restore)
     if "backup" in changes:
         session.console.note("backups need a recovery key; if you have none yet, run `orca backup key --new`")
 
@@ -90,9 +99,10 @@ def init_command(
     ),
     _YES,
     more=(
-        "Installs this build of Orca on every host of the current context, or on the named hosts, and restarts one "
-        "node at a time while the cluster is healthy. Containers keep running and the ingress ports stay open. A node "
-        "that fails to start returns to its previous release, and the upgrade stops. Repeat the command to continue."
+        "Installs this build of Orca and the system packages that it needs on every host of the current context, or "
+        "on the named hosts, and restarts one node at a time while the cluster is healthy. Containers keep running and "
+        "the ingress ports stay open. A node that fails to start returns to its previous release, and the upgrade "
+        "stops. Repeat the command to continue."
     ),
 )
 def upgrade_command(session: Session, hosts: tuple[str, ...], timeout_s: int, is_confirmed: bool) -> None:

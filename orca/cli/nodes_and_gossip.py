@@ -2,6 +2,8 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
+import asyncclick as click
+
 from orca.cli.init_and_upgrade import SETUP_OPTIONS
 from orca.cli.name_completion import complete_node
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
@@ -13,6 +15,7 @@ if TYPE_CHECKING:
     from orca.model.token_and_ca_view import NodeRemoval
 
 _ACTIONS: Final = ("status", "keys list", "keys show", "keys rotate", "pause", "resume", "send NAME [TEXT]")
+_REBOOT_S: Final = 600
 STATE_STYLES: Final = {
     "alive": "green",
     "suspect": "yellow",
@@ -30,6 +33,8 @@ _GOSSIP: Final = (
 )
 _NODES: Final = (
     "`add` sets up servers over SSH as `orca init` does, with the settings of a member, and joins them.\n\n"
+    "`reboot` reboots all hosts over SSH, or those named by node or as USER@HOST, one at a time. It goes on only while "
+    "the cluster can spare the next host, and waits until each is back, has caught up and its standbys stream.\n\n"
     "`rm` removes a node permanently: the other nodes reject it within seconds, and its identity cannot rejoin. To "
     "remove a healthy node gracefully, run `orca leave` on it instead."
 )
@@ -37,34 +42,61 @@ _NODES: Final = (
 
 @subcommand(
     "nodes",
-    argument("words", nargs=-1, metavar="[add USER@HOST... | rm NODE]", shell_complete=complete_node),
-    option("--force", "is_forced", is_flag=True, help="rm: remove the node even if replicas are assigned to it."),
+    argument(
+        "words", nargs=-1, metavar="[add USER@HOST... | reboot [NODE...] | rm NODE]", shell_complete=complete_node
+    ),
+    option(
+        "--force",
+        "is_forced",
+        is_flag=True,
+        help="rm: remove the node even if replicas are assigned to it. reboot: accept a loss of the quorum meanwhile.",
+    ),
+    option(
+        "--timeout",
+        "timeout_s",
+        type=click.IntRange(10, 86_400),
+        metavar="SECONDS",
+        help=f"reboot: time for each host to boot, and again to recover (default: {_REBOOT_S}).",
+    ),
     *SETUP_OPTIONS,
     more=_NODES,
-    is_plain=lambda words, **_others: not words or words[0] == "add",
+    is_plain=lambda words, **_others: not words or words[0] in {"add", "reboot"},
 )
-async def nodes_command(
+async def nodes_command(  # noqa: PLR0913, PLR0917 - one for each option
     session: Session,
     words: tuple[str, ...],
     is_forced: bool,
+    timeout_s: int | None,
     config_file: str | None,
     advertise: tuple[str, ...],
+    public_addresses: tuple[str, ...],
     is_confirmed: bool,
 ) -> None:
-    """List, add or remove nodes."""
+    """List, add, reboot or remove nodes."""
     from orca.errors import InvalidRequestError
 
-    if is_forced and words[:1] != ("rm",):
-        raise InvalidRequestError("--force only applies to orca nodes rm NODE")
-    if (config_file or advertise or is_confirmed) and words[:1] != ("add",):
-        raise InvalidRequestError("--config, --advertise and --yes only apply to orca nodes add USER@HOST")
+    for flag, value, actions in (
+        ("--force", is_forced, ("rm", "reboot")),
+        ("--timeout", timeout_s, ("reboot",)),
+        ("--config", config_file, ("add",)),
+        ("--advertise", advertise, ("add",)),
+        ("--public-address", public_addresses, ("add",)),
+        ("--yes", is_confirmed, ("add", "reboot")),
+    ):
+        if value and not (words and words[0] in actions):
+            raise InvalidRequestError(f"{flag} only applies to orca nodes {' and '.join(actions)}")
     match words:
         case ():
             _show(await session.reads().nodes(), session.console, show_nodes)
         case ("add", *hosts) if hosts:
-            from orca.cli.servers.commands import add_nodes, read_settings
+            from orca.cli.servers.commands import AddressOptions, add_nodes, read_settings
 
-            add_nodes(session, hosts, read_settings(config_file), advertise, is_confirmed=is_confirmed)
+            addresses = AddressOptions(advertise, public_addresses)
+            add_nodes(session, hosts, read_settings(config_file), addresses, is_confirmed=is_confirmed)
+        case ("reboot", *hosts):
+            from orca.cli.servers.commands import reboot_nodes
+
+            reboot_nodes(session, hosts, timeout_s or _REBOOT_S, is_forced=is_forced, is_confirmed=is_confirmed)
         case ("rm", name):
             async with session.client() as client:
                 await list_volumes_at_stake(client, name, session.console)
@@ -72,7 +104,8 @@ async def nodes_command(
             _show(removal, session.console, _removal)
         case _:
             raise InvalidRequestError(
-                f"invalid arguments {' '.join(words)!r}; usage: orca nodes [rm NODE] or orca nodes add USER@HOST..."
+                f"invalid arguments {' '.join(words)!r}; usage: orca nodes [rm NODE], orca nodes add USER@HOST... "
+                "or orca nodes reboot [NODE...]"
             )
 
 

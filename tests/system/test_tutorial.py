@@ -35,7 +35,7 @@ pytestmark = [
 
 DOMAIN = "guestbook.example.com"
 RELEASED = "44ad23f"
-ANSWERS = {"[y/N] ": "y", f"password for {USER}@n3: ": PASSWORD}
+ANSWERS = {"[y/N] ": "y", f"password for {USER}@n1: ": PASSWORD, f"password for {USER}@n3: ": PASSWORD}
 STARTING = '    notifier().status("Starting")\n'
 FAULTS = """\
     assert not Path("/etc/crash").exists(), "a bug in the new release"
@@ -244,6 +244,30 @@ def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, lapto
     assert laptop.json("upgrade")["upgraded"] == []
 
 
+def test_rebooted_host_hands_over_and_returns_as_a_standby(cluster, laptop):
+    n1 = cluster.hosts[0]
+    laptop.orca("switchover", DB, "--to", "n1").good()
+    assert "no SSH address is known" in failure(laptop, "nodes", "reboot", "n9", "--yes")
+    assert "--yes" in failure(laptop, "nodes", "reboot", "n1")
+    first_boot = n1.init
+
+    def boot_once_halted():
+        if n1.has_halted:
+            n1.cut_power()
+            n1.boot()
+
+    with HttpsWriter(cluster, laptop) as writer:
+        shown = in_terminal(laptop, f"orca nodes reboot {USER}@n1", kill_when=boot_once_halted).good().out
+        members = n1.ask(f"/v1/services/{DB}")["service"]["postgres"]["members"]
+        writer.check()
+
+    assert n1.init != first_boot
+    assert shown.count("sudo password") == 1
+    assert "n1" in {member["node_name"] for member in members if member["lag_bytes"] is not None}
+    switchovers = [record for record in laptop.json("audit")["records"] if record["action"] == "switch_primary"]
+    assert f"node:{n1.ask('/v1/node')['facts']['id']}" in {record["actor"] for record in switchovers}
+
+
 def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
     n1, n2, n3 = cluster.hosts
     laptop.orca("switchover", DB, "--to", "n1").good()  # the worst case
@@ -313,16 +337,20 @@ def test_interrupted_init_restores_a_cluster_from_s3(cluster, laptop):
     laptop.orca("volume", "rm", "notes", "--yes").good()
 
 
-def test_nodes_add_works_with_a_sudo_password_and_inherits_settings(cluster, laptop):
+def test_nodes_add_works_with_a_password_for_sudo_rs_and_inherits_settings(cluster, laptop):
     _, n2, n3 = cluster.hosts
     remove_node(n3)
     laptop.orca("nodes", "rm", "n3").good()
     n3.run("hostname", "n2").good()
+    n3.use_sudo_rs()
+    assert "sudo-rs" in laptop.run("ssh", f"{USER}@n3", "sudo", "--version").good().out
 
-    shown = in_terminal(laptop, f"orca nodes add {USER}@n3").good().out
+    shown = in_terminal(laptop, f"orca nodes add {USER}@n3 --public-address n3=203.0.113.3").good().out
 
     assert PASSWORD not in shown + n3.run("journalctl").out
     assert '"/var/my $backups"' in n3.path("/etc/orca/cluster.toml").read_text()
+    assert n3.ask("/v1/node")["facts"]["ingress"]["addresses"] == ["203.0.113.3"]
+    assert "203.0.113.3" not in n2.path("/etc/orca/cluster.toml").read_text()
     members = laptop.json("--node", f"ssh://{USER}@n3", "nodes")["members"]
     assert {one["name"] for one in members if one["state"] == "alive"} == {n2.name, "n2-2"}
 
@@ -350,9 +378,15 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
     host.orca("secrets", "set", "kept", stdin="value").good()
     host.path("/etc/lose-docker").unlink()
 
-    laptop.orca("upgrade", "root@n3", "--yes").good()
+    with host.lacking("restic"):
+        laptop.orca("upgrade", "root@n3", "--yes").good()
+        assert host.run("restic", "version").code == 0
 
     assert running_python(host) == new
+    assert "docker.service" in host.run("systemctl", "show", "-P", "After", "orca").out.split()
+    assert host.run("systemctl", "show", "-P", "OOMScoreAdjust", "orca").out.strip() == "-900"
+    for unit in ("orca", "system.slice"):
+        assert host.run("systemctl", "show", "-P", "MemoryMin", unit).out.strip() == str(256 * 2**20)
     assert host.ask("/v1/node")["facts"]["labels"]["disk"] == "ssd"
     assert "kept" in host.orca("secrets", "ls").good().out
     host.run(new, "-c", "import gguf").good()

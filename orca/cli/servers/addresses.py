@@ -1,10 +1,12 @@
-"""Choose the address at which the other nodes reach each host, and explain blocked ports. No I/O."""
+"""Choose the addresses at which other nodes and clients reach each host, and explain blocked ports. No I/O."""
 
 from collections.abc import Collection, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_interface, ip_network
 from typing import NamedTuple
 
+from orca.client.ssh import SshDestination
 from orca.errors import InvalidRequestError, NotAvailableError, Problem
+from orca.model.ingress_facts import host_address
 
 
 class Probe(NamedTuple):
@@ -40,6 +42,25 @@ def parse_advertised(texts: Sequence[str], hosts: Collection[str]) -> Advertised
                 f"invalid --advertise {text!r}: expected a network such as 10.0.0.0/24, or HOST=IP"
             ) from error
     return Advertised(tuple(networks), by_host)
+
+
+def parse_public_addresses(texts: Sequence[str], hosts: Sequence[SshDestination]) -> dict[SshDestination, list[str]]:
+    """Return the addresses that each `HOST=IP` gives to a host. Raises InvalidRequestError."""
+    by_host: dict[SshDestination, list[str]] = {}
+    for text in texts:
+        name, _, written = text.rpartition("=")
+        if not name or (address := host_address(written)) is None:
+            raise InvalidRequestError(
+                f"invalid --public-address {text!r}: expected HOST=IP, with an address at which clients reach that host"
+            )
+        named = [host for host in hosts if name in {host.host, str(host), str(host).rpartition("@")[2]}]
+        if len(named) != 1:
+            raise InvalidRequestError(
+                f"invalid --public-address {text!r}: HOST must be exactly one of {', '.join(map(str, hosts))}"
+            )
+        if address not in by_host.setdefault(named[0], []):
+            by_host[named[0]].append(address)
+    return by_host
 
 
 def candidate_addresses(

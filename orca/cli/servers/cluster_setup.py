@@ -1,7 +1,7 @@
 """Turn hosts into the nodes of one cluster: the steps that `orca init` and `orca nodes add` share."""
 
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from orca.cli.console import Console
@@ -9,11 +9,11 @@ from orca.cli.node_options import apply_node_options, parse_node_arguments
 from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_addresses
 from orca.cli.servers.cluster_restore import ClusterRestore
 from orca.cli.servers.connection import Connection, HostStepError
-from orca.cli.servers.hosts import ask_node, on_each, read_state, take_over
+from orca.cli.servers.hosts import ask_node, install_packages, on_each, read_state, take_over
 from orca.cli.servers.join_plan import check_not_removed, node_names
 from orca.cli.servers.node_settings import Settings, config_of, inherited, merged, parse_settings, render_settings
 from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports
-from orca.cli.servers.prerequisites import packages_to_install
+from orca.cli.servers.prerequisites import buildkit_hint, packages_to_install
 from orca.cli.servers.release_archive import pack_release
 from orca.cli.servers.remote import daemon, enrollment, ports, releases
 from orca.cli.servers.remote.daemon import NodeState
@@ -34,7 +34,7 @@ class ClusterSetup:
     """Plans and performs the setup of the `named` hosts. Methods raise OrcaError.
 
     `hosts` also has other members, to test the ports with. The first of them is a member or creates the cluster.
-    `changes` are settings for the named hosts; a new node takes its others from the first host.
+    `changes` has the settings for each named host by label; a new node takes its others from the first host.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class ClusterSetup:
         hosts: Sequence[Connection],
         named: Collection[Connection],
         states: dict[str, NodeState],
-        changes: Settings,
+        changes: Mapping[str, Settings],
         restore: ClusterRestore | None = None,
     ) -> None:
         self._console, self._hosts, self._states = console, hosts, states
@@ -102,7 +102,7 @@ class ClusterSetup:
 
     def perform(self, advertised: Advertised, remember: Callable[[Connection, NodeState], None]) -> None:
         """Make the changes. `remember` receives each named host as soon as its node runs."""
-        on_each(self._new, self._install_packages)
+        on_each(self._new, lambda host: install_packages(self._console, host, self._packages[host]))
         take_over(self._hosts, self._states)
         on_each(self._new, self._check_ports_are_free)
         addresses = self._check_ports(advertised)
@@ -119,6 +119,8 @@ class ClusterSetup:
                 host.call(enrollment.reconfigure, render_settings(self._settings[host]))
             self._states[host.label] = host.call(enrollment.finish)
             remember(host, self._states[host.label])
+            if self._configs[host].docker and (hint := buildkit_hint(host.survey)):
+                self._console.note(f"{host.label}: {hint}", "yellow")
         self._console.note("waiting until the nodes are ready")
         ends_at = time.monotonic() + _MEMBERS_S
         while problem := next(filter(None, map(self._why_not_ready, self._named)), ""):
@@ -130,12 +132,12 @@ class ClusterSetup:
         state = self._states[host.label]
         return parse_settings(state.config.encode(), f"{host.label}:{state.config_file}")
 
-    def _wanted_settings(self, host: Connection, changes: Settings) -> Settings:
+    def _wanted_settings(self, host: Connection, changes: Mapping[str, Settings]) -> Settings:
         if host not in self._named:
             return self._present_settings(host)
         base = inherited(self._present_settings(self._first)) if host in self._new else {}
         access = {"api": {"admin_group": _ADMIN_GROUP}} if host.needs_password else {}
-        return merged(access, base, self._present_settings(host), changes)
+        return merged(access, base, self._present_settings(host), changes[host.label])
 
     def _config(self, host: Connection) -> NodeConfig:
         values = parse_node_arguments(self._states[host.label].arguments)
@@ -144,11 +146,6 @@ class ClusterSetup:
 
     def _is_reconfigured(self, host: Connection) -> bool:
         return host not in self._new and self._settings[host] != self._present_settings(host)
-
-    def _install_packages(self, host: Connection) -> None:
-        if packages := self._packages[host]:
-            self._console.note(f"{host.label}: installing {', '.join(packages)}")
-            host.install_packages(packages)
 
     def _check_ports_are_free(self, host: Connection) -> None:
         if not self._states[host.label].has_data:  # the tunnel of a stopped node stays up

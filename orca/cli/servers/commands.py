@@ -1,27 +1,44 @@
-"""The bodies of `orca init`, `orca nodes add` and `orca upgrade`: from arguments and contexts to hosts, and back."""
+"""The bodies of the commands that work over SSH: from arguments and contexts to hosts, and back."""
 
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from orca.cli.console import Console
 from orca.cli.parser_and_dispatch import Session, run_without_loop
-from orca.cli.servers.addresses import parse_advertised
+from orca.cli.servers.addresses import parse_advertised, parse_public_addresses
 from orca.cli.servers.cluster_restore import ClusterRestore
 from orca.cli.servers.cluster_setup import ClusterSetup
 from orca.cli.servers.connection import Connection
-from orca.cli.servers.hosts import confirm, connect_all, on_each, read_state
+from orca.cli.servers.hosts import ask_node, confirm, connect_all, on_each, read_state
 from orca.cli.servers.join_plan import check_can_join, choose_first_host
-from orca.cli.servers.node_settings import Settings, check_shared, parse_settings
+from orca.cli.servers.node_settings import Settings, check_shared, merged, parse_settings
 from orca.cli.servers.release_archive import pack_release
 from orca.cli.servers.remote.daemon import DATA_DIR, NodeState
+from orca.cli.servers.rolling_reboot import RollingReboot
 from orca.cli.servers.rolling_upgrade import upgrade_cluster
-from orca.cli.servers.upgrade_plan import DOWN_HINT
+from orca.cli.servers.upgrade_plan import DOWN_HINT, check_members
 from orca.client.contexts import Contexts, ContextStore, SavedContext, SavedNode, check_context_name
 from orca.client.node_discovery import SOCKET_NAME
 from orca.client.ssh import SshDestination, parse_destination
-from orca.errors import ConflictError, ForbiddenError, InvalidConfigError, InvalidRequestError, NodeUnreachableError
+from orca.errors import (
+    ConflictError,
+    ForbiddenError,
+    InvalidConfigError,
+    InvalidRequestError,
+    NodeUnreachableError,
+    NotFoundError,
+)
+from orca.model.quorum_view import QuorumReply
+
+
+class AddressOptions(NamedTuple):
+    """The values of `--advertise` and `--public-address`."""
+
+    advertise: Sequence[str]
+    public: Sequence[str]
 
 
 def read_settings(config_file: str | None) -> Settings:
@@ -41,7 +58,7 @@ def init_cluster(
     texts: Sequence[str],
     name: str,
     changes: Settings,
-    advertise: Sequence[str],
+    addresses: AddressOptions,
     *,
     is_confirmed: bool,
     restore: ClusterRestore | None = None,
@@ -49,7 +66,8 @@ def init_cluster(
     """Create or restore a cluster, or finish doing so, and save it as the context `name`."""
     check_context_name(name)
     destinations = [parse_destination(text) for text in texts]
-    advertised = parse_advertised(advertise, [one.host for one in destinations])
+    advertised = parse_advertised(addresses.advertise, [one.host for one in destinations])
+    parse_public_addresses(addresses.public, list(dict.fromkeys(destinations)))  # fail before the first connection
     store = ContextStore(console.environ)
     existing = store.load().contexts.get(name)
 
@@ -79,9 +97,8 @@ def init_cluster(
                 hint="extend that cluster with `orca nodes add`, choose another name with --context NAME, or run "
                 f"`orca context rm {name}`",
             )
-        setup = ClusterSetup(
-            console, sorted(hosts, key=lambda host: host.label != first), hosts, states, changes, restore
-        )
+        ordered = sorted(hosts, key=lambda host: host.label != first)
+        setup = ClusterSetup(console, ordered, hosts, states, _changes_by_host(hosts, changes, addresses), restore)
         if plan := setup.plan():
             plan += (
                 [f"point the context {name} at these hosts instead of {existing.node}"] if restore and existing else []
@@ -99,12 +116,13 @@ def init_cluster(
 
 
 def add_nodes(
-    session: Session, texts: Sequence[str], changes: Settings, advertise: Sequence[str], *, is_confirmed: bool
+    session: Session, texts: Sequence[str], changes: Settings, addresses: AddressOptions, *, is_confirmed: bool
 ) -> None:
     """Add hosts to the selected cluster."""
     console, store = session.console, ContextStore(session.console.environ)
     destinations = [parse_destination(text) for text in texts]
-    advertised = parse_advertised(advertise, [one.host for one in destinations])
+    advertised = parse_advertised(addresses.advertise, [one.host for one in destinations])
+    parse_public_addresses(addresses.public, list(dict.fromkeys(destinations)))  # fail before the first connection
     cluster, members = ssh_members(
         session, "save one by running `orca init USER@HOST...` with the cluster's present hosts"
     )
@@ -126,7 +144,7 @@ def add_nodes(
         hosts.sort(key=lambda host: (not states[host.label].is_running, host in named))
         if not states[hosts[0].label].is_running:
             raise NodeUnreachableError("cannot log in as root on any running member of the cluster")
-        setup = ClusterSetup(console, hosts, named, states, changes)
+        setup = ClusterSetup(console, hosts, named, states, _changes_by_host(named, changes, addresses))
         if plan := setup.plan():
             confirm(console, plan, is_confirmed=is_confirmed)
         setup.perform(advertised, lambda host, state: store.remember_node(session.context, _saved_node(host, state)))
@@ -154,6 +172,47 @@ def upgrade_nodes(session: Session, texts: Sequence[str], timeout_s: float, *, i
         console.line(f"every node {'now' if upgraded else 'already'} runs Orca {release.name}", "green")
 
 
+def reboot_nodes(
+    session: Session, words: Sequence[str], timeout_s: float, *, is_forced: bool, is_confirmed: bool
+) -> None:
+    """Reboot the hosts that are named by node or as `USER@HOST`, or else all of the selected cluster."""
+    console, cluster = session.console, ""
+    names = [word for word in words if "@" not in word and not word.startswith("ssh://")]
+    destinations = [parse_destination(word) for word in words if word not in names]
+    if names or not words:
+        cluster, members = ssh_members(session, "name the hosts: orca nodes reboot USER@HOST...")
+        destinations += [_destination_of(session, name) for name in names] if words else members
+    with ExitStack() as stack:
+        try:
+            hosts = connect_all(stack, console, destinations)
+        except NodeUnreachableError as error:
+            error.hint = f"no host was rebooted; {DOWN_HINT}"
+            raise
+        states = on_each(hosts, read_state)
+        if cluster:
+            check_can_join({label: state for label, state in states.items() if state.cluster}, cluster)
+        reboot = RollingReboot(console, hosts, states, timeout_s, is_forced=is_forced)
+        if not words:
+            check_members(states, ask_node(hosts[0], "/v1/quorum", QuorumReply), "orca nodes reboot")
+        rebooted = reboot.run(is_confirmed=is_confirmed)
+    if console.as_json:
+        console.data({"rebooted": rebooted})
+    else:
+        console.line(f"rebooted {', '.join(rebooted)}", "green")
+
+
+def _destination_of(session: Session, name: str) -> SshDestination:
+    saved = ContextStore(session.console.environ).load().contexts[session.context].nodes
+    reachable = [node for node in saved if node.address.startswith("ssh://")]
+    for node in reachable:
+        if name in {node.name, node.id}:
+            return parse_destination(urlsplit(node.address).netloc)
+    raise NotFoundError(
+        f"no SSH address is known for a node {name!r}",
+        hint=f"name one of {', '.join(node.name for node in reachable) or 'the nodes'}, or a host as USER@HOST",
+    )
+
+
 def ssh_members(session: Session, hint: str) -> tuple[str, list[SshDestination]]:
     """Return the ID of the selected cluster and the SSH destinations of its nodes."""
     if not (session.context and (session.node or "").startswith("ssh://")):
@@ -162,6 +221,12 @@ def ssh_members(session: Session, hint: str) -> tuple[str, list[SshDestination]]
     saved = ContextStore(session.console.environ).load().contexts[session.context]
     addresses = [one.address for one in saved.nodes] or [saved.node]
     return cluster, [parse_destination(urlsplit(one).netloc) for one in addresses if one.startswith("ssh://")]
+
+
+def _changes_by_host(hosts: Sequence[Connection], shared: Settings, addresses: AddressOptions) -> dict[str, Settings]:
+    public = parse_public_addresses(addresses.public, [host.destination for host in hosts])
+    own = {destination: {"public": {"addresses": listed}} for destination, listed in public.items()}
+    return {host.label: merged(shared, own.get(host.destination, {})) for host in hosts}
 
 
 def _saved_node(host: Connection, state: NodeState) -> SavedNode:

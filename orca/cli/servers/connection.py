@@ -7,6 +7,7 @@ and the user's login shell never parses them.
 import base64
 import getpass
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -45,6 +46,8 @@ module.serve()
 _SSH_OPTIONS: Final = ("ServerAliveInterval=15", "ServerAliveCountMax=4")
 """A small server may be slow to respond while it installs packages."""
 _PASSWORD_TRIES: Final = 3
+_PASSWORD_NEEDED: Final = re.compile(r"password|interactive authentication")
+"""In the responses of the original sudo and of sudo-rs."""
 
 
 class HostStepError(OrcaError):
@@ -60,13 +63,17 @@ class Connection:
         self.destination = destination
         self.label = str(destination)
         self.survey = Survey()
-        self.user = ""
         self.needs_password = False
         self.ssh_address = ""
         """The host's own address at which the connection arrived."""
+        self._password: str | None = None
+        self._open()
+
+    def _open(self) -> None:
+        self.user = ""
         self._is_in_python = False
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - until `close`
-        command = ssh_argv(destination, f"sh -c '{_SHELL}'", options=_SSH_OPTIONS, connect_timeout_s=30)
+        command = ssh_argv(self.destination, f"sh -c '{_SHELL}'", options=_SSH_OPTIONS, connect_timeout_s=30)
         try:
             self._ssh = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors)  # noqa: S603
         except OSError as error:
@@ -82,11 +89,20 @@ class Connection:
         self._send_script(_ENVIRONMENT)
         self._take_survey()
 
+    def reconnect(self) -> None:
+        """Open a new connection and log in again, with the same password for sudo."""
+        self.close()
+        self._open()
+        self.log_in()
+
     def install_packages(self, packages: tuple[str, ...]) -> None:
         """Install system packages."""
         code, output = self._run(f"set -- {shlex.join(packages)}\n{_source('install_packages.sh')}")
         if code:
-            raise HostStepError(f"{self.label}: cannot install {', '.join(packages)}: {last_lines(output)}")
+            raise HostStepError(
+                f"{self.label}: cannot install {', '.join(packages)}: {last_lines(output)}",
+                hint="fix apt on that host, or install them by hand; then repeat the command",
+            )
         self._take_survey()
 
     def call(self, function: Callable[P, T], *arguments: P.args, **keywords: P.kwargs) -> T:
@@ -117,7 +133,7 @@ class Connection:
 
     def _become_root(self) -> None:
         code, output = self._run("LC_ALL=C sudo -k -n sh -c true")
-        self.needs_password = bool(code) and "password" in output
+        self.needs_password = bool(code) and _PASSWORD_NEEDED.search(output) is not None
         if code and not (self.needs_password and sys.stdin.isatty()):
             raise ForbiddenError(
                 f"{self.label}: cannot become root: {last_lines(output)}",
@@ -131,11 +147,14 @@ class Connection:
 
     def _ask_password(self) -> str:
         for _ in range(_PASSWORD_TRIES):
-            password = getpass.getpass(f"sudo password for {self.label}: ")
+            password = self._password or getpass.getpass(f"sudo password for {self.label}: ")
             # printf is built into the shell.
             code, output = self._run(f"printf '%s\\n' {shlex.quote(password)} | sudo -k -S -p '' sh -c true")
             if not code:
+                self._password = password
                 return password
+            if self._password:
+                break  # it has worked before, so the host may be shutting down
         raise ForbiddenError(f"{self.label}: cannot become root: {last_lines(output)}")
 
     def _run(self, script: str) -> tuple[int, str]:

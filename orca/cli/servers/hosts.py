@@ -1,6 +1,7 @@
 """Connect to several hosts, confirm a plan, and run a step on all of them."""
 
 import sys
+import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -18,6 +19,7 @@ from orca.errors import ConflictError, InvalidRequestError
 
 T = TypeVar("T")
 _PARALLEL_MAX: Final = 16
+_POLL_S: Final = 0.5
 
 
 def connect_all(stack: ExitStack, console: Console, destinations: Iterable[SshDestination]) -> list[Connection]:
@@ -57,6 +59,24 @@ def take_over(hosts: Sequence[Connection], planned: dict[str, NodeState]) -> Non
 def ask_node(host: Connection, path: str, reply: type[T]) -> T:
     """Read from the API of the host's node."""
     return msgspec.convert(host.call(daemon.call_api, path), reply)
+
+
+def install_packages(console: Console, host: Connection, packages: tuple[str, ...]) -> None:
+    """Install system packages, if there are any. Call this before `take_over`, whose lock it would release."""
+    if packages:
+        console.note(f"{host.label}: installing {', '.join(packages)}")
+        host.install_packages(packages)
+
+
+def wait_out(console: Console, find_problem: Callable[[], str], timeout_s: float) -> str:
+    """Wait until there is no problem, and show each new one. Return the one that outlasts the timeout, if any."""
+    ends_at, shown = time.monotonic() + timeout_s, set()
+    while (problem := find_problem()) and time.monotonic() <= ends_at:
+        if problem not in shown:
+            shown.add(problem)
+            console.note(f"waiting: {clean(problem)}")
+        time.sleep(_POLL_S)
+    return problem
 
 
 def confirm(console: Console, plan: Sequence[str], *, is_confirmed: bool) -> None:

@@ -26,7 +26,10 @@ def check_shared(settings: Settings, filename: str) -> None:
     for key in _HOST_KEYS:
         table, name = _find(settings, key)
         if name in table:
-            raise InvalidConfigError(f"{filename}: {key} is chosen for each host", hint="remove it from the file")
+            instead = ", and pass --public-address HOST=IP" if key == "public.addresses" else ""
+            raise InvalidConfigError(
+                f"{filename}: {key} is chosen for each host", hint=f"remove it from the file{instead}"
+            )
 
 
 def inherited(settings: Settings) -> Settings:

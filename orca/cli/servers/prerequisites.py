@@ -8,6 +8,7 @@ _DOCKER_PACKAGES: Final = {
     "debian 12": ("docker.io", "apparmor", "ca-certificates"),
     "debian 13": ("docker.io", "docker-cli", "docker-buildx", "apparmor", "ca-certificates"),
     "ubuntu 24.04": ("docker.io", "docker-buildx", "apparmor", "ca-certificates"),
+    "ubuntu 26.04": ("docker.io", "docker-buildx", "apparmor", "ca-certificates"),
 }
 """Its keys are the supported systems."""
 _PACKAGES: Final = {
@@ -27,20 +28,27 @@ _DESCRIPTIONS: Final = {
     "wg": "wireguard-tools",
     "wireguard": "the WireGuard kernel module or wireguard-go",
 }
+_BUILDX_URL: Final = "https://github.com/docker/buildx/releases/download/v0.29.1/buildx-v0.29.1.linux-"
+"""This version works with Debian 12's Docker 20.10. Docker's own package would need its repository, and
+recommends a CLI that replaces Debian's."""
+_BUILDX_PATH: Final = "/usr/local/lib/docker/cli-plugins/docker-buildx"
 
 
 class Survey(NamedTuple):
     """The output of `survey.sh`.
 
-    `instance` differs between any two running hosts. `missing` lists prerequisites, and `unfinished` the packages of an
-    interrupted installation, both separated by spaces.
+    `instance` differs between any two running hosts, and `boot` between two boots of one. `missing` lists
+    prerequisites, and `unfinished` the packages of an interrupted installation, both separated by spaces. `buildx` is
+    empty without that Docker plugin.
     """
 
     system: str = ""
     hostname: str = ""
     machine_id: str = ""
     instance: str = ""
+    boot: str = ""
     python: str = ""
+    buildx: str = ""
     missing: str = ""
     unfinished: str = ""
 
@@ -68,9 +76,21 @@ def packages_to_install(host: str, survey: Survey, *, needs_docker: bool) -> tup
     if missing and survey.system not in _DOCKER_PACKAGES:
         raise InvalidRequestError(
             f"{host} runs {survey.system} and lacks: {'; '.join(_DESCRIPTIONS.get(one, one) for one in missing)}",
-            hint="install these and try again; Orca installs packages only on Debian 12 and 13 and Ubuntu 24.04",
+            hint="install these and try again; Orca installs packages only on Debian 12 and 13, and on Ubuntu 24.04 "
+            "and 26.04",
         )
     packages = survey.unfinished.split()
     for one in missing:
         packages += _DOCKER_PACKAGES[survey.system] if one == "docker" else _PACKAGES[one]
     return tuple(dict.fromkeys(packages))
+
+
+def buildkit_hint(survey: Survey) -> str:
+    """Return how to get BuildKit on a host whose system has no package for it; empty for any other host."""
+    if survey.buildx or survey.system != "debian 12":
+        return ""
+    return (
+        "Debian 12 has no buildx package, so builds use Docker's classic builder. For BuildKit, run there as root: "
+        f"curl -fL --create-dirs -o {_BUILDX_PATH} {_BUILDX_URL}$(dpkg --print-architecture) "
+        f"&& chmod +x {_BUILDX_PATH}"
+    )

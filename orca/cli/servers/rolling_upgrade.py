@@ -1,22 +1,20 @@
 """Move every node to the client's release, one at a time."""
 
-import time
 from collections.abc import Sequence
-from typing import Final
 
 from orca.cli.console import Console
 from orca.cli.servers.connection import Connection, HostStepError
-from orca.cli.servers.hosts import ask_node, confirm, on_each, read_state, take_over
+from orca.cli.servers.hosts import ask_node, confirm, install_packages, on_each, read_state, take_over, wait_out
+from orca.cli.servers.prerequisites import packages_to_install
 from orca.cli.servers.release_archive import Release
 from orca.cli.servers.remote import trial
 from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk, service_regression
-from orca.errors import ConflictError, NotAvailableError
+from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN, SYSTEM_UNIT_DROP_IN
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.core_api_view import StatusReply
 from orca.model.node import NodeAvailability
 from orca.model.quorum_view import QuorumReply
 from orca.version import VERSION
-
-_POLL_S: Final = 0.5
 
 
 def upgrade_cluster(
@@ -29,15 +27,21 @@ def upgrade_cluster(
     check_members(states, quorum)
     outdated = [host for host in hosts if states[host.label].release != release.name]
     outdated.sort(key=lambda host: states[host.label].node == quorum.leader)  # for only one election
-    if not outdated:
+    packages = _missing_packages(console, hosts)
+    if not (outdated or packages):
         return []
-    plan = [f"Upgrade to Orca {release.name}, in this order; containers keep running:"]
+    plan = [f"Install {', '.join(names)} on {host.label}." for host, names in packages.items()]
+    if outdated:
+        plan.append(f"Upgrade to Orca {release.name}, in this order; containers keep running:")
     for host in outdated:
         state = states[host.label]
         plan.append(f"  {state.name} ({host.label}), from {state.release or state.version}")
-    if quorum.wanted < 3:
+    if outdated and quorum.wanted < 3:
         plan.append("The cluster has one voter, so it accepts no changes while that node restarts.")
     confirm(console, plan, is_confirmed=is_confirmed)
+    on_each(list(packages), lambda host: install_packages(console, host, packages[host]))
+    if not outdated:
+        return []
     take_over(hosts, states)
 
     def stage(host: Connection) -> int:
@@ -54,10 +58,21 @@ def upgrade_cluster(
     _wait_until_healthy(console, hosts, before, timeout_s)
     for host in outdated:
         console.note(f"{host.label}: restarting the node")
-        host.call(trial.switch, release.name, timeout_s)
+        host.call(trial.switch, release.name, timeout_s, DROP_IN_NAME, SYSTEM_UNIT_DROP_IN, SYSTEM_SLICE_DROP_IN)
         _wait_until_healthy(console, hosts, before, timeout_s)
         console.note(f"{host.label}: upgraded")
     return [states[host.label].name for host in outdated]
+
+
+def _missing_packages(console: Console, hosts: Sequence[Connection]) -> dict[Connection, tuple[str, ...]]:
+    """Return what this release needs on each host. A running node has the engine that it wants, or none."""
+    missing = {}
+    for host in hosts:
+        try:
+            missing[host] = packages_to_install(host.label, host.survey, needs_docker=False)
+        except InvalidRequestError as error:
+            console.note(f"warning: {error.message}; install these by hand", "yellow")
+    return {host: names for host, names in missing.items() if names}
 
 
 def _wait_until_healthy(console: Console, hosts: Sequence[Connection], before: StatusReply, timeout_s: float) -> None:
@@ -68,13 +83,8 @@ def _wait_until_healthy(console: Console, hosts: Sequence[Connection], before: S
         except HostStepError as error:
             return error.message
 
-    ends_at, shown = time.monotonic() + timeout_s, ""
-    while problem := next(filter(None, on_each(hosts, problem_on).values()), ""):
-        if time.monotonic() > ends_at:
-            raise NotAvailableError(
-                f"stopped the upgrade: {problem}",
-                hint="see `orca doctor`, then repeat the command; nodes of both releases work together meanwhile",
-            )
-        if problem != shown:
-            console.note(f"waiting: {(shown := problem)}")
-        time.sleep(_POLL_S)
+    if problem := wait_out(console, lambda: next(filter(None, on_each(hosts, problem_on).values()), ""), timeout_s):
+        raise NotAvailableError(
+            f"stopped the upgrade: {problem}",
+            hint="see `orca doctor`, then repeat the command; nodes of both releases work together meanwhile",
+        )

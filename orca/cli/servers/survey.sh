@@ -7,6 +7,9 @@ echo "hostname=$(uname -n)"
 echo "machine_id=$(cat /etc/machine-id 2>/dev/null)"
 # Cloned machines share a machine ID, and containers a boot ID.
 echo "instance=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
+# A container reboots without a new boot ID, but its first process has a new start time.
+echo "boot=$(cat /proc/sys/kernel/random/boot_id) $(sed 's/.*) //' /proc/1/stat | cut -d ' ' -f 20)"
+echo "buildx=$(docker buildx version 2>/dev/null | grep buildx)"
 
 python=''
 for one in python3 python3.14 python3.13 python3.12 python3.11 /opt/orca/.venv/bin/python; do

@@ -24,7 +24,7 @@ def check_hosts(states: Mapping[str, NodeState], version: str) -> None:
             raise NotAvailableError(f"no node is running on {host}", hint=DOWN_HINT)
         if state.cluster != states[first].cluster:
             raise ConflictError(f"{first} and {host} belong to different clusters", hint="upgrade one at a time")
-        if _numbers(state.version) > _numbers(version):
+        if version_numbers(state.version) > version_numbers(version):
             raise ConflictError(
                 f"cannot downgrade {host} from Orca {state.version} to {version}",
                 hint=f"install Orca {state.version} or later on this machine",
@@ -36,16 +36,16 @@ def check_hosts(states: Mapping[str, NodeState], version: str) -> None:
             )
 
 
-def check_members(states: Mapping[str, NodeState], quorum: QuorumReply) -> None:
-    """Raise OrcaError unless every member is on one of the hosts."""
+def check_members(states: Mapping[str, NodeState], quorum: QuorumReply, command: str = "orca upgrade") -> None:
+    """Raise OrcaError unless every member is on one of the hosts that `command` has reached."""
     reached = {state.node for state in states.values()}
     absent = [one for one in quorum.members if one.id not in reached]
     if down := [one.name for one in absent if one.state is not MemberState.ALIVE]:
-        raise NotAvailableError(f"cannot upgrade while a node is down: {', '.join(down)}", hint=DOWN_HINT)
+        raise NotAvailableError(f"cannot run `{command}` while a node is down: {', '.join(down)}", hint=DOWN_HINT)
     if absent:
         raise InvalidRequestError(
             f"no SSH address is known for {', '.join(one.name for one in absent)}",
-            hint="name the host of every node: orca upgrade USER@HOST...",
+            hint=f"name the host of every node: {command} USER@HOST...",
         )
 
 
@@ -73,5 +73,6 @@ def service_regression(before: StatusReply, now: StatusReply) -> str:
     return ""
 
 
-def _numbers(version: str) -> list[int]:
+def version_numbers(version: str) -> list[int]:
+    """Return a version in a form that can be compared."""
     return [int(number) for number in re.findall(r"\d+", version)[:3]]

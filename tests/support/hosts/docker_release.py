@@ -12,7 +12,7 @@ from tests.support.debian import apt_mirror
 from tests.support.paths import CACHE
 
 SUITE = "forky"
-PACKAGES = ("docker.io", "docker-cli", "docker-buildx", "containerd", "runc", "tini", "ufw")
+PACKAGES = ("docker.io", "docker-cli", "docker-buildx", "containerd", "runc", "tini", "ufw", "sudo-rs")
 LIBRARIES = ("libc6", "libseccomp2", "libsystemd0", "libcap2", "libgcc-s1")
 PROGRAMS = ("usr/*bin/docker*", "usr/*bin/containerd*", "usr/*bin/runc", "usr/libexec/docker/**/docker-*")
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
@@ -66,6 +66,7 @@ def _link_programs(directory):
     loader = next(libraries.glob("ld-linux*"))
     found = {path.name: path.resolve() for pattern in PROGRAMS for path in root.glob(pattern)}
     found["docker-init"] = root / "usr/bin/tini-static"
+    found["sudo-rs"] = root / "usr/lib/cargo/bin/sudo"
     for program in {path for path in found.values() if path.is_relative_to(root) and path.is_file()}:
         if subprocess.run(["patchelf", "--print-interpreter", program], capture_output=True, check=False).stdout:
             # Two calls: patchelf damages some Go programs when it changes both at once.

@@ -44,6 +44,7 @@ FILES = {
     "/etc/ssh/sshd_config": "HostKey /etc/ssh/key\nAuthorizedKeysFile /etc/ssh/key.pub\nPasswordAuthentication no\n",
     "/etc/systemd/system/ssh.service": "[Service]\nType=notify\nRuntimeDirectory=sshd\nExecStart=/usr/sbin/sshd -D\n",
 }
+APT_GET = '#!/bin/sh\ncase "$* " in install*" {package} "*) umount /usr/bin/{package} /bin/{package} ;; esac\n'
 DOCKER_UNIT = "[Service]\nType=notify\nTimeoutStartSec=0\nDelegate=yes\nKillMode=process\nExecStart={}\n"
 
 
@@ -107,6 +108,22 @@ class Server(Host):
         self.path("/root/.docker/cli-plugins").mkdir(parents=True)
         self.path("/root/.docker/cli-plugins/docker-buildx").symlink_to("/usr/local/bin/docker-buildx")
 
+    def use_sudo_rs(self):
+        """Put sudo-rs before the original on the PATH, as Ubuntu 26.04 does."""
+        shutil.copy(self.engine.directory / "bin/sudo-rs", self.path("/var/local/bin/sudo"))
+        self.path("/var/local/bin/sudo").chmod(0o4755)
+
+    @contextlib.contextmanager
+    def lacking(self, package):
+        """Hide the program of that name until `apt-get install` names it. The real /usr is shared and read-only."""
+        self.write("/var/local/bin/apt-get", APT_GET.format(package=package))
+        self.path("/var/local/bin/apt-get").chmod(0o755)
+        self.path("/var/cache").mkdir(exist_ok=True)
+        for directory in ("/usr/bin", "/bin"):  # separate mounts here
+            self.run("mount", "--bind", "/dev/null", f"{directory}/{package}").good()
+        yield
+        self.path("/var/local/bin/apt-get").unlink()
+
     def _boot_script(self):
         root, bind = self.path("/"), self._mount
 
@@ -126,6 +143,7 @@ class Server(Host):
                 if Path(one).is_dir()
             ),
             bind("bind", self.path("/var/local"), "/usr/local"),
+            ("mount", "-o", "remount,bind,suid", root / "usr/local"),
             bind("bind,ro", server_wheels(), "/srv/wheels"),
             bind("bind", self.directory),
             *(("mknod", "-m", "666", root / "dev" / name, "c", *numbers) for name, numbers in DEVICES.items()),
@@ -167,6 +185,16 @@ class Server(Host):
         wait_for(lambda: self.run("systemctl", "is-active", "multi-user.target").code == 0, f"{self.name} has booted")
         assert engine_answers.__wrapped__(self.directory / "docker.sock"), self.run("journalctl", "-n", "40")
         ensure_image(host=self.docker_url)
+
+    @property
+    def has_halted(self):
+        """Whether systemd has finished a shutdown or a reboot. Either ends its namespace, until the next `boot`."""
+        return self._shell.poll() is not None
+
+    def shut_down(self):
+        self.run("systemctl", "--no-block", "poweroff")
+        wait_for(lambda: self.has_halted, f"{self.name} shuts down")
+        self.cut_power()
 
     def cut_power(self):
         super().cut_power()

@@ -4,5 +4,5 @@ The client sends the source of these modules with each connection. They therefor
 Orca or none, and may import only the standard library and names from each other.
 """
 
-MODULES = ("programs", "daemon", "releases", "ports", "enrollment", "trial", "models", "session")
+MODULES = ("programs", "daemon", "releases", "ports", "enrollment", "trial", "models", "power", "session")
 """Each imports only from earlier ones."""

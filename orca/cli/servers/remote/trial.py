@@ -12,12 +12,12 @@ import os
 import re
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from orca.cli.servers.remote.daemon import TRIAL_FILE, Daemon, call_api, running_daemon
+from orca.cli.servers.remote.daemon import TRIAL_FILE, UNIT_FILE, Daemon, call_api, running_daemon
 from orca.cli.servers.remote.programs import RUN_DIR, StepError, last_lines, run, systemctl, unit_property, write_file
 from orca.cli.servers.remote.releases import install, link_programs, python_of, remove_unused, site_packages
 
@@ -26,6 +26,7 @@ _HEALTHY_S: Final = 3.0
 _STATE_AGE_MS_MAX: Final = 5000
 _RECOVERY_S: Final = 120.0
 _PRINT_SCHEMA: Final = "from consensus.state.commands.base import SCHEMA; print(SCHEMA)"
+_MARKER: Final = "# Written by `orca system install`."
 _PROGRAM: Final = re.compile(r"^(\s*ExecStart\s*=\s*[-:+!]*)(?:\S*python[\d.]* -m orca|\S*orca)(?=\s)", re.MULTILINE)
 _HANDOVER_FILE: Final = RUN_DIR / "handover.py"
 _HOOK: Final = "import os; os.getpid() == {pid} and os.path.exists({path!r}) and exec(open({path!r}).read(), {{}})\n"
@@ -67,11 +68,17 @@ def stage(release: str, archive: str) -> int:
     return present
 
 
-def switch(release: str, timeout_s: float) -> None:
-    """Move the node to a staged release. Raises StepError after putting the previous one back."""
+def switch(release: str, timeout_s: float, drop_in_name: str, unit_drop_in: str, slice_drop_in: str) -> None:
+    """Move the node to a staged release. Raises StepError after putting the previous one back.
+
+    `unit_drop_in` has the settings that the release needs in a unit that Orca did not write.
+    """
     daemon, before = running_daemon(), call_api("/v1/node")
     unit, since = daemon.unit(), f"--since=@{time.time():.6f}"
-    files = _unit_files(unit, release)
+    files, units = _unit_files(unit, release), UNIT_FILE.parent
+    drop_ins = {units / "system.slice.d" / drop_in_name: slice_drop_in}
+    if not any(_MARKER in text for text in files.values()):
+        drop_ins[units / f"{unit}.d" / drop_in_name] = without_settings_of(files.values(), unit_drop_in)
     with _trial(daemon, unit, release):
         os.kill(daemon.pid, signal.SIGUSR2)
         try:
@@ -79,6 +86,8 @@ def switch(release: str, timeout_s: float) -> None:
             if running_daemon().python != python_of(release):
                 raise StepError("the node reloaded its previous release")
             link_programs(release)
+            for path, text in drop_ins.items():
+                write_file(path, text)
             for path, text in files.items():
                 write_file(path, text, path.stat().st_mode & 0o777)
         except (StepError, OSError) as error:
@@ -99,7 +108,7 @@ def _unit_files(unit: str, release: str) -> dict[Path, str]:
     fragment = Path(unit_property(unit, "FragmentPath"))
     for path in (fragment, *map(Path, unit_property(unit, "DropInPaths").split())):
         text = path.read_text("utf-8")
-        if path == fragment and "# Written by `orca system install`." in text:
+        if path == fragment and _MARKER in text:
             command = (python.with_name("orca"), "system", "install", "--print", "--unit", unit)
             files[path] = run("use the node's configuration with the new release", *command)
         elif _PROGRAM.search(text):
@@ -107,6 +116,13 @@ def _unit_files(unit: str, release: str) -> dict[Path, str]:
         elif re.search(r"^\s*ExecStart\s*=", text, re.MULTILINE):
             raise StepError(f"ExecStart= in {path} does not run Orca directly", "change that, or upgrade by hand")
     return files
+
+
+def without_settings_of(unit_texts: Iterable[str], drop_in: str) -> str:
+    """Return a drop-in without the lines that would override the unit's own. `After=` only adds to them."""
+    taken = {line.partition("=")[0].strip() for text in unit_texts for line in text.splitlines() if "=" in line}
+    taken.discard("After")
+    return "".join(line for line in drop_in.splitlines(keepends=True) if line.partition("=")[0] not in taken)
 
 
 @contextmanager

@@ -1,13 +1,20 @@
 """Whether a stopping daemon hands over, to whom, and for how long it waits."""
 
+from functools import partial
+from types import SimpleNamespace
+
 import pytest
+import trio
 from msgspec.structs import replace
+from trio.testing import MockClock
 
 from consensus.raft import PeerProgress
 from consensus.state.cluster import ClusterState
 from consensus.state.postgres_records import GroupPhase, PostgresGroup
 from consensus.state.records import NodeRecord
+from node.agent.handover.driver import HANDOVER_S, Handover
 from node.agent.handover.policy import DatabaseStep, database_step, next_leader, staying_nodes
+from orca.errors import NotLeaderError
 from orca.model.ingress_facts import IngressFacts
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.postgres import PostgresReport, PostgresRole
@@ -109,3 +116,30 @@ def test_nodes_that_are_stopping_too_do_not_stay():
     facts = NodeFacts(id="a", name="a", version="", architecture="", cpu_milli=0, memory_bytes=0)
     alive = {"a": facts, "b": facts, "c": replace(facts, ingress=IngressFacts(is_stopping=True))}
     assert staying_nodes("a", alive) == {"b"}
+
+
+def handover_seconds(withdrawal_s, *, has_quorum):
+    """Return the virtual time that the handover of a follower without a database takes."""
+
+    async def read_barrier(deadline_s):
+        await trio.sleep(0.01 if has_quorum else deadline_s)
+        if not has_quorum:
+            raise NotLeaderError("no leader")
+
+    async def run():
+        replica = SimpleNamespace(state=ClusterState(), is_leader=False, read_barrier=read_barrier)
+        context = SimpleNamespace(identity=SimpleNamespace(node="a"), observed=None)
+        ingress = SimpleNamespace(hand_over=partial(trio.sleep, withdrawal_s))
+        await Handover(context, SimpleNamespace(replica=replica, proposer=None), ingress).run()
+        return trio.current_time()
+
+    return trio.run(run, clock=MockClock(autojump_threshold=0))
+
+
+def test_handover_takes_as_long_as_its_roles_need_up_to_a_limit():
+    assert handover_seconds(12, has_quorum=True) == 12
+    assert handover_seconds(3600, has_quorum=True) == HANDOVER_S
+
+
+def test_handover_gives_up_soon_without_a_quorum():
+    assert handover_seconds(3600, has_quorum=False) < 7

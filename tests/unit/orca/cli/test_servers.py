@@ -14,15 +14,24 @@ import msgspec
 import pytest
 
 from orca.cli.servers import remote
-from orca.cli.servers.addresses import Probe, candidate_addresses, choose_addresses, parse_advertised
+from orca.cli.servers.addresses import (
+    Probe,
+    candidate_addresses,
+    choose_addresses,
+    parse_advertised,
+    parse_public_addresses,
+)
 from orca.cli.servers.commands import read_settings
 from orca.cli.servers.join_plan import choose_first_host, node_names
 from orca.cli.servers.node_settings import inherited, render_settings
-from orca.cli.servers.prerequisites import Survey, packages_to_install
+from orca.cli.servers.prerequisites import Survey, buildkit_hint, packages_to_install
 from orca.cli.servers.release_archive import pack_release
 from orca.cli.servers.remote.daemon import NodeState
 from orca.cli.servers.remote.releases import EXTRAS, REQUIREMENTS, copy_extras
+from orca.cli.servers.remote.trial import without_settings_of
 from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk
+from orca.cli.systemd.unit_file import SYSTEM_UNIT_DROP_IN
+from orca.client.ssh import parse_destination
 from orca.errors import ConflictError, InvalidConfigError, InvalidRequestError, NotAvailableError
 from orca.model.quorum_view import QuorumReply
 from tests.support.paths import ROOT
@@ -82,6 +91,19 @@ def test_only_missing_and_unfinished_packages_are_installed():
     assert packages_to_install("a", survey, needs_docker=True) == ("rsync", "wireguard-tools")
 
 
+def test_ubuntu_26_04_gets_docker_with_buildx():
+    survey = Survey(system="ubuntu 26.04", missing="python docker restic")
+    assert {"python3-venv", "docker.io", "docker-buildx", "restic"} <= {
+        *packages_to_install("a", survey, needs_docker=True)
+    }
+
+
+def test_only_debian_12_without_buildx_is_told_to_download_it():
+    assert "https://github.com/docker/buildx/releases/" in buildkit_hint(Survey(system="debian 12"))
+    assert not buildkit_hint(Survey(system="debian 12", buildx="github.com/docker/buildx v0.29.1"))
+    assert not buildkit_hint(Survey(system="debian 13"))
+
+
 def test_other_system_is_accepted_only_if_nothing_is_missing():
     assert packages_to_install("a", Survey(system="fedora 42", missing="docker"), needs_docker=False) == ()
     with pytest.raises(InvalidRequestError, match="Docker; rsync"):
@@ -113,6 +135,23 @@ def test_added_host_prefers_the_network_of_the_members():
 def test_invalid_advertise_is_rejected(text):
     with pytest.raises(InvalidRequestError):
         parse_advertised([text], ["a"])
+
+
+HOSTS = [parse_destination(text) for text in ("root@a", "gateway:2201", "root@gateway:2202")]
+
+
+def test_each_host_gets_its_own_public_addresses():
+    texts = ["a=203.0.113.1", "root@a=2001:DB8:0::1", "a=203.0.113.1", "gateway:2202=203.0.113.2"]
+    assert parse_public_addresses(texts, HOSTS) == {HOSTS[0]: ["203.0.113.1", "2001:db8::1"], HOSTS[2]: ["203.0.113.2"]}
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["203.0.113.1", "a=", "a=example.com", "a=127.0.0.1", "a=10.0.0.0/8", "b=203.0.113.1", "gateway=203.0.113.1"],
+)
+def test_invalid_public_address_is_rejected(text):
+    with pytest.raises(InvalidRequestError):
+        parse_public_addresses([text], HOSTS)
 
 
 def test_settings_keep_any_text():
@@ -156,6 +195,15 @@ def test_upgrade_needs_every_member():
 def test_no_node_restarts_while_another_voter_is_unwell(fault):
     assert not quorum_risk(quorum())
     assert quorum_risk(quorum(**fault))
+
+
+def test_upgrade_orders_a_hand_written_unit_after_docker_and_keeps_its_settings():
+    own = "[Unit]\nAfter=vpn.service\n[Service]\n MemoryMin = 1G\n#OOMScoreAdjust=5\n"
+    settings = dict(
+        line.split("=") for line in without_settings_of([own], SYSTEM_UNIT_DROP_IN).splitlines() if "=" in line
+    )
+    assert settings.keys() == {"After", "OOMScoreAdjust"}
+    assert {"docker.service", "network.target"} <= set(settings["After"].split())
 
 
 def test_release_is_named_by_its_content_and_has_no_private_files(tmp_path):
