@@ -9,6 +9,10 @@ Postgres replicates; the scheduler only changes the group's record, and each nod
 3. In an election, every witness stores the group's version, disconnects and reports the end of its WAL. From then on
    the old primary can acknowledge nothing, whether or not it is reachable, and the longest WAL has every commit.
 
-Without all witnesses, only the former primary can resume. `failover` has these rules; `health` describes the result.
+Without all witnesses, only the former primary can resume. An election is called off if a standby can commit on the
+primary again, which is safe at any time before a promotion.
+
+An election begins when a new client cannot commit: the primary's node reports so, or it cannot tell and no standby can
+commit either. A primary that Orca merely cannot see stays. `failover` has these rules; `health` describes the result.
 The scheduler's `postgres_members` and `postgres_replicas` choose the nodes and replace the containers.
 """

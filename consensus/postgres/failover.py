@@ -1,5 +1,6 @@
 """The next state of a group, given its members' reports. The package docstring has the rules."""
 
+import enum
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -8,13 +9,13 @@ from msgspec.structs import replace
 
 from consensus.state.postgres_records import GroupPhase, PostgresGroup
 from orca.model.ids import NodeId
-from orca.model.postgres import PostgresReport, PostgresRole, WalPosition
+from orca.model.postgres import MemberFault, PostgresReport, PostgresRole, PrimaryState, WalPosition
 from orca.model.units import WallMs
 
 PATIENCE_MS: Final = 5_000
 """Time for a primary on a live node to respond again, and for the witnesses to report before it resumes."""
 STEP_DOWN_MS: Final = 120_000
-"""Time for a primary to write its checkpoint and shut down."""
+"""Time for a primary to write its checkpoint and shut down, and in a restart, to start again."""
 _VERSIONS_PER_QUORUM: Final = 1 << 32
 
 Reports = Mapping[NodeId, PostgresReport]
@@ -30,14 +31,22 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     prefers_availability: bool = False
 
 
+class _Verdict(enum.Enum):
+    WORKS = enum.auto()
+    SUSPECT = enum.auto()
+    FAILED = enum.auto()
+
+
 def advance(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
     """Return the group after one step, or unchanged if it has to wait."""
     match group.phase:
         case GroupPhase.PROMOTING:
             return _await_promotion(group, evidence)
         case GroupPhase.SERVING:
-            primary = primary_report(group, evidence.reports)
-            return _suspect(group, evidence) if primary is None else _supervise(group, primary, evidence)
+            checked, primary = _check_primary(group, evidence), primary_report(group, evidence.reports)
+            if checked != group or primary is None or primary.fault is MemberFault.UNSEEN:
+                return checked
+            return _supervise(group, primary, evidence)
         case GroupPhase.STEPPING_DOWN:
             return _await_shutdown(group, evidence)
         case GroupPhase.ELECTING:
@@ -47,6 +56,16 @@ def advance(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
 def step_down(group: PostgresGroup, successor: NodeId, now_ms: WallMs) -> PostgresGroup:
     """Begin a switchover."""
     return _revised(group, phase=GroupPhase.STEPPING_DOWN, successor=successor, since_ms=now_ms)
+
+
+def is_switching_over(group: PostgresGroup) -> bool:
+    """Return whether the primary has begun to hand over to a standby."""
+    return group.phase is not GroupPhase.SERVING and group.successor is not None and not is_restarting(group)
+
+
+def is_restarting(group: PostgresGroup) -> bool:
+    """Return whether the primary is its own successor: its replica is replaced without a switchover."""
+    return group.successor == group.primary
 
 
 def wake_at_ms(group: PostgresGroup, now_ms: WallMs) -> WallMs | None:
@@ -76,6 +95,8 @@ def streaming_copies(group: PostgresGroup, reports: Reports) -> dict[str, NodeId
     primary = primary_report(group, reports)
     known = {one.copy: node for node, one in reports.items() if one.role is PostgresRole.STANDBY} | group.synchronous
     lags = {} if primary is None else primary.lags
+    if primary is not None and primary.fault is MemberFault.UNSEEN:
+        lags = {report.copy: 0 for report in reports.values() if report.is_streaming}
     return {copy: node for copy, node in sorted(known.items()) if copy in lags and node in group.members}
 
 
@@ -84,8 +105,23 @@ def absent_witnesses(group: PostgresGroup, reports: Reports) -> list[NodeId]:
     return sorted(
         node
         for copy, node in group.witnesses.items()
-        if (report := reports.get(node)) is None or report.copy != copy or report.role is not PostgresRole.STANDBY
+        if (report := reports.get(node)) is None
+        or (report.copy, report.role) != (copy, PostgresRole.STANDBY)
+        or report.fault in {MemberFault.UNSEEN, MemberFault.FAILED}
     )
+
+
+def faulty_members(reports: Reports) -> set[NodeId]:
+    """Return the members that run, but may not be able to store WAL or take part in an election."""
+    return {node for node, report in reports.items() if report.fault is not MemberFault.NONE}
+
+
+def standbys_see_commits(group: PostgresGroup, reports: Reports) -> bool:
+    """Return whether the primary works for its standbys, while its own node cannot tell."""
+    own = reports.get(group.primary)
+    if own is not None and own.fault is not MemberFault.UNSEEN:
+        return False
+    return any(report.primary is PrimaryState.WORKS for report in _witness_reports(group, reports))
 
 
 def can_fail_over(group: PostgresGroup, reports: Reports) -> bool:
@@ -96,7 +132,7 @@ def can_fail_over(group: PostgresGroup, reports: Reports) -> bool:
 def _await_promotion(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
     report = evidence.reports.get(group.primary)
     if report is None or report.version != group.version or report.role is not PostgresRole.PRIMARY:
-        return _suspect(group, evidence) if group.is_protected and report is None else group
+        return _check_primary(group, evidence) if group.is_protected and report is None else group
     return _revised(
         group,
         phase=GroupPhase.SERVING,
@@ -108,14 +144,15 @@ def _await_promotion(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
 
 
 def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence) -> PostgresGroup:
-    """Keep the synchronous copies equal to those that stream."""
-    group = replace(group, since_ms=None)
+    """Keep the synchronous copies equal to those that stream. One with a fault would only hold up an election."""
     if primary.version != group.version:
         return group
     if primary.is_confirmed:
         group = replace(group, witnesses=group.synchronous, is_protected=True)
     streaming = streaming_copies(group, evidence.reports)
-    wanted = {copy: node for copy, node in streaming.items() if node not in evidence.leaving} or streaming
+    wanted = streaming
+    for unwanted in (faulty_members(evidence.reports), evidence.leaving):
+        wanted = {copy: node for copy, node in wanted.items() if node not in unwanted} or wanted
     if wanted and wanted != group.synchronous:
         return _synchronize(group, wanted)
     if not wanted and evidence.prefers_availability and not group.is_asynchronous:
@@ -133,14 +170,49 @@ def _go_alone(group: PostgresGroup) -> PostgresGroup:
     return _revised(group, synchronous={}, witnesses={}, is_protected=False, is_asynchronous=True)
 
 
-def _suspect(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
-    """A primary that still streams has only lost its daemon, which is given time to restart."""
-    is_streaming = any(one.is_streaming for one in evidence.reports.values())
-    if is_streaming and not evidence.is_primary_lost:
+def _check_primary(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
+    verdict = _judge(group, evidence)
+    if verdict is _Verdict.WORKS:
         return replace(group, since_ms=None)
-    if (evidence.is_primary_lost or _has_waited(group, evidence.now_ms)) and can_fail_over(group, evidence.reports):
-        return _revised(group, phase=GroupPhase.ELECTING, since_ms=evidence.now_ms)
+    if (verdict is _Verdict.FAILED or _has_waited(group, evidence.now_ms)) and can_fail_over(group, evidence.reports):
+        return _revised(group, phase=GroupPhase.ELECTING, successor=None, since_ms=evidence.now_ms)
     return replace(group, since_ms=evidence.now_ms) if group.since_ms is None else group
+
+
+def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
+    """Believe the primary's node if it can see the server, and otherwise the standbys, which are its clients."""
+    own, standbys = evidence.reports.get(group.primary), _witness_reports(group, evidence.reports)
+    findings = {report.primary for report in standbys}
+    if own is not None and own.fault is MemberFault.FAILED:
+        return _Verdict.FAILED
+    if (primary := primary_report(group, evidence.reports)) is not None and primary.fault is not MemberFault.UNSEEN:
+        if primary.fault is MemberFault.DISK_FULL and any(report.fault is MemberFault.NONE for report in standbys):
+            return _Verdict.SUSPECT  # the standbys' disks often fill up at the same time
+        # Cut off from it, a single standby could not commit either.
+        is_cut_off = len(standbys) > 1 and not primary.lags and findings == {PrimaryState.UNREACHABLE}
+        return _Verdict.SUSPECT if is_cut_off else _Verdict.WORKS
+    if standbys_see_commits(group, evidence.reports):
+        return _Verdict.WORKS
+    if evidence.is_primary_lost or findings == {PrimaryState.STUCK}:
+        return _Verdict.FAILED
+    # The standbys of earlier releases do not probe. For them, a primary that still streams has only lost its daemon.
+    is_streaming = any(report.is_streaming and report.primary is PrimaryState.UNKNOWN for report in standbys)
+    return _Verdict.WORKS if is_streaming else _Verdict.SUSPECT
+
+
+def _witness_reports(group: PostgresGroup, reports: Reports) -> list[PostgresReport]:
+    return [reports[node] for copy, node in group.witnesses.items() if node in reports and reports[node].copy == copy]
+
+
+def _has_recovered(group: PostgresGroup, reports: Reports) -> bool:
+    """Return whether a standby has committed on the primary again since the election began."""
+    own = reports.get(group.primary)
+    if is_switching_over(group) or (own is not None and own.role is not PostgresRole.PRIMARY):
+        return False
+    if own is not None and own.fault in {MemberFault.FAILED, MemberFault.DISK_FULL}:
+        return False
+    standbys = _witness_reports(group, reports)
+    return any((report.version, report.primary) == (group.version, PrimaryState.WORKS) for report in standbys)
 
 
 def _await_shutdown(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
@@ -151,10 +223,12 @@ def _await_shutdown(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
 
 
 def _elect(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
+    if _has_recovered(group, evidence.reports):
+        return _revised(group, phase=GroupPhase.SERVING, since_ms=None)
     finals = _final_positions(group, evidence.reports)
     elected = _revised(group, phase=GroupPhase.PROMOTING, epoch=group.epoch + 1, successor=None, since_ms=None)
     if _is_proven(group, finals):
-        winner = _choose(group, finals, evidence.leaving)
+        winner = _choose(group, finals, evidence.leaving | faulty_members(evidence.reports))
         others = {copy: group.witnesses[copy] for copy in finals if copy != winner}
         return replace(
             elected,
@@ -182,9 +256,9 @@ def _is_proven(group: PostgresGroup, finals: Mapping[str, WalPosition]) -> bool:
     return is_complete and any(one.timeline == group.timeline for one in finals.values())
 
 
-def _choose(group: PostgresGroup, finals: Mapping[str, WalPosition], leaving: frozenset[NodeId]) -> str:
+def _choose(group: PostgresGroup, finals: Mapping[str, WalPosition], unfit: frozenset[NodeId]) -> str:
     nodes = group.witnesses
-    return max(finals, key=lambda copy: (finals[copy], nodes[copy] == group.successor, nodes[copy] not in leaving))
+    return max(finals, key=lambda copy: (finals[copy], nodes[copy] == group.successor, nodes[copy] not in unfit))
 
 
 def _has_stopped(group: PostgresGroup, reports: Reports) -> bool:
@@ -193,7 +267,7 @@ def _has_stopped(group: PostgresGroup, reports: Reports) -> bool:
 
 
 def _patience_ms(group: PostgresGroup) -> int:
-    return STEP_DOWN_MS if group.phase is GroupPhase.STEPPING_DOWN else PATIENCE_MS
+    return STEP_DOWN_MS if group.phase is GroupPhase.STEPPING_DOWN or is_restarting(group) else PATIENCE_MS
 
 
 def _has_waited(group: PostgresGroup, now_ms: WallMs) -> bool:

@@ -2,12 +2,20 @@
 
 from collections.abc import Callable, Container, Iterable
 
-from consensus.postgres.failover import Reports, absent_witnesses, can_fail_over, primary_report, streaming_copies
+from consensus.postgres.failover import (
+    Reports,
+    absent_witnesses,
+    can_fail_over,
+    is_restarting,
+    primary_report,
+    standbys_see_commits,
+    streaming_copies,
+)
 from consensus.state.cluster import ClusterState
 from consensus.state.postgres_records import GroupPhase, PostgresGroup
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name
-from orca.model.postgres import PostgresMemberView, PostgresReport, PostgresView
+from orca.model.postgres import MemberFault, PostgresMemberView, PostgresReport, PostgresView
 
 
 def reports_of(
@@ -29,23 +37,57 @@ def reports_of(
 def accepts_writes(group: PostgresGroup, reports: Reports) -> bool:
     """Return whether the primary is known to acknowledge commits."""
     primary = primary_report(group, reports)
-    return primary is not None and (group.is_asynchronous or not primary.lags.keys().isdisjoint(group.synchronous))
+    if primary is None or primary.fault is MemberFault.UNSEEN:
+        is_followed = any(node in reports and reports[node].is_streaming for node in group.synchronous.values())
+        if group.phase is GroupPhase.SERVING and is_followed and standbys_see_commits(group, reports):
+            return True
+        return primary is not None and group.is_asynchronous
+    if primary.fault is MemberFault.FAILED:
+        return False
+    return group.is_asynchronous or not primary.lags.keys().isdisjoint(group.synchronous)
+
+
+def is_unseen(group: PostgresGroup, reports: Reports) -> bool:
+    """Return whether the primary accepts writes as far as is known, but its own node cannot confirm that."""
+    own = reports.get(group.primary)
+    return (own is None or own.fault is MemberFault.UNSEEN) and accepts_writes(group, reports)
+
+
+def unreplicated(group: PostgresGroup, reports: Reports) -> tuple[str, ...]:
+    """Return what only the primary has, and a change of primary therefore loses."""
+    return reports[group.primary].unreplicated if group.primary in reports else ()
 
 
 def describe_problem(state: ClusterState, service: ServiceId, reports: Reports) -> str:
     """Return why the database does not accept writes or could not fail over; empty if it can do both."""
     group = state.postgres[service]
-    if primary_report(group, reports) is not None:
+    if is_unseen(group, reports):
+        why = reports[group.primary].problem if group.primary in reports else "its node or engine does not respond"
+        return f"the primary on {_names(state, [group.primary])} keeps its traffic, but is not monitored: {why}"
+    if (primary := primary_report(group, reports)) is not None:
+        if primary.fault is not MemberFault.NONE:
+            return _describe_fault(state, group, reports)
         if not accepts_writes(group, reports):
             return f"writes wait until a standby streams from the primary on {_names(state, [group.primary])}"
         return "" if can_fail_over(group, reports) else f"cannot fail over: {_lacking_proof(state, group, reports)}"
     return _describe_outage(state, service, reports)
 
 
+def _describe_fault(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
+    fault = f"the primary on {_names(state, [group.primary])}: {reports[group.primary].problem or 'no response yet'}"
+    if not can_fail_over(group, reports):
+        return f"{fault}; it cannot fail over: {_lacking_proof(state, group, reports)}"
+    if all(reports[node].fault is MemberFault.DISK_FULL for node in (group.primary, *group.witnesses.values())):
+        return f"{fault}, and so is that of every standby that could take over"
+    return f"{fault}; a standby can take over"
+
+
 def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) -> str:
     group, name = state.postgres[service], display_name(service)
     primary, own = _names(state, [group.primary]), reports.get(group.primary)
     detail = f" ({own.problem})" if own is not None and own.problem else ""
+    if is_restarting(group):
+        return f"restarting the primary on {primary}{detail}"
     if group.phase is GroupPhase.STEPPING_DOWN or group.successor is not None:
         return f"switching over from {primary}"
     if not group.primary_copy or (own is not None and own.copy and not own.problem):
@@ -76,7 +118,7 @@ def _best_survivor(state: ClusterState, group: PostgresGroup, reports: Reports) 
 def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> PostgresView:
     """Return the view of a service's replicated database."""
     group = state.postgres[service]
-    lags = {node: reports[group.primary].lags[copy] for copy, node in streaming_copies(group, reports).items()}
+    lags = {node: reports[group.primary].lags.get(copy) for copy, node in streaming_copies(group, reports).items()}
     unknown = PostgresReport(group=group.id)
     members = (
         PostgresMemberView(
@@ -87,6 +129,7 @@ def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> 
             is_synchronous=node in group.synchronous.values(),
             lag_bytes=lags.get(node),
             problem=reports.get(node, unknown).problem,
+            is_streaming=reports.get(node, unknown).is_streaming,
         )
         for node, slot in sorted(group.members.items(), key=lambda pair: pair[1])
     )
@@ -97,6 +140,7 @@ def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> 
         accepts_writes=accepts_writes(group, reports),
         can_fail_over=can_fail_over(group, reports),
         problem=describe_problem(state, service, reports),
+        unreplicated=unreplicated(group, reports),
     )
 
 

@@ -5,7 +5,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from consensus.postgres.failover import Reports, primary_report, streaming_copies
+from consensus.postgres.failover import Reports, faulty_members, primary_report, streaming_copies
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import AllowedNodes, misplacement
 from consensus.scheduler.rank import choose_nodes
@@ -80,7 +80,9 @@ def rebuild_times(
     wait_ms = round((spec.postgres or PostgresSpec()).rebuild_after_s * 1000)
     for node in sorted(group.members.keys() - {group.primary, *streaming}):
         since_ms = places.away.get(node, places.runtime_outages.get((node, RuntimeKind.DOCKER)))
-        if since_ms is not None:
+        if since_ms is None and not streaming and node in faulty_members(reports):
+            yield node, situation.now_ms  # its fault has lasted a while, and writes wait for it
+        elif since_ms is not None:
             yield node, WallMs(since_ms + (wait_ms if streaming else min(wait_ms, URGENT_REBUILD_MS)))
 
 

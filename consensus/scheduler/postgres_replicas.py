@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from consensus.postgres import failover
-from consensus.postgres.health import accepts_writes, describe_problem, reports_of
+from consensus.postgres.health import accepts_writes, describe_problem, reports_of, unreplicated
 from consensus.scheduler.allocation_health import is_healthy, is_terminal, next_healthy_at
 from consensus.scheduler.context import SchedulingContext, earliest, next_change
 from consensus.scheduler.dependencies import pending_prerequisite, unmet_dependency
@@ -16,7 +16,7 @@ from consensus.scheduler.postgres_members import (
     rebuild_times,
 )
 from consensus.scheduler.reconcile import ReconcileResult, reconcile
-from consensus.state.postgres_queries import lost_members
+from consensus.state.postgres_queries import is_turning_on, lost_members
 from consensus.state.postgres_records import GroupPhase, PostgresGroup
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
@@ -58,7 +58,8 @@ def _begin(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -
     is_running = any(one.desired is DesiredStatus.RUNNING for one in situation.copies[record.id])
     if is_running and len(group.members) == 1 and not _prefers_availability(spec):
         return ReconcileResult(blocked='no other node can run a standby; add one, or set prefer = "availability"')
-    return ReconcileResult(group=replace(failover.in_quorum(group, state.epoch), lost_versions=(0, 0)))
+    group = replace(failover.in_quorum(group, state.epoch), lost_versions=(0, 0), is_asynchronous=is_turning_on(record))
+    return ReconcileResult(group=group)
 
 
 def _target(record: ServiceRecord, group: PostgresGroup) -> RevisionRecord | None:
@@ -142,37 +143,60 @@ class _Members:
             now_ms=situation.now_ms,
             is_primary_lost=is_lost,
             leaving=self._leaving,
-            prefers_availability=_prefers_availability(self._spec),
+            prefers_availability=_prefers_availability(self._spec) or self._is_seeding(),
         )
         if (advanced := failover.advance(group, evidence)) != group:
             return advanced
+        if failover.is_restarting(group):
+            return replace(group, successor=None) if self._has_restarted() else group
+        if self._is_update_due() and group.successor is None and unreplicated(group, self._reports):
+            return replace(group, successor=group.primary)
         if self._is_serving and failover.can_fail_over(group, self._reports) and (successor := self._successor()):
             return failover.step_down(group, successor, situation.now_ms)
         if self._is_serving and group.successor is not None and not self._may_become_fit(group.successor):
             return replace(group, successor=None)  # a request must not take effect long after it was made
         return adjust_members(situation, self._spec, group, self._reports)
 
+    def _is_seeding(self) -> bool:
+        """A server that ran alone goes on doing so until it has its first standby."""
+        return self._group.is_asynchronous and is_turning_on(self._record)
+
+    def _is_update_due(self) -> bool:
+        primary = self._group.primary
+        return self._outdated == [primary] and primary not in self._leaving and self._may_update()
+
+    def _has_restarted(self) -> bool:
+        """Return whether a restart in place is over, for better or worse."""
+        primary = self._group.primary
+        if primary not in self._active:
+            return True
+        is_replaced = primary in self._replicas and primary not in self._outdated
+        return is_replaced and (self._is_serving or self._is_broken(primary))
+
     def _successor(self) -> NodeId | None:
-        group = self._group
-        fit = [one for one in group.synchronous.values() if one in self._healthy and one not in self._leaving]
+        group, unfit = self._group, self._leaving | failover.faulty_members(self._reports)
+        fit = [one for one in group.synchronous.values() if one in self._healthy and one not in unfit]
         if group.successor in fit:
             return group.successor
-        is_due = group.primary in self._leaving or (self._outdated == [group.primary] and self._may_update())
+        is_due = group.primary in self._leaving or self._is_update_due()
         return min(fit, key=lambda one: (one in self._outdated, group.members[one])) if fit and is_due else None
 
     def _may_become_fit(self, node: NodeId) -> bool:
         """A standby streams a moment before it passes its health check."""
         return (
-            node in self._streaming - self._leaving
+            node in self._streaming - self._leaving - failover.faulty_members(self._reports)
             and node in self._reports.keys() & self._replicas
             and not self._is_broken(node)
         )
 
     def _stops(self) -> tuple[AllocationId, ...]:
         ending = self._resting.union(filter(self._is_broken, self._outdated))
-        if self._may_update() and not ending.intersection(self._replicas):
+        if failover.is_restarting(self._group):
+            ending.update({self._group.primary}.intersection(self._outdated))
+        elif self._may_update() and not ending.intersection(self._replicas):
             standbys = [one for one in self._outdated if one != self._group.primary]
-            has_successor = bool(self._healthy - self._leaving - {self._group.primary})
+            unfit = self._leaving | failover.faulty_members(self._reports)
+            has_successor = bool(self._healthy - unfit - {self._group.primary})
             ending.update(standbys[:1] or ([] if has_successor else self._outdated))
         kept = {one.id for node, one in self._replicas.items() if node not in ending}
         return tuple(one.id for one in self._placed if one.desired is DesiredStatus.RUNNING and one.id not in kept)
@@ -192,7 +216,8 @@ class _Members:
         is_way_back = proven is not None and proven.template == self._target.template
         excused = [one for one in self._replicas if is_way_back and self._is_broken(one)]
         is_whole = self._healthy.union(excused).issuperset(self._active) and self._is_serving
-        is_counted = self._streaming - self._leaving <= set(self._group.synchronous.values())
+        fit = self._streaming - self._leaving - failover.faulty_members(self._reports)
+        is_counted = fit <= set(self._group.synchronous.values())
         return is_whole and is_counted and not record.rollout.is_paused
 
     def _may_rest(self, node: NodeId) -> bool:

@@ -6,9 +6,10 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.postgres_records import GroupPhase, PostgresGroup
-from consensus.state.records import NodeRecord
+from consensus.state.records import NodeRecord, ServiceRecord
 from consensus.state.transfer_queries import active_moves, standbys_of
 from orca.model.allocation import Allocation
+from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.image_pin import image_of
 from orca.model.job_derivation import is_run
@@ -31,6 +32,13 @@ def takes_traffic(state: ClusterState, allocation: Allocation) -> bool:
     if group is None or state.spec_of(allocation).postgres is None:
         return True
     return allocation.node == group.primary and group.phase in {GroupPhase.SERVING, GroupPhase.STEPPING_DOWN}
+
+
+def is_turning_on(record: ServiceRecord) -> bool:
+    """Return whether the service's unfinished rollout adds replication to a server that ran without."""
+    if record.spec.postgres is None or record.rollout.state is RolloutState.COMPLETED:
+        return False
+    return record.base is not None and record.base.spec.postgres is None
 
 
 def lost_members(state: ClusterState, group: PostgresGroup) -> set[NodeId]:

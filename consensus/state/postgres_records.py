@@ -48,6 +48,7 @@ class PostgresGroup(Record, frozen=True, kw_only=True):
     """Every acknowledged commit is on one of the `witnesses`."""
     is_asynchronous: bool = False
     successor: NodeId | None = None
+    """The standby to switch over to, or the primary itself while it is restarted in place."""
     since_ms: WallMs | None = None
     """When the phase began or, while serving, when the primary stopped responding."""
     lost_versions: tuple[int, int] = (0, 0)

@@ -66,6 +66,11 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         AlertRule: "address-failed run-overdue run-timed-out service-blocked tunnel-down",
         CauseKind: "engine-down network-blocked node-down",
     },
+    (0, 3): {
+        AlertRule: "database-degraded database-down database-unmonitored",
+        EventKind: "database.failed_over database.switched_over database.down database.up database.degraded "
+        "database.protected database.unmonitored database.monitored",
+    },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {
     AlertRule: AlertRule.OWN,

@@ -11,6 +11,7 @@ from consensus.scheduler.observed_state import ObservedState
 from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
+from orca.model.postgres import PostgresRole
 from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
 
@@ -30,6 +31,7 @@ class ObservedTable:
         self._versions: dict[ServiceId, int] = {}
         self._nodes: dict[NodeId, NodeFacts] = {}
         self._statuses: dict[AllocationId, AllocationStatus] = {}
+        self._expired: set[AllocationId] = set()
         self._changes = 0
 
     @property
@@ -61,6 +63,7 @@ class ObservedTable:
 
     def put_status(self, status: AllocationStatus) -> bool:
         """Store a replica's status; return False if it is unchanged."""
+        self._expired.discard(status.allocation)
         if self._statuses.get(status.allocation) == status:
             return False
         self._statuses[status.allocation] = status
@@ -69,7 +72,16 @@ class ObservedTable:
         return True
 
     def drop_status(self, allocation: AllocationId) -> None:
-        """Forget a replica that was deleted from the cluster state."""
+        """Forget a replica that was deleted from the cluster state, or whose node has been away for a while.
+
+        A database's primary is kept until its node returns: it gets traffic for as long as no standby replaces it.
+        """
+        status = self._statuses.get(allocation)
+        is_primary = status is not None and status.postgres is not None and status.postgres.role is PostgresRole.PRIMARY
+        if status is not None and is_primary and status.node in self._departed:
+            self._expired.add(allocation)
+            return
+        self._expired.discard(allocation)
         gone = self._statuses.pop(allocation, None)
         if gone is not None:
             self._count(gone.service)
@@ -86,6 +98,8 @@ class ObservedTable:
         self._nodes[facts.id] = facts
         self._departed.pop(facts.id, None)
         self._host_responses.pop(facts.id, None)
+        for allocation in sorted(self._expired):
+            self.drop_status(allocation)
         self.bump()
         return True
 

@@ -10,7 +10,7 @@ from node.mesh.stream_purpose import Purpose
 from node.runtime.pause_gate import PauseGate
 from node.workloads.endpoints.switchover import SwitchoverEndpoints
 from node.workloads.endpoints.volumes import VolumeAdminEndpoints
-from node.workloads.postgres.monitor import DatabaseMonitor
+from node.workloads.postgres.monitor import monitor_databases
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.storage.standby_reconciler import StandbyReconciler
 from node.workloads.storage.transfer.cleanup import clean_up
@@ -80,15 +80,14 @@ def volume_feature(
     inventory = VolumeInventory(context, cluster.other_nodes)
     operations = VolumeOperations(context, cluster.proposer, cluster.reader, inventory)
     declared = StandbyReconciler(cluster.replica, operations)
-    databases = DatabaseMonitor(cluster.replica, node.observed, node.record)
     return Feature(
         routes=routes_of(VolumeAdminEndpoints(operations), SwitchoverEndpoints(cluster.proposer, node.observed)),
         mesh_handlers={Purpose.VOLUME: sender.serve, Purpose.VOLUME_LIST: inventory.serve},
         early_tasks={"paused writers": pause.recover},
         tasks={
             "volume transfers": driver.run,
-            "volume events": TransferEvents(context, node.events, lambda: declared.failures | databases.problems).run,
-            "database monitor": databases.run,
+            "volume events": TransferEvents(context, node.events, lambda: declared.failures).run,
+            "database monitor": partial(monitor_databases, cluster.replica, node.observed, node.events, node.record),
             "declared standbys": declared.run,
         },
     )

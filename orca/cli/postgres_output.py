@@ -17,7 +17,9 @@ def lag_text(member: PostgresMemberView) -> str:
     """Return the WAL that a standby has yet to store; empty for other roles."""
     if member.lag_bytes is not None:
         return format_bytes(member.lag_bytes)
-    return "not streaming" if member.role is PostgresRole.STANDBY else ""
+    if member.role is not PostgresRole.STANDBY:
+        return ""
+    return "unknown lag" if member.is_streaming else "not streaming"
 
 
 def members_text(view: PostgresView) -> str:
@@ -36,3 +38,11 @@ def problem_lines(name: str, view: PostgresView) -> Iterator[str]:
     for one in view.members:
         if one.problem not in view.problem:
             yield clean(f"! {name} on {one.node_name}: {one.problem}")
+    if view.unreplicated:
+        yield unreplicated_line(name, view)
+
+
+def unreplicated_line(name: str, view: PostgresView) -> str:
+    """Say what a change of primary would lose."""
+    lost = " and ".join(view.unreplicated)
+    return clean(f"! {name}: a failover, switchover, drain or reboot of the primary's host loses its {lost}")

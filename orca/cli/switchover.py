@@ -25,6 +25,7 @@ async def switchover_command(
     """Make a standby the primary, and wait until it serves."""
     import trio
 
+    from orca.cli.postgres_output import unreplicated_line
     from orca.cli.text_layout import clean
     from orca.commands.name_resolution import resolve_service
     from orca.errors import NotAvailableError
@@ -33,6 +34,8 @@ async def switchover_command(
 
     async with session.client() as client:
         found = resolve_service(service, (await client.services()).services)
+        if found.postgres is not None and found.postgres.unreplicated:
+            session.console.warning(unreplicated_line(display_name(found.id), found.postgres).removeprefix("! "))
         reply = await client.switch_over(found.id, SwitchoverRequest(to=to, accept_loss=accept_loss))
         name, deadline = display_name(found.id), trio.current_time() + (timeout_s or _TIMEOUT_S)
         while True:

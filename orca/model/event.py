@@ -86,6 +86,14 @@ class EventKind(OpenEnum):
     STANDBY_STALE = "standby.stale"
     STANDBY_CURRENT = "standby.current"
     RELAY_FULL = "relay.full"
+    DATABASE_FAILED_OVER = "database.failed_over"
+    DATABASE_SWITCHED_OVER = "database.switched_over"
+    DATABASE_DOWN = "database.down"
+    DATABASE_UP = "database.up"
+    DATABASE_DEGRADED = "database.degraded"
+    DATABASE_PROTECTED = "database.protected"
+    DATABASE_UNMONITORED = "database.unmonitored"
+    DATABASE_MONITORED = "database.monitored"
 
 
 CLUSTER_KINDS = frozenset(

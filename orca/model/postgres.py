@@ -40,6 +40,24 @@ class WalPosition(msgspec.Struct, frozen=True, order=True, array_like=True):
     lsn: int
 
 
+class MemberFault(enum.Enum):
+    """What is wrong with a server that runs. `UNSEEN` means that Orca cannot tell whether it works."""
+
+    NONE = "none"
+    UNSEEN = "unseen"
+    DISK_FULL = "disk-full"
+    FAILED = "failed"
+
+
+class PrimaryState(enum.Enum):
+    """What a standby finds when it is a client of the primary. `STUCK`: it connects, but nothing is committed."""
+
+    UNKNOWN = "unknown"
+    WORKS = "works"
+    UNREACHABLE = "unreachable"
+    STUCK = "stuck"
+
+
 class PostgresReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The state of a member after it stored `version` of `group`. It never acts on an earlier version again."""
 
@@ -60,6 +78,14 @@ class PostgresReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     problem: str = ""
     is_refused: bool = False
     """The problem is one that only another revision solves."""
+    fault: MemberFault = MemberFault.NONE
+    primary: PrimaryState = PrimaryState.UNKNOWN
+    position: WalPosition | None = None
+    """From a standby that gets no WAL: a primary that starts with less has been rolled back."""
+    configuration: str = ""
+    """A digest of its configuration files."""
+    unreplicated: tuple[str, ...] = ()
+    """From the primary: what it has that no standby gets, such as `unlogged tables`."""
 
 
 class PostgresMemberView(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,10 +98,15 @@ class PostgresMemberView(msgspec.Struct, frozen=True, kw_only=True):
     is_synchronous: bool = False
     lag_bytes: int | None = None
     problem: str = ""
+    is_streaming: bool = False
+    """According to the standby itself."""
 
 
 class PostgresView(msgspec.Struct, frozen=True, kw_only=True):
-    """A replicated database. `problem` says why it does not accept writes or cannot fail over."""
+    """A replicated database. `problem` says why it does not accept writes or cannot fail over.
+
+    `unreplicated` names what a change of primary would lose.
+    """
 
     primary: NodeId
     epoch: int
@@ -83,6 +114,7 @@ class PostgresView(msgspec.Struct, frozen=True, kw_only=True):
     accepts_writes: bool
     can_fail_over: bool
     problem: str = ""
+    unreplicated: tuple[str, ...] = ()
 
 
 class SwitchoverRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -12,6 +12,7 @@ from consensus.state.handlers.postgres import dissolve_group
 from consensus.state.postgres_records import PostgresGroup
 from node.workloads.postgres import member
 from node.workloads.postgres.protocol import Observation
+from node.workloads.postgres.startup_check import StartupCheck
 from orca.model.ids import NodeId, ServiceId
 from orca.model.postgres import WalPosition
 from orca.model.units import WallMs
@@ -31,7 +32,7 @@ class IgnoresPositions:
     """Promotes any witness instead of the one with the most WAL."""
 
     @staticmethod
-    def put(_group: PostgresGroup, finals: Mapping[str, WalPosition], _leaving: object) -> str:
+    def put(_group: PostgresGroup, finals: Mapping[str, WalPosition], _unfit: object) -> str:
         """Choose by name."""
         return min(finals)
 
@@ -72,6 +73,18 @@ class SkipsRewind:
         return bool(seen.copy)
 
 
+class TrustsItsDisk:
+    """Starts a primary without comparing its WAL with the standbys'."""
+
+    @staticmethod
+    def put() -> StartupCheck:
+        """Return a check that is never updated with a standby's report."""
+        check = StartupCheck()
+        update = check.update
+        check.update = lambda group, seen, _peers, now: update(replace(group, witnesses={}), seen, {}, now)  # type: ignore[method-assign, assignment]
+        return check
+
+
 class KeepsTheFirstSlot:
     """Ends replication with the copy in the first slot instead of the primary's."""
 
@@ -89,5 +102,6 @@ BUGS: Final = (
     NodeBug(part=DropsWitnessesEarly, place=failover, name="_synchronize", put=DropsWitnessesEarly.put),
     NodeBug(part=StaysProtectedAlone, place=failover, name="_go_alone", put=StaysProtectedAlone.put),
     NodeBug(part=SkipsRewind, place=member, name="_shares_history", put=SkipsRewind.put),
+    NodeBug(part=TrustsItsDisk, place=member, name="StartupCheck", put=TrustsItsDisk.put),
     NodeBug(part=KeepsTheFirstSlot, place=plans, name="dissolve_group", put=KeepsTheFirstSlot.put),
 )

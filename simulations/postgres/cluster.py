@@ -37,7 +37,7 @@ class Cluster:
         records = {one: NodeRecord(id=one, name=one, admitted_at_ms=WallMs(0), schema=SCHEMA) for one in nodes}
         self.state = ClusterState(schema=SCHEMA, nodes=records)
         self._log: list[ClusterState] = [self.state.freeze()]
-        self.hosts = {one: Host(world, one, self._log, self._dial) for one in nodes}
+        self.hosts = {one: Host(world, one, self._log, self._dial, self.reports) for one in nodes}
         self.broken_links: set[frozenset[str]] = set()
         self.acknowledged: list[Record] = []
         self._observed = ObservedTable(self.wall)
@@ -53,10 +53,10 @@ class Cluster:
         """Return a new ID."""
         return f"i{next(self._numbers)}"
 
-    def reports(self) -> Reports:
-        """Return the members' reports as the leader has them."""
-        group, observed = self.state.postgres[SERVICE], self._observed
-        return reports_of(group, self.state.allocations_of(SERVICE), observed.statuses.get, observed.nodes)
+    def reports(self, state: ClusterState | None = None) -> Reports:
+        """Return the members' reports as gossip has them, for the latest or an earlier state."""
+        state, observed = state or self.state, self._observed
+        return reports_of(state.postgres[SERVICE], state.allocations.values(), observed.statuses.get, observed.nodes)
 
     def commit(self, command: Command) -> str:
         """Apply a command, and return why it was rejected, if it was."""
@@ -76,7 +76,8 @@ class Cluster:
             self._clean_up()
             self._plan()
         group = self.state.postgres.get(SERVICE)
-        if group is not None and (data := self.hosts[group.primary].data).copy == group.primary_copy != "":
+        data = None if group is None else self.hosts[group.primary].data
+        if group is not None and data is not None and data.copy == group.primary_copy != "" and not data.is_rolled_back:
             self._require_acknowledged(data.wal, f"the primary on {group.primary}")
         self._world.after(TICK_S, self.tick)
 

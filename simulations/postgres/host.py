@@ -4,12 +4,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from consensus.postgres.failover import Reports
 from consensus.state.cluster import ClusterState
-from node.workloads.postgres.member import Member
+from node.workloads.postgres.member import Member, Surroundings
+from node.workloads.postgres.protocol import Action
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.units import WallMs
-from simulations.postgres.server import Container, Data
+from simulations.postgres.server import Container, Data, Troubles
 from simulations.world import World
 
 SERVICE: Final = ServiceId("default/db")
@@ -21,15 +23,22 @@ class Host:
     """`log` has the state after each entry. The host has applied `applied` of them."""
 
     def __init__(
-        self, world: World, node: NodeId, log: list[ClusterState], dial: Callable[["Host", str], Container | None]
+        self,
+        world: World,
+        node: NodeId,
+        log: list[ClusterState],
+        dial: Callable[["Host", str], Container | None],
+        reports: Callable[[ClusterState], Reports],
     ) -> None:
         self.node = node
         self._world, self._log, self._dial = world, log, dial
+        self._reports = reports
         self._rng = world.random_stream(f"host {node}")
         self.has_power = self.has_daemon = True
         self.is_cut_off = self.is_state_late = self.is_gossip_late = False
         self.applied = 0
         self.data = Data()
+        self.troubles = Troubles()
         self.container: Container | None = None
         self.statuses: dict[AllocationId, AllocationStatus] = {}
         self._allocation: AllocationId | None = None
@@ -81,13 +90,19 @@ class Host:
         group = group if spec.postgres is not None else None
         if self.container is None:
             name, dial = "" if group is None else group.id, partial(self._dial, self)
-            self.container = Container(self._world, self._rng, self.data, name, dial)
+            self.container = Container(self._world, self._rng, self.data, name, dial, self.troubles)
             self._allocation, self._member = one.id, Member(self.node)
         if group is None:
             return status(phase=Phase.RUNNING, is_ready=True, ready_since_ms=WallMs(0))
         seen = self.container.observe()
-        decision = self._member.step(group, seen, now, upstream=group.primary, is_current=self._is_current)
-        if decision.request is not None:
+        reports = self._reports(state) if self.is_reachable and not self.is_gossip_late else {}
+        peers = {node: report for node, report in reports.items() if node != self.node}
+        around = Surroundings(upstream=group.primary, peers=peers, is_current=self._is_current)
+        decision = self._member.step(group, seen, around, now)
+        self.container.do_chores(decision)
+        if decision.request is not None and decision.request.action is Action.KILL:
+            self.container = None
+        elif decision.request is not None:
             self._world.note(f"{self.node} {decision.request.action.value} at version {group.version}")
             self.container.perform(decision.request)
         return status(

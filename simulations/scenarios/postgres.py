@@ -1,11 +1,12 @@
 """Update, drain and switch over a replicated database under faults. No acknowledged commit may ever be missing.
 
-After healing, every standby must stream with no command given. Then the primary loses its disk, and the next one its
-power for good; writes must resume both times.
+After healing, every standby must stream with no command given. Then one primary after the other gets an earlier
+snapshot of its disk, hangs, fills its disk, loses its disk, and loses its power for good; writes must resume each time.
 """
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -35,7 +36,19 @@ _SWITCHES: Final = {
     "late_state": ("is_state_late", True),
     "late_gossip": ("is_gossip_late", True),
 }
-_EVENTS: Final = (*_SWITCHES, *_SWITCHES, "link", "link", "crash", "update", "broken_update", "switchover", "drain")
+_TROUBLES: Final = {"hang": "is_hung", "full_disk": "is_full", "dropped_role": "rejects_orca"}
+_EVENTS: Final = (
+    *_SWITCHES,
+    *_SWITCHES,
+    *_TROUBLES,
+    "link",
+    "link",
+    "crash",
+    "update",
+    "broken_update",
+    "switchover",
+    "drain",
+)
 _RARE_EVENTS: Final = ("remove", "plain", "resize")
 
 
@@ -96,6 +109,9 @@ class Postgres:
             name, value = _SWITCHES[event]
             setattr(host, name, value)
             return partial(setattr, host, name, not value)
+        if event in _TROUBLES:
+            setattr(host.troubles, _TROUBLES[event], True)
+            return partial(setattr, host.troubles, _TROUBLES[event], False)
         if event == "link":
             self.cluster.broken_links.add(link := frozenset((host.node, self._any_host().node)))
             return partial(self.cluster.broken_links.discard, link)
@@ -121,12 +137,29 @@ class Postgres:
 
     def _lose_primaries(self) -> bool:
         host = self._primary()
+        snapshot = replace(host.data, wal=list(host.data.wal), is_rolled_back=True)
+        self._pass(5.0)
+        host.container, host.data = None, snapshot
+        host.restart_daemon()
+        if not self._settle("the primary's disk was rolled back"):
+            return False
+        if not (self._replace_troubled_primary("hang") and self._replace_troubled_primary("full_disk")):
+            return False
+        host = self._primary()
         host.container, host.data = None, Data()
         if not self._settle("the primary lost its disk"):
             return False
         host = self._primary()
         host.container, host.has_power = None, False
         return self._settle("the primary lost power")
+
+    def _replace_troubled_primary(self, trouble: str) -> bool:
+        host = self._primary()
+        setattr(host.troubles, _TROUBLES[trouble], True)
+        if self._pass(25.0) and self._primary() is host:
+            self._checks.report("settled", f"the primary is still in place 25 s after its {trouble}")
+        setattr(host.troubles, _TROUBLES[trouble], False)
+        return self._settle(f"the primary's {trouble}")
 
     def _settle(self, after: str) -> bool:
         """Run until the database has been in order for a while, so that no late report can be the reason."""

@@ -37,6 +37,7 @@ def test_existing_database_gets_standbys_that_overwrite_nothing(cluster, ledger)
     ledger.attempt("--detach").good()
     wait_for(lambda: any("other data" in one["problem"] for one in ledger.view()["members"]), "a standby refuses")
     assert unrelated.read_text() == "kept"
+    ledger.check()
     unrelated.unlink()
     cluster.ready_replicas(SERVICE)
     assert ledger.settle() is before.host
@@ -44,15 +45,41 @@ def test_existing_database_gets_standbys_that_overwrite_nothing(cluster, ledger)
     assert ledger.sql("select sync_state from pg_stat_replication where state = 'streaming'") == ["quorum"] * 2
 
 
+def test_restart_keeps_unlogged_tables_and_a_switchover_says_that_it_does_not(cluster, ledger):
+    primary, epoch = ledger.settle(), ledger.view()["epoch"]
+    ledger.sql("create unlogged table carts as select generate_series(1, 1000) id")
+    cluster.orca("restart", SERVICE)
+    assert (ledger.settle(), ledger.view()["epoch"]) == (primary, epoch)
+    ledger.check()
+    assert ledger.sql("select count(*) from carts") == ["1000"]
+    assert "loses its unlogged tables" in cluster.orca("switchover", SERVICE).err
+    ledger.check()
+    ledger.sql("drop table carts")
+    wait_for(lambda: not ledger.view()["unreplicated"], "only the primary has nothing")
+
+
 def test_update_switches_over_once_and_can_lower_a_limit(cluster, ledger):
     before, epoch = ledger.settle(), ledger.view()["epoch"]
+    ledger.sql("alter system set work_mem = '77MB'")
     ledger.deploy(command=["postgres", "-c", "max_connections=40"])
     assert ledger.settle() is not before
     assert ledger.view()["epoch"] == epoch + 1
     ledger.check()
     assert ledger.sql("show max_connections") == ["40"]
+    assert ledger.sql("show work_mem") == ["77MB"]
     query = ("psql", "-U", "app", "-Atc", "select pg_is_in_recovery()")
     assert cluster.orca("exec", SERVICE, "--", *query).out.strip() == "f"
+
+
+def test_restore_of_its_own_dump_stops_at_an_error_and_cuts_no_client_off(cluster, ledger):
+    primary, epoch = ledger.settle(), ledger.view()["epoch"]
+    restore = "pg_dumpall --clean --if-exists --roles-only | psql -q -v ON_ERROR_STOP=1"
+    client = ("docker", "exec", *primary.container_ids("ledger/client"))
+    assert "current user cannot be dropped" in primary.run(*client, "sh", "-c", restore).err
+    ledger.sql("drop database postgres")
+    wait_for(lambda: ledger.sql("select rolname from pg_roles where rolname like 'orca%'"), "Orca has its role again")
+    ledger.check()
+    assert (ledger.settle(), ledger.view()["epoch"]) == (primary, epoch)
 
 
 def test_cut_off_primary_without_its_daemon_acknowledges_nothing_and_rejoins(cluster, ledger):
@@ -85,6 +112,7 @@ def test_cut_off_primary_without_its_daemon_acknowledges_nothing_and_rejoins(clu
     )
     assert password not in cluster.orca("logs", SERVICE).out
     assert "pg_rewind: Done!" in old.run("docker", "logs", *old.container_ids(SERVICE)).err
+    assert f"{SERVICE} failed over from {old.name}" in cluster.orca("events").out
 
 
 def test_losing_only_the_quorum_changes_nothing(cluster, ledger):

@@ -6,9 +6,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers.deploy_jobs import end_jobs, settle_waiting
 from consensus.state.handlers.revisions import add_revision, set_stopped
 from consensus.state.handlers.secret_versions import restore_versions
-from consensus.state.postgres_queries import deploy_conflict
+from consensus.state.postgres_queries import deploy_conflict, is_turning_on
 from consensus.state.records import RevisionRecord, ServiceRecord
-from consensus.state.releases import follower_targets
+from consensus.state.releases import RELEASES_SCHEMA, follower_targets
 from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
 from orca.model.core_api_view import ServiceChange
 from orca.model.ids import SpecRevision, display_name
@@ -25,9 +25,11 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
     """Roll back to the last complete revision, if configured, because the current one failed with `message`.
 
     A rollback that fails too is not rolled back again, and none returns to a volume that another service took over.
+    A database that fails to become replicated always returns, because its plain server has been stopped for that.
     """
     base = record.base
-    if base is None or record.rollout.is_way_back or not record.spec.deploy.auto_rollback:
+    is_wanted = record.spec.deploy.auto_rollback or (state.schema >= RELEASES_SCHEMA and is_turning_on(record))
+    if base is None or record.rollout.is_way_back or not is_wanted:
         return
     if state.schema >= WRITERS_SCHEMA and writer_conflict(added_writers(state, [base.spec])):
         return

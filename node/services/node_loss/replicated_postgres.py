@@ -4,7 +4,7 @@ import math
 from typing import Final, NamedTuple
 
 from consensus.postgres.failover import PATIENCE_MS, can_fail_over, primary_report, streaming_copies
-from consensus.postgres.health import describe_problem, reports_of
+from consensus.postgres.health import describe_problem, reports_of, unreplicated
 from consensus.scheduler.feasible import check_node
 from consensus.scheduler.postgres_members import URGENT_REBUILD_MS
 from consensus.state.postgres_records import PostgresGroup
@@ -16,8 +16,8 @@ from orca.model.spec import ServiceSpec
 
 PROMOTION_S: Final = 3.0
 """To elect and promote a standby, and for another to follow it."""
-STREAM_TIMEOUT_S: Final = 10.0
-"""The members' `wal_receiver_timeout`."""
+SILENCE_S: Final = 6.0
+"""For the standbys to miss the primary's WAL and fail to connect to it."""
 REPAIR_FIX: Final = "get its standbys streaming; `orca ps` says why they are not"
 
 
@@ -44,13 +44,16 @@ def write_outage(scenario: Scenario, spec: ServiceSpec, group: PostgresGroup) ->
         return WriteOutage(math.inf, describe_problem(scenario.state, spec.id, reports), REPAIR_FIX)
     if len(standbys := set(group.witnesses.values())) < 2:
         return _without_standby(scenario, spec, group)
-    return WriteOutage(_failover_s(scenario, spec), f"the standby on {_either(scenario, standbys)} takes over")
+    reason = f"the standby on {_either(scenario, standbys)} takes over"
+    if lost := unreplicated(group, reports_of(group, placed, statuses.get, scenario.facts.observed.nodes)):
+        reason += f", without the {' and '.join(lost)}"
+    return WriteOutage(_failover_s(scenario, spec), reason)
 
 
 def _failover_s(scenario: Scenario, spec: ServiceSpec) -> float:
     after_s = spec.disconnect.replace_after_s
     noticed_s = detection_s(scenario)
-    silent_s = max(noticed_s, STREAM_TIMEOUT_S) + PATIENCE_MS / 1000
+    silent_s = max(noticed_s, SILENCE_S) + PATIENCE_MS / 1000
     return min(silent_s, math.inf if after_s is None else noticed_s + after_s) + PROMOTION_S
 
 

@@ -13,15 +13,8 @@ from orca.errors import NotAvailableError
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.storage import pinned_volumes
 
-_RELAY: Final = """
-((EUID)) || ! id postgres >/dev/null ||
-  exec "$(command -v gosu su-exec | head -n 1)" postgres bash -c "$BASH_EXECUTION_STRING"
-cd /dev/shm/orca && [[ -p requests ]] && mkfifo session-$$ && exec 3<>session-$$ || exit
-while read -r line && echo "$$|$line" >requests && read -ru 3 line; do echo "$line"; done
-rm session-$$
-"""
-SESSION_COMMAND: Final = ("bash", "-c", _RELAY)
-"""Passes each line of its input to the supervisor, and prints the response."""
+SUPERVISOR_FILES: Final = ("jobs.sh", "supervisor.sh")
+SESSION_FILES: Final = ("session.sh",)
 
 
 def supervised(spec: ServiceSpec, group: PostgresGroup | None, image: LocalImage | None) -> ServiceSpec:
@@ -39,7 +32,7 @@ def supervised(spec: ServiceSpec, group: PostgresGroup | None, image: LocalImage
             "keep that image's ENTRYPOINT, and `postgres` as the CMD"
         )
     environment = {
-        "ORCA_POSTGRES_SUPERVISOR": _script(),
+        "ORCA_POSTGRES_SUPERVISOR": script(SUPERVISOR_FILES),
         "ORCA_POSTGRES_GROUP": group.id,
         "ORCA_POSTGRES_PASSWORD": group.password,
         "ORCA_POSTGRES_VOLUMES": "\n".join(one.mount.target for one in pinned_volumes(spec)),
@@ -50,6 +43,7 @@ def supervised(spec: ServiceSpec, group: PostgresGroup | None, image: LocalImage
 
 
 @cache
-def _script() -> str:
-    lines = files(__package__).joinpath("supervisor.sh").read_text().splitlines()
+def script(names: tuple[str, ...]) -> str:
+    """Return the files as one script, without comment lines."""
+    lines = [line for name in names for line in files(__package__).joinpath(name).read_text().splitlines()]
     return "\n".join(line for line in lines if not line.lstrip().startswith("#"))

@@ -18,8 +18,8 @@ class ReadinessGate:
 
     def update(self, decision: Decision) -> None:
         """Follow the member's latest decision."""
-        waiting, has_problem = now = decision.waiting, bool(decision.report.problem)
-        if now == self._last:
+        waiting, has_problem = now = decision.waiting, bool(decision.waiting and decision.report.problem)
+        if now == self._last or decision.is_blind:
             return
         self._last = now
         if waiting:

@@ -8,7 +8,7 @@ from simulations.scenarios import postgres
 from tests.unit.simulations.determinism import digests_under_another_hash_seed
 from tests.unit.simulations.test_mutations import search
 
-FIRST_SEEDS = {"StaysProtectedAlone": 38}
+FIRST_SEEDS = {"StaysProtectedAlone": 38, "ReportsWhileConnected": 35}
 
 
 @pytest.mark.parametrize("seed", range(1, 13))

@@ -48,7 +48,6 @@ class TransferEvents:
             await trio.sleep(PAUSE_S)
             is_watching = (
                 context.state.standbys
-                or context.state.postgres
                 or self._stale
                 or any(one.spec.standby for one in context.state.services.values())
             )

@@ -3,74 +3,24 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.postgres.health import describe_problem
 from consensus.state.commands import (
     CordonNode,
-    PutServices,
     RemoveNode,
     RemoveService,
     Reservation,
     ReserveVolumes,
-    SpecEntry,
 )
 from consensus.state.commands.postgres import ResetReplication
 from consensus.state.commands.volume_transfers import RemoveVolume
+from consensus.state.postgres_records import GroupPhase
 from consensus.state.volume_groups import owners
 from orca.model.node import NodeAddresses
 from orca.model.postgres import PostgresSpec, Priority
-from orca.model.spec import MountSpec
-from simulations.postgres.cluster import Cluster
 from simulations.postgres.host import BROKEN, SERVICE
-from simulations.world import World
-from tests.support.consensus.desired_state import make_spec, template
+from tests.support.consensus.desired_state import template
+from tests.support.postgres_site import Site, database
 
 VOLUME = "default/data"
-
-
-def database(name="db", image="postgres:17", **fields):
-    return make_spec(name, image, mounts=(MountSpec(target="/data", source="data"),), **fields)
-
-
-class Site(Cluster):
-    def __init__(self, size, **settings):
-        self.world = World(1)
-        super().__init__(self.world, size, pytest.fail)
-        self.spec = database(postgres=PostgresSpec(**settings))
-        self.tick()
-        self.rejection = self.deploy(self.spec)
-        self.wait(30)
-
-    def command(self, kind, **fields):
-        return self.commit(kind(request_id=self.fresh(), at_ms=self.wall(), actor="test", **fields))
-
-    def deploy(self, *specs, **fields):
-        entries = tuple(SpecEntry(spec=one, template=template(one)) for one in specs)
-        return self.command(PutServices, entries=entries, **fields)
-
-    def wait(self, seconds):
-        self.world.run(self.world.now + seconds)
-
-    def accepts_writes(self, after_s=40):
-        self.wait(after_s)
-        before = len(self.acknowledged)
-        self.wait(5)
-        return len(self.acknowledged) > before
-
-    def power_off(self, *nodes):
-        for node in nodes:
-            self.hosts[node].container, self.hosts[node].has_power = None, False
-
-    @property
-    def group(self):
-        return self.state.postgres[SERVICE]
-
-    @property
-    def standbys(self):
-        return sorted(self.group.members.keys() - {self.group.primary})
-
-    @property
-    def problem(self):
-        return describe_problem(self.state, SERVICE, self.reports())
 
 
 def test_failover_waits_for_a_standby_that_may_have_the_last_commit_and_names_it():
@@ -117,11 +67,101 @@ def test_lost_standby_is_rebuilt_elsewhere_only_after_the_wait():
 
 @pytest.mark.parametrize("prefer", Priority)
 def test_writes_without_a_standby_follow_the_preference_and_are_never_lost(prefer):
-    site = Site(3, prefer=prefer)
-    site.broken_links = {frozenset((site.group.primary, one)) for one in site.standbys}
+    site = Site(3, prefer=prefer, standbys=1)
+    site.broken_links = {frozenset((site.group.primary, site.standbys[0]))}
     assert site.accepts_writes() is (prefer is Priority.AVAILABILITY)
     site.power_off(site.group.primary)
     assert site.accepts_writes() is (prefer is Priority.DURABILITY)
+
+
+def test_primary_that_no_standby_can_reach_is_replaced():
+    site = Site(3)
+    first = site.group.primary
+    site.broken_links = {frozenset((first, standby)) for standby in site.standbys}
+    assert site.accepts_writes(after_s=20)
+    assert site.group.primary != first
+
+
+@pytest.mark.parametrize("trouble", ["is_hung", "is_full"])
+def test_primary_on_which_no_client_can_commit_is_replaced_and_rejoins(trouble):
+    site = Site(3)
+    first = site.hosts[site.group.primary]
+    setattr(first.troubles, trouble, True)
+    assert site.accepts_writes(after_s=22)
+    assert site.group.primary != first.node
+    setattr(first.troubles, trouble, False)
+    site.wait(30)
+    assert len(site.group.synchronous) == 2
+
+
+def test_hung_primary_is_replaced_although_its_daemon_hangs_too():
+    site = Site(3)
+    first = site.hosts[site.group.primary]
+    first.troubles.is_hung, first.has_daemon = True, False
+    assert site.accepts_writes(after_s=30)
+    assert site.group.primary != first.node
+
+
+def test_only_standby_is_rebuilt_elsewhere_if_its_disk_hangs():
+    site = Site(3, standbys=1)
+    site.hosts[hung := site.standbys[0]].troubles.is_hung = True
+    assert site.accepts_writes(after_s=30)
+    assert hung not in site.group.synchronous.values()
+
+
+def test_primary_stays_if_every_disk_is_full():
+    site = Site(3)
+    for host in site.hosts.values():
+        host.troubles.is_full = True
+    site.wait(120)
+    assert site.group.epoch == 1
+    assert "its disk is full, and so is that of every standby" in site.problem
+
+
+@pytest.mark.parametrize("prefer", Priority)
+@pytest.mark.parametrize("blindness", ["role", "daemon"])
+def test_primary_that_orca_cannot_see_keeps_its_traffic_and_its_standbys(blindness, prefer):
+    site = Site(3, prefer=prefer)
+    before, primary = site.group, site.hosts[site.group.primary]
+    primary.troubles.rejects_orca, primary.has_daemon = blindness == "role", blindness != "daemon"
+    assert site.accepts_writes(after_s=300)
+    assert site.group == before
+    assert "keeps its traffic, but is not monitored" in site.problem
+    primary.troubles.rejects_orca = False
+    site.power_off(primary.node)
+    assert site.accepts_writes(after_s=15)
+
+
+def test_failover_is_called_off_when_the_primary_returns_before_a_promotion():
+    site = Site(3)
+    primary, slow = site.hosts[site.group.primary], site.hosts[site.standbys[0]]
+    server, primary.is_cut_off, slow.is_state_late = primary.container, True, True
+    site.world.run(site.world.now + 60, lambda: site.group.phase is GroupPhase.ELECTING)
+    primary.is_cut_off = False
+    assert site.accepts_writes(after_s=3)
+    assert (site.group.epoch, primary.container) == (1, server)
+
+
+def test_update_restarts_a_primary_with_unlogged_tables_in_place():
+    site = Site(3)
+    primary = site.hosts[site.group.primary]
+    server, primary.data.has_unlogged_tables = primary.container, True
+    site.deploy(updated := replace(site.spec, env={"UPDATE": "1"}))
+    assert site.accepts_writes(after_s=90)
+    assert (site.group.primary, site.group.epoch, site.group.successor) == (primary.node, 1, None)
+    assert primary.container is not server
+    assert {one.template for one in site.state.allocations.values()} == {template(updated)}
+
+
+def test_plain_server_accepts_writes_while_replication_is_turned_on_and_returns_if_that_fails():
+    site = Site(3, is_replicated=False)
+    site.broken_links = {frozenset((one, other)) for one in site.hosts for other in site.hosts}
+    site.deploy(database(postgres=PostgresSpec()))
+    assert site.accepts_writes(after_s=10)
+    assert SERVICE in site.state.postgres
+    assert site.accepts_writes(after_s=900)
+    assert SERVICE not in site.state.postgres
+    assert "rolled back" in site.state.services[SERVICE].rollout.message
 
 
 def test_failed_update_leaves_the_primary_alone_and_restores_the_standby():

@@ -13,7 +13,7 @@ function role(member, primary) {
 
 function lag(member) {
   if (member.lag_bytes !== null) return bytes(member.lag_bytes);
-  return member.role === "standby" ? "Not streaming" : none();
+  return member.role === "standby" && !member.is_streaming ? "Not streaming" : none();
 }
 
 function protection({ accepts_writes, can_fail_over }) {
