@@ -13,19 +13,23 @@ COMMIT_ANNOUNCE_DELAY_S: Final = 0.001
 """Delay before a follower is sent the commit index, unless another message carries it first."""
 LEADERLESS_START_S: Final = 5.0
 """Time that a starting node waits for a leader before it acts on its last known state."""
+CATCH_UP_START_S: Final = 30.0
+"""Further time that it waits for entries that a peer has reported as committed."""
 
 
 def is_ready_to_start(raft: RaftMachine, now: Instant, give_up_at: float) -> bool:
     """Return whether a starting node's state is recent enough to act on.
 
-    A sole voter must have committed its log. Any other node must have applied what a leader reports as committed, or
-    have given up waiting for a leader, because its workloads have to run.
+    It must have applied what its peers report as committed. A sole voter must also have committed its own log. Any
+    other node must know a leader, or have given up waiting for one, because its workloads have to run.
     """
+    if raft.commit_index < raft.reported_commit_index:
+        return now >= give_up_at + CATCH_UP_START_S
     if raft.is_leader:
         return True
-    if raft.membership.voters == (raft.node,):
+    if raft.membership.voters == (raft.node,) and not raft.rolled_back():
         return False
-    if raft.leader is not None and raft.commit_index:
+    if raft.leader is not None and raft.commit_index and not raft.is_surveying:
         return True
     return now >= give_up_at
 

@@ -38,6 +38,7 @@ from consensus.raft import (
     collect_write,
     recovery_write,
 )
+from consensus.raft.events import Restarted
 from consensus.replica import (
     Accepted,
     Apply,
@@ -245,6 +246,8 @@ class ReplicaDriver(RequestDriver):
         self._performed_index = LogIndex(0) if life.is_blank else self._performed_index
         self._pending.restore(loaded.last_index)
         self._replica.replace_log(loaded, self._performed_index, must_compact=not life.is_blank)
+        if life.is_blank:  # a restored node may have voted in the new epoch before
+            await self._survey_peers()
         self._listener.group_changed()
 
     def observed_state_changed(self) -> None:
@@ -259,10 +262,12 @@ class ReplicaDriver(RequestDriver):
         node must not act on the older state. Raises PeerProtocolError on a command that this release does not know.
         """
         try:
+            await self._step(MessagesReceived(messages=()))  # applies the stored commits, which list the nodes
+            await self._survey_peers()
             await self._step(Tick())
             give_up_at = self._clock.now() + LEADERLESS_START_S
             while not is_ready_to_start(self._replica.raft, self._clock.now(), give_up_at):
-                await self._wait(give_up_at)
+                await self._wait(give_up_at if self._clock.now() < give_up_at else self._clock.now() + RETRY_S)
                 await self._turn_or_load()
             task_status.started()
             while True:
@@ -272,6 +277,9 @@ class ReplicaDriver(RequestDriver):
             self._is_stopped = True
             self._reloading.cancel()
             self._pending.stop()
+
+    async def _survey_peers(self) -> None:
+        await self._step(Restarted(nodes=tuple(sorted(self.state.nodes))))
 
     async def _wait(self, until: float = math.inf) -> None:
         deadline = min(
@@ -347,8 +355,11 @@ class ReplicaDriver(RequestDriver):
             self._perform(RestoreSnapshot(snapshot=stored.snapshot))  # the failed write reached the disk after all
         self._events = deque(one for one in self._events if isinstance(one, EntriesLearned | SnapshotLearned))
         self._lose_requests()
+        was_recovering = self._replica.raft.is_recovering
         self._replica.reload_log(stored, self._performed_index)
         self._outage = ""
+        if was_recovering:
+            await self._survey_peers()
         self._listener.noted("disk recovered; resuming from the stored log")
         self._listener.applied([])
         self._listener.group_changed()
@@ -505,11 +516,14 @@ class ReplicaDriver(RequestDriver):
                 assert_never(effect)
 
     def _apply(self, effect: Apply) -> None:
+        was_rebuilding = self._replica.is_rebuilding
         applied = self._replica.apply_entries(effect.entries)
         self._performed_index = effect.entries[-1].index
         self._pending.apply(effect.entries, {one.index: one.outcome for one in applied})
         self._announce_applied()
         self._listener.applied(applied)
+        if was_rebuilding and not self._replica.is_rebuilding:
+            self._listener.restored()
 
     def _announce_applied(self) -> None:
         self._wake.set()

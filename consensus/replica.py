@@ -98,6 +98,7 @@ class Replica:
         self._rng = rng
         self._founders = voters
         self._must_compact = False
+        self._rebuilt: ClusterState | None = None
         self._log_entries_kept = log_entries_kept
         self._log_bytes_kept = log_bytes_kept
         self._changes_max = changes_max
@@ -137,6 +138,9 @@ class Replica:
         Raises PeerProtocolError at the first command that this release does not know: the replica must stop rather than
         skip a command that others apply.
         """
+        if self._rebuilt is not None:
+            self._rebuild(self._rebuilt, entries)
+            return []
         applied = []
         before = self.state.plan_revision
         for entry in entries:
@@ -151,9 +155,27 @@ class Replica:
             self._is_dirty = True
         return applied
 
+    @property
+    def is_rebuilding(self) -> bool:
+        """Whether `state` is still that of a discarded log, because the new one is not yet replayed."""
+        return self._rebuilt is not None
+
+    def _rebuild(self, state: ClusterState, entries: Iterable[Entry]) -> None:
+        """Replay a log from its start. The node must not act on the early states, in which nothing should run."""
+        last_index = LogIndex(0)
+        for entry in entries:
+            if entry.payload and entry.kind is EntryKind.NORMAL:
+                apply(state, entry.index, decode_command(entry.payload))
+            last_index = entry.index
+        if last_index >= max(self.raft.reported_commit_index, self.raft.commit_index):
+            self._replace_state(state)
+
     def restore(self, snapshot: Snapshot) -> None:
         """Replace the state with `snapshot`; raise StoreCorruptError if it is invalid."""
-        self.state = decode_snapshot(snapshot.payload)
+        self._replace_state(decode_snapshot(snapshot.payload))
+
+    def _replace_state(self, state: ClusterState) -> None:
+        self.state, self._rebuilt = state, None
         self.planner = Planner()
         self._is_dirty = True
 
@@ -163,6 +185,8 @@ class Replica:
         `must_compact` requests a snapshot soon, for feed readers that have to start from one.
         """
         self._founders = frozenset()
+        is_same_epoch = loaded.hard_state.epoch == self.raft.epoch
+        self._rebuilt = ClusterState() if is_same_epoch and not applied else None
         self.reload_log(loaded, applied)
         self._must_compact = must_compact
 
@@ -256,7 +280,8 @@ class Replica:
             or entries >= self._log_entries_kept * _SNAPSHOT_SHARE
             or size >= self._log_bytes_kept
         )
-        return (has_grown or self._must_compact) and self.raft.applied_index > self.raft.snapshot_index
+        has_news = self.raft.applied_index > self.raft.snapshot_index and not self.is_rebuilding
+        return (has_grown or self._must_compact) and has_news
 
     def compaction(self) -> Callable[[], SnapshotTaken]:
         """Freeze the current state and return a function that builds the compaction event from it.

@@ -105,6 +105,11 @@ class SimulatedDisk:
         self._synced = self._visible = LoadedLog()
         self._cache.clear()
 
+    def roll_back(self, earlier: LoadedLog) -> None:
+        """Replace the contents of the closed disk with what `durable` returned earlier."""
+        assert not self._is_open, "the store is in use"
+        self._synced = self._visible = earlier
+
     def close(self) -> None:
         """Close the disk. Only `open` may be called afterwards."""
         self._is_open = False

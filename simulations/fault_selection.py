@@ -45,6 +45,8 @@ FAULTS: Final[dict[str, FaultSpec]] = {
     "drift": FaultSpec(least=0.01, most=0.2, exists=0.4),
     # Number of log entries that triggers compaction.
     "compaction": FaultSpec(least=4, most=40, exists=0.6),
+    # Mean seconds between restores of a disk from an earlier snapshot.
+    "restore": FaultSpec(least=1, most=6, exists=0.4),
 }
 
 

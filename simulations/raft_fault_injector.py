@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from orca.model.ids import NodeId
+from simulations.disk_restorer import DiskRestorer
 from simulations.fault_selection import FaultMix
 from simulations.network import Conditions, Network
 from simulations.register_node import RegisterNode
@@ -22,6 +23,7 @@ class Nemesis:
         mood: FaultMix,
     ) -> None:
         self.done = {"crash": 0, "crash_all": 0, "partition": 0, "transfer": 0, "drift": 0}
+        self.restorer = DiskRestorer(world, processes)
         self._world = world
         self._network = network
         self._processes = processes
@@ -48,10 +50,14 @@ class Nemesis:
         ):
             if mood.has(knob):
                 self._repeat(mood[knob], action)
+        # Together with a destroyed node, a restore could lose the disks of a majority.
+        if mood.has("restore") and not mood.has("kill"):
+            self._repeat(mood["restore"], lambda: self.restorer.restore(self._pick()))
 
     def adopt(self, process: RegisterNode) -> None:
         """Subject a new node to faults too."""
         process.on_crash = self._restart_later
+        process.cluster_nodes = lambda: tuple(self._processes)
         if self._mood.has("drift"):
             rate = 1 + self._rng.uniform(-1, 1) * self._mood["drift"]
             process.clock.set(self._world.now, rate=rate)

@@ -34,6 +34,7 @@ from consensus.raft import (
     decode_message,
     encode_message,
 )
+from consensus.raft.events import Restarted
 from orca.errors import StoreFullError
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
@@ -103,6 +104,7 @@ class RaftHost:
         self.clock = DriftingClock()
         self.disk = SimulatedDisk(world.random_stream(f"{node}/disk"))
         self.is_permanently_down = False
+        self.cluster_nodes: Callable[[], tuple[NodeId, ...]] = tuple
         self._rng = world.random_stream(f"{node}/process")
         self._machine: RaftMachine | None = None
         self._incarnation = 0
@@ -177,6 +179,8 @@ class RaftHost:
         self._report_stored(self.disk.term_at(loaded.snapshot_index), loaded.entries)
         self._machine = machine
         self.network.attach(self.node, self.receive)
+        if self._incarnation > 1:  # the first start has no earlier disk to return to
+            self._others.append(Restarted(nodes=self.cluster_nodes()))
         self._others.append(Tick())
         self._work()
 

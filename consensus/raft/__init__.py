@@ -33,6 +33,8 @@ Rules.
 - To transfer leadership, the leader stops accepting proposals, catches one voter up and sends it TimeoutNow (§3.10).
 - A peer whose next entry is no longer in memory is sent the snapshot, one acknowledged chunk at a time. An interrupted
   transfer resumes; a different snapshot restarts from the beginning (§5.3).
+- A node's disk may have been restored from a snapshot. After a start it therefore asks the other voters what it must
+  have, and neither votes nor acknowledges against that (`rollback_recovery`).
 - Every message carries the epoch, which increases when an operator forces a new quorum. A message with a lower epoch
   gets the higher one in reply. A node that sees a higher epoch is *outranked* and stops participating.
 

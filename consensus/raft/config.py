@@ -20,6 +20,9 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     7 messages per second plus replies, which is most of an idle group's cost, and let the leader be 0.45 s late. They
     do not affect how fast a dead leader is detected.
 
+    Restarts. A restarted voter waits up to `restart_wait_s` for voters that do not respond before it trusts its disk
+    (`rollback_recovery`). That covers a few attempts to connect, and delays only a group that has lost another voter.
+
     Flow control. `append_bytes_max` and `append_entries_max` limit one append: 512 KiB takes 4 ms at 1 Gbit/s.
     `inflight_appends_max` and `inflight_bytes_max` limit unacknowledged appends: 8 MiB fills such a link for 64 ms and
     bounds what the transport buffers for a slow follower. Snapshots are sent in acknowledged chunks of
@@ -35,6 +38,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     heartbeat_s: float = 0.3
     election_timeout_s: float = 0.75
+    restart_wait_s: float = 5.0
     append_entries_max: int = 1024
     append_bytes_max: int = 512 * 2**10
     inflight_appends_max: int = 64

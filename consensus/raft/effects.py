@@ -115,9 +115,9 @@ class MembershipChanged(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Outranked(msgspec.Struct, frozen=True, kw_only=True):
-    """A new quorum was forced as `epoch`, so this node's log has diverged and must be archived.
+    """The local log has diverged from the group of `epoch` and must be archived.
 
-    The machine stops participating.
+    A new quorum was forced, or this node led alone after a rollback. The machine stops participating.
     """
 
     epoch: int

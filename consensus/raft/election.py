@@ -193,7 +193,7 @@ class Elections(MembershipChanges):
 
     def _on_timeout_now(self, sender: NodeId, _message: TimeoutNow) -> None:
         """Campaign immediately at the leader's request, if this node is a voter (§3.10)."""
-        if self._leader == sender and self.is_voter and not self.is_leader:
+        if self._leader == sender and self.is_voter and self._may_campaign and not self.is_leader:
             self._campaign(is_transfer=True)
 
     def _lead(self) -> None:

@@ -14,6 +14,15 @@ class Tick(msgspec.Struct, frozen=True, kw_only=True):
     """The time returned by `deadline()` has passed. Early or late ticks are harmless."""
 
 
+class Restarted(msgspec.Struct, frozen=True, kw_only=True):
+    """The log was read from a disk that may have been rolled back. Must precede the first Tick or message.
+
+    `nodes` are the cluster's nodes, which a sole voter asks in place of other voters.
+    """
+
+    nodes: tuple[NodeId, ...] = ()
+
+
 class MessageReceived(msgspec.Struct, frozen=True, kw_only=True):
     """A message from `sender`, as identified by the transport."""
 
@@ -127,6 +136,7 @@ class SaveFailed(msgspec.Struct, frozen=True, kw_only=True):
 
 Event: TypeAlias = (
     Tick
+    | Restarted
     | MessageReceived
     | MessagesReceived
     | Proposed

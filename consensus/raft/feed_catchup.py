@@ -5,16 +5,15 @@ The entries are committed, so they need no consistency check or reply: sources c
 """
 
 from consensus.log_store_interface import Entry, HardState, Snapshot
-from consensus.raft.effects import Outranked
-from consensus.raft.election import Elections
 from consensus.raft.events import EntriesLearned, SnapshotLearned
-from consensus.raft.machine_base import NO_TIMER, Role
+from consensus.raft.machine_base import Role
 from consensus.raft.quorum_recovery import LogPosition
+from consensus.raft.rollback_recovery import RollbackRecovery
 from orca.model.ids import LogIndex, Term
 from orca.model.units import Instant
 
 
-class FeedCatchup(Elections):
+class FeedCatchup(RollbackRecovery):
     """The machine layer that accepts committed entries from the feed."""
 
     # Accessors for serving the feed.
@@ -100,10 +99,3 @@ class FeedCatchup(Elections):
         """Join `epoch`, forgetting the current vote and leader."""
         self._become_follower(self.term, None)
         self._hard_state = HardState(term=self.term, voted_for=None, epoch=epoch)
-
-    def _outrank(self, epoch: int) -> None:
-        """Stop participating, because a higher epoch superseded this log."""
-        self._become_follower(self.term, None)
-        self._is_outranked = True
-        self._elect_at = NO_TIMER
-        self._outranked.append(Outranked(epoch=epoch))

@@ -13,6 +13,7 @@ from consensus.raft.events import (
     Proposed,
     ProposedMany,
     ReadRequested,
+    Restarted,
     SaveFailed,
     SnapshotLearned,
     SnapshotTaken,
@@ -50,12 +51,18 @@ _FromLeader = AppendEntries | Heartbeat | InstallSnapshot
 _Request = AppendEntries | Heartbeat | InstallSnapshot | ForwardProposals | ForwardRead
 
 
+def _concerns_passive_node(message: Message) -> bool:
+    """A passive node forwards requests, and reports its log to restarted nodes."""
+    is_query = isinstance(message, PreVote) and message.restart is not None
+    return is_query or isinstance(message, ForwardReply | ForwardReadReply)
+
+
 class RaftMachine(FeedCatchup):
     """One node of a Raft group; see the package docstring for the rules."""
 
     def deadline(self) -> Instant | None:
         """Return when the next Tick is due, or None if no timer is running."""
-        first = min(self._elect_at, self._heartbeat_at)
+        first = min(self._elect_at, self._heartbeat_at, self._survey_at)
         forwarded = self._forwarded.next_deadline()
         if forwarded is not None:
             first = min(first, forwarded)
@@ -83,6 +90,9 @@ class RaftMachine(FeedCatchup):
         if not self._has_started:
             self._start()
         self._handle(event)
+        self._advance_survey()
+        if (deferred := self._take_deferred()) is not None:
+            self._on_message(*deferred)
         if self.is_leader:
             self._lead()
         self._sync_election_timer()
@@ -94,7 +104,7 @@ class RaftMachine(FeedCatchup):
         if self.membership.voters != (self.node,):
             self._restart_election_timer()
 
-    def _handle(self, event: Event) -> None:
+    def _handle(self, event: Event) -> None:  # noqa: C901 - one case per kind of event
         match event:
             case MessageReceived():
                 self._on_message(event.sender, event.message)
@@ -104,6 +114,8 @@ class RaftMachine(FeedCatchup):
                 self._on_proposals(event.proposals if isinstance(event, ProposedMany) else (event,))
             case Tick():
                 self._on_tick()
+            case Restarted():
+                self._on_restarted(event.nodes)
             case ReadRequested():
                 self._on_read(event.read_id)
             case SnapshotTaken():
@@ -141,9 +153,11 @@ class RaftMachine(FeedCatchup):
 
     def _on_message(self, sender: NodeId, message: Message) -> None:
         """Check the epoch and term before dispatching (§3.3)."""
-        if self._is_passive and not isinstance(message, ForwardReply | ForwardReadReply):
+        if self._is_passive and not _concerns_passive_node(message):
             return
         if self._is_outranked or sender == self.node or not self._check_epoch(sender, message):
+            return
+        if self._handle_recovery(sender, message):
             return
         # These two do not automatically advance the term.
         if isinstance(message, PreVote):

@@ -1,8 +1,8 @@
 """Base layer of the Raft machine: terms, roles, timers, and collecting or rolling back the effects of a step.
 
 Each layer subclasses the previous one: this module, then `snapshots`, `replication`, `reads`, `proposals`,
-`membership`, `election`, `feed_catchup` and `machine`, which dispatches events. A layer calls only itself and the
-layers below it.
+`membership`, `election`, `rollback_recovery`, `feed_catchup` and `machine`, which dispatches events. A layer calls only
+itself and the layers below it.
 """
 
 import enum
@@ -35,6 +35,7 @@ from consensus.raft.peer_progress import Progress
 from consensus.raft.pending_requests import Forwarded, PendingRead, ReadQueue, SeenForwards
 from consensus.raft.quorum import VoteTally, reached_by_quorum
 from consensus.raft.request_ids_and_rejections import ProposalId, RejectReason
+from consensus.raft.restart_survey import RestartSurvey
 from consensus.raft.snapshot_transfer import PartialSnapshot
 from orca.clock_rng_ids import Rng
 from orca.model.ids import LogIndex, NodeId, Term
@@ -146,6 +147,14 @@ class RaftCore:
         self._forwarded = Forwarded()
         self._session = int(rng.random() * 2**53)
         self._sequence = 0
+        # Rollback recovery: this node's own, and the highest (term, index) that each peer has shown to be on its disk.
+        self._survey: RestartSurvey | None = None
+        self._survey_at = NO_TIMER
+        self._abstains_through = Term(0)
+        self._sole_voter_since: Term | None = None
+        self._reported_commit_index = LogIndex(0)
+        self._promises: dict[NodeId, tuple[Term, LogIndex]] = {}
+        self._rolled_back_peers: dict[NodeId, LogIndex] = {}
         self._reported = _Reported(None, self.term, self._log.membership)
         self._checked = (self.term, self._commit_index)
         self._undo: _Undo | None = None
@@ -193,7 +202,7 @@ class RaftCore:
         Voters may, and so may a voter whose removal is uncommitted: if it alone has that entry, no other node can win
         (§4.2.2). Its own vote then does not count.
         """
-        if self._is_outranked or self._is_passive:
+        if self._is_outranked or self._is_passive or self._survey is not None:
             return False
         return self.is_voter or any(
             self.node in membership.voters for membership in self._log.memberships_since(self._commit_index)

@@ -11,7 +11,7 @@ import msgspec
 from consensus.log_store_interface import Entry, EntryKind, SnapshotMeta, decode_membership
 from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
 from orca.errors import UNREADABLE, PeerProtocolError
-from orca.model.ids import LogIndex, Term
+from orca.model.ids import LogIndex, NodeId, Term
 
 MESSAGE_BYTES_MAX: Final = 8 * 2**20
 """Message size limit: an append of the largest entry (`RaftConfig.payload_bytes_max`) plus ample overhead."""
@@ -28,21 +28,44 @@ class _Message(msgspec.Struct, frozen=True, kw_only=True):
     epoch: _Count
 
 
-class PreVote(_Message, frozen=True, kw_only=True, tag="PreVote"):
+class RestartQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Asks a peer for its `LogReport`. `term` and `last_index` are what the sender found on its disk."""
+
+    query_id: _Count
+    term: _Term
+    last_index: _Index
+
+
+class LogReport(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes the sender's log to a restarted node. `has_forgotten`: that node promised more than its disk has."""
+
+    query_id: _Count
+    last_index: _Index
+    last_term: _Term
+    commit_index: _Index
+    voters: tuple[NodeId, ...]
+    is_leader: bool
+    has_forgotten: bool
+
+
+class PreVote(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="PreVote"):
     """Asks whether the recipient would vote for the sender in the next term (§9.6).
 
-    `term` is the sender's current term, not the one it would campaign in.
+    `term` is the sender's current term, not the one it would campaign in. With `restart` it is only that query:
+    releases before 0.3.0 close the stream on an unknown kind of message, but respond to this one with their term.
     """
 
     last_index: _Index
     last_term: _Term
+    restart: RestartQuery | None = None
 
 
-class PreVoteReply(_Message, frozen=True, kw_only=True, tag="PreVoteReply"):
+class PreVoteReply(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="PreVoteReply"):
     """Non-binding reply to a PreVote sent in `for_term`."""
 
     for_term: _Term
     is_granted: bool
+    report: LogReport | None = None
 
 
 class RequestVote(_Message, frozen=True, kw_only=True, tag="RequestVote"):

@@ -168,7 +168,9 @@ class Replication(Snapshots):
         return True
 
     def _on_heartbeat(self, sender: NodeId, message: Heartbeat) -> None:
-        self._commit_to(min(message.commit_index, self.last_index))
+        # After a rollback the log may end in a deposed leader's entries, although this leader saw it match.
+        matching = self.last_index if self._log.last_term == self.term else self._commit_index
+        self._commit_to(min(message.commit_index, matching))
         if message.round:
             self._send_late(sender, HeartbeatReply(term=self.term, epoch=self.epoch, round=message.round))
 

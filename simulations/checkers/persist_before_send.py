@@ -5,7 +5,7 @@ from typing import Any
 
 from consensus.log_store_interface import LoadedLog
 from consensus.raft.messages import AppendReply, HeartbeatReply, RequestVote, VoteReply
-from orca.model.ids import NodeId, Term
+from orca.model.ids import LogIndex, NodeId, Term
 from simulations.checker_base import Checker
 
 _BINDING = (AppendReply, HeartbeatReply, RequestVote, VoteReply)
@@ -23,6 +23,13 @@ class Persistence(Checker):
         super().__init__()
         self._durable = durable
         self._votes: dict[tuple[NodeId, Term], NodeId] = {}
+
+    def started(self, node: NodeId, applied: LogIndex, digest: int) -> None:
+        """Drop the candidacies that a restored disk has forgotten: no process is left to count those votes."""
+        term = self._durable(node).hard_state.term
+        ended = [key for key, candidate in self._votes.items() if key[0] == candidate == node and key[1] > term]
+        for key in ended:
+            del self._votes[key]
 
     def sent(self, node: NodeId, to: NodeId, message: Any) -> None:
         """Check that what the message promises is on disk."""

@@ -30,6 +30,8 @@ ChangesTwiceAtOnce            12  changes    leader completeness
 ReusesIndexes                  1  raft       invariants
 RefusesSnapshotTail            1  raft       promises
 DecidesAlone                   3  raft       leader completeness
+TrustsRestoredDisk             1  restores   invariants
+KeepsProgressOfRestoredPeer   16  restores   progress
 SkipsSync                      1  raft       promises
 SavesNoHardState               1  raft       promises
 AnswersBeforeSaving            1  raft       promises

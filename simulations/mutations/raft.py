@@ -214,6 +214,21 @@ class DecidesAlone(RaftMachine):
         return True
 
 
+class TrustsRestoredDisk(RaftMachine):
+    """Votes and acknowledges right after a start, although its disk may have been rolled back."""
+
+    def _on_restarted(self, nodes: tuple[NodeId, ...]) -> None:
+        if self._leader is not None:  # a heartbeat has shown the loss
+            super()._on_restarted(nodes)
+
+
+class KeepsProgressOfRestoredPeer(RaftMachine):
+    """Relies on what a follower acknowledged before its disk was rolled back."""
+
+    def _forget_progress(self, peer: NodeId) -> None:
+        pass
+
+
 MACHINES: tuple[type[RaftMachine], ...] = (
     CommitsOldTerms,
     VotesTwice,
@@ -234,4 +249,6 @@ MACHINES: tuple[type[RaftMachine], ...] = (
     ReusesIndexes,
     RefusesSnapshotTail,
     DecidesAlone,
+    TrustsRestoredDisk,
+    KeepsProgressOfRestoredPeer,
 )

@@ -213,6 +213,7 @@ class RaftChaos:
             "clog": network.clogged,
             "crash": done["crash"],
             "crash_all": done["crash_all"],
+            "restore": self._nemesis.restorer.restores,
             "pause": sum(one.stood_still for one in counts),
             "disk_full": sum(one.saves_failed for one in counts),
             "transfer": done["transfer"],

@@ -73,4 +73,14 @@ READS: Final = Plan(
 )
 """Deposed leaders that are unaware of it, while clients write elsewhere."""
 
-PLANS: Final = (CHAOS, ELECTIONS, CHANGES, READS)
+RESTORES: Final = Plan(
+    name="restores",
+    voters=3,
+    learners=0,
+    clients=3,
+    mood=only_faults(restore=0.5, partition=1.0, one_way=1.5, slow_network=0.02),
+    config=_FAST_ELECTIONS,
+)
+"""Voters return from earlier snapshots of their disks, while another voter lags or campaigns."""
+
+PLANS: Final = (CHAOS, ELECTIONS, CHANGES, READS, RESTORES)

@@ -201,6 +201,9 @@ class QuorumRecovery:
 
     async def _discard_log(self, epoch: int) -> None:
         kept: list[str] = []
+        cause = f"the quorum was recovered without this node (epoch {epoch_number(epoch)})"
+        if epoch == self._replica.raft.epoch:
+            cause = "this node's data directory was rolled back to when it was the only voter"
 
         def forget() -> None:
             if not kept:  # a retry after the store was cleared has nothing to archive
@@ -218,8 +221,7 @@ class QuorumRecovery:
             self._outranked_by = None  # cleared last, so that a restarted `run` retries after a failure
         self._record(
             EventKind.GROUP_OUTRANKED,
-            f"the quorum was recovered without this node (epoch {epoch_number(epoch)}); its old log is archived "
-            f"in {kept[0]}, and it now follows the new Raft group",
+            f"{cause}; its old log is archived in {kept[0]}, and it now follows the new Raft group",
             Severity.ERROR,
         )
 

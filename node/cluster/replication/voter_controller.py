@@ -135,6 +135,8 @@ class VoterController:
         )
 
     def _store_problem(self, node: NodeId) -> str:
+        if node in self._replica.raft.rolled_back():
+            return "its data directory was rolled back, and it has not caught up"
         facts = self._facts().get(node)
         return "" if facts is None else facts.store_problem
 

@@ -1,4 +1,4 @@
-"""A copy of a data directory stops while its original runs, and starts once the original is gone."""
+"""A copy of a data directory stops while its original runs. Once the original is gone, it starts and catches up."""
 
 import shutil
 
@@ -51,6 +51,20 @@ def test_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
         moved.start()
         assert moved.id == second.id
         until(lambda: moved.write("web", "moved").status == 202, "the moved node takes changes")
+
+        # The only voter returns from a snapshot. The other node has what it lost.
+        assert first.stop() == 0
+        shutil.copytree(first.data, tmp_path / "snapshot", ignore=shutil.ignore_patterns("*.sock"))
+        first.start()
+        cluster.write("site", "forgotten", through=first)
+        cluster.wait_values("site", ["forgotten"], [moved])
+        assert first.stop() == 0
+        shutil.rmtree(first.data)
+        shutil.copytree(tmp_path / "snapshot", first.data)
+        first.start()
+        assert first.values("site") == ["forgotten"]
+        cluster.write("site", "later", through=first)
+        cluster.wait_values("site", ["forgotten", "later"], [first, moved])
 
 
 def test_clone_of_a_single_node_stops_before_it_rejoins(tmp_path):

@@ -39,6 +39,8 @@ class Peer:
         self.store = MemoryLogStore()
         self.scope = trio.CancelScope()
         self.applied_names: list[str] = []
+        self.names_at_start: set[str] | None = None
+        """The state that a node would start its workloads from."""
         self.restores = 0
         self.outranked_by: list[int] = []
         self.lost = LoadedLog()
@@ -109,16 +111,26 @@ class Peer:
 
     async def run(self) -> None:
         with self.scope:
-            await self.driver.run()
+            async with trio.open_nursery() as nursery:
+                await nursery.start(self.driver.run)
+                self.names_at_start = self.names
 
     def crash(self) -> None:
         self.scope.cancel()
         self.store = self.store.crash()
 
     def restart(self) -> None:
+        self.names_at_start = None
         self.scope = trio.CancelScope()
         self.driver = self.make()
         self.group.nursery.start_soon(self.run)
+
+    def restore(self, disk: LoadedLog) -> None:
+        """Crash, and replace the disk with what `store.load()` returned earlier."""
+        self.crash()
+        self.store = MemoryLogStore()
+        self.store.write(LogWrite(hard_state=disk.hard_state, snapshot=disk.snapshot))
+        self.store.write(LogWrite(entries=disk.entries, commit_index=disk.commit_index))
 
     async def admit(self, name: str, deadline_s: float = 10.0) -> Outcome:
         command = AdmitNode(node=NodeId(f"n-{name}"), name=name, at_ms=WallMs(0))

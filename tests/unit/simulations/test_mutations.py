@@ -37,6 +37,7 @@ def search(mutation, plan, first_seed):
         ("ReadsBeforeOwnCommit", "elections", 1),
         ("CampaignsInSameTerm", "raft", 1),
         ("DecidesAlone", "raft", 3),
+        ("TrustsRestoredDisk", "restores", 1),
         ("SkipsSync", "raft", 1),
         ("SavesNoHardState", "raft", 1),
         ("AnswersBeforeSaving", "raft", 1),

@@ -8,7 +8,7 @@ from consensus.raft import RaftConfig
 from simulations.__main__ import replay_command
 from simulations.fault_selection import only_faults
 from simulations.scenarios import raft
-from simulations.scenarios.raft_fault_plans import Plan
+from simulations.scenarios.raft_fault_plans import RESTORES, Plan
 from simulations.scenarios.regression_seeds import PINNED, Pin
 from simulations.seed_runner import run_batch
 from tests.unit.simulations.determinism import digests_under_another_hash_seed
@@ -24,6 +24,13 @@ def test_budgeted_seeds_find_no_violation_and_every_fault_triggers() -> None:
     assert not told, "\n".join(told)
     assert batch.coverage.ineffective() == [], "faults that were drawn and never had an effect"
     assert batch.done > 50 * seeds
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_restored_disks_lose_no_acknowledged_write(seed: int) -> None:
+    report = raft.run(seed, RESTORES)
+    assert report.violations == [], replay_command(report)
+    assert report.effects["restore"]
 
 
 @pytest.mark.parametrize("pin", PINNED, ids=lambda pin: str(pin.seed))

@@ -24,7 +24,7 @@ async def test_superseded_epoch_is_remembered_across_a_task_restart(autojump_clo
             raise RuntimeError("a defect")
         forget()
 
-    around: Any = SimpleNamespace(start_blank=start_blank)
+    around: Any = SimpleNamespace(start_blank=start_blank, raft=SimpleNamespace(epoch=0))
     recovery = QuorumRecovery(
         around, around, around, around, around, alive=list, set_aside=str, record=record, changed=Wakeup()
     )
