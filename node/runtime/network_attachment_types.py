@@ -1,4 +1,4 @@
-"""The attachment of a container to a bridge network."""
+"""The attachments of containers to bridge networks, and their published ports."""
 
 import msgspec
 
@@ -13,3 +13,12 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     namespace: str
     is_static: bool = False
+
+
+class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):
+    """The engine may forward `host_port` to `port` of a running container at `address`."""
+
+    protocol: str
+    host_port: int
+    address: str
+    port: int

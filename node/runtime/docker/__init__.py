@@ -9,9 +9,10 @@ Ownership. Containers, networks and volumes are identified by labels (`orca.clus
 …), never by their names, which are only for display. A restarted node finds its containers by these labels.
 
 Health. One event stream is always open (`event_watch`). After `PING_INTERVAL_S` of silence the engine is pinged, and it
-is considered hung if it does not respond within `PING_TIMEOUT_S`. The runtime then reports itself unavailable, and
-pending and new calls fail with `RuntimeUnavailableError` until the engine recovers. Stuck threads end at their socket
-timeout; their limiters are replaced, so they cannot starve later calls.
+is considered hung if it does not respond within `PING_TIMEOUT_S`, or longer if it has been slow lately. The runtime
+then reports itself unavailable, and pending and new calls fail with `RuntimeUnavailableError` until the engine
+recovers. Pulls go on meanwhile. Stuck threads end at their socket timeout; their limiters are replaced, so they cannot
+starve later calls.
 
 Cancellation. The engine cannot undo a change and a thread cannot be interrupted, so a cancelled change runs to
 completion and the next change to the same allocation waits for it. `list_instances` therefore never reports a replica

@@ -250,7 +250,8 @@ class Engine:
     async def get_json(self, target: str, *, timeout_s: float) -> Any:
         """Send a GET and return the decoded JSON response."""
         with deadline(timeout_s, f"Docker at {self.address.url} did not respond to GET {target}"):
-            async with self.exchange("GET", target, headers=(("connection", "close"),)) as exchange:
+            headers = (("connection", "close"),)
+            async with self.exchange("GET", target, headers=headers, head_timeout_s=timeout_s) as exchange:
                 return msgspec.json.decode(await exchange.receive_all())
 
 

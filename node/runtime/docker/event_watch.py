@@ -1,7 +1,8 @@
 """Watch the engine's event stream and check that the engine is responsive."""
 
+from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import trio
@@ -15,6 +16,10 @@ from orca.errors import RuntimeUnavailableError
 PING_INTERVAL_S: Final = 2.0
 PING_TIMEOUT_S: Final = 2.5
 """Adds up to 4.5 s with the interval, so a hung engine is detected within the promised 5 s."""
+SLOW_PING_TIMEOUT_S: Final = 30.0
+"""The longest that an engine on a starved host is given."""
+LATENCIES_KEPT: Final = 8
+LATENCY_MARGIN: Final = 4
 
 CONNECT_TIMEOUT_S: Final = 4.5
 SYNC_TIMEOUT_S: Final = 30.0
@@ -38,6 +43,25 @@ class EngineWatch:
         self._engine = engine
         self._labels = labels
         self.last_activity_at = 0.0
+        self._latencies: deque[float] = deque([0.0, 0.0], maxlen=LATENCIES_KEPT)
+
+    def note_activity(self) -> None:
+        """Record that the engine has just shown progress on another connection."""
+        self.last_activity_at = trio.current_time()
+
+    @property
+    def _ping_timeout_s(self) -> float:
+        """The timeout grows once two recent responses were slow. A single one may have been a hang that ended."""
+        usual_s = sorted(self._latencies)[-2]
+        return min(SLOW_PING_TIMEOUT_S, max(PING_TIMEOUT_S, LATENCY_MARGIN * usual_s))
+
+    async def connect(self) -> Any:
+        """Wait for the engine, however slow it is, and return its version. Raises RuntimeUnavailableError."""
+        await self.ping(SLOW_PING_TIMEOUT_S)
+        asked_at = trio.current_time()
+        version = await self._engine.get_json("/version", timeout_s=SLOW_PING_TIMEOUT_S)
+        self._latencies.append(trio.current_time() - asked_at)
+        return version
 
     async def list_containers(self) -> tuple[ListedContainer, ...]:
         """Return all matching containers, in any state."""
@@ -65,7 +89,7 @@ class EngineWatch:
         filters = {"type": ["container"], "event": list(ACTIONS), "label": self._labels}
         target = self._engine.target("/events", {"filters": msgspec.json.encode(filters).decode()})
         reader = JsonLines()
-        async with self._engine.exchange("GET", target) as exchange:
+        async with self._engine.exchange("GET", target, head_timeout_s=SLOW_PING_TIMEOUT_S) as exchange:
             # Open the stream before listing, so that no event is missed in between.
             synced(await self.list_containers())
             self.last_activity_at = trio.current_time()
@@ -95,15 +119,17 @@ class EngineWatch:
             if asked_at < self.last_activity_at + PING_INTERVAL_S:
                 continue
             try:
-                await self.ping(PING_TIMEOUT_S)
+                await self.ping(self._ping_timeout_s)
             except RuntimeUnavailableError as error:
                 # Any activity proves it is alive: a busy engine may just be slow to handle the ping.
                 if self.last_activity_at < asked_at:
+                    self._latencies.append(trio.current_time() - asked_at)
                     lost.append(EngineLostError(error.message, is_hung=True))
                     scope.cancel()
                     return
             else:
                 self.last_activity_at = trio.current_time()
+                self._latencies.append(self.last_activity_at - asked_at)
 
     async def ping(self, timeout_s: float) -> None:
         """Ping the engine. Raises RuntimeUnavailableError if it does not respond within `timeout_s`."""

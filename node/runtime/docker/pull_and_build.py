@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 import msgspec
 import trio
 
+from node.core.callback_hooks import Hook
 from node.runtime.docker.buildkit import BUILD_SILENCE_MAX_S, INSTALL_HINT, buildkit_build, why_no_buildkit
 from node.runtime.docker.create_request import normalised_image, split_image
 from node.runtime.docker.engine_connection import Engine, deadline
@@ -89,6 +90,8 @@ class Images:
         self._engine = engine
         self._calls = calls
         self._inventory = inventory
+        self.progressed = Hook[[]]()
+        """Called whenever the engine reports on a pull."""
         self.borrow: FetchFromPeer | None = None
         self._borrow_pinned: FetchPinnedFromPeer | None = None
         self._stored_logins: StoredLogins | None = None
@@ -150,7 +153,8 @@ class Images:
                 await pull.done.wait()
         finally:
             pull.listeners.remove(progress)
-            if not pull.listeners and not pull.done.is_set():
+            # An engine that seems hung may only be slow. Its pull goes on, and the next attempt joins it.
+            if not pull.listeners and not pull.done.is_set() and not self._calls.down_reason:
                 pull.scope.cancel()
                 if self._pulls.get(wanted) is pull:
                     del self._pulls[wanted]
@@ -241,6 +245,7 @@ class Images:
                     chunk = await exchange.receive()
                 if chunk is None:
                     return
+                self.progressed()
                 for line in _decoded(lines, chunk):
                     if "error" in line:
                         raise DockerApiError(500, str(line["error"]))

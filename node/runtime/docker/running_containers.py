@@ -7,6 +7,8 @@ is therefore listed as created or exited for as long as it runs. An inspection a
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from node.runtime.network_attachment_types import PublishedPort
+
 if TYPE_CHECKING:
     import docker
 
@@ -22,3 +24,15 @@ def running_with_mounts(client: "docker.APIClient", filters: dict[str, Any] | No
                 if one["State"] in {"running", "paused"} or client.inspect_container(one["Id"])["State"]["Running"]:
                     found.append(one)
     return found
+
+
+def published_ports(client: "docker.APIClient") -> list[PublishedPort]:
+    """Return the published ports of all running containers, whoever owns them, at each of their addresses. Blocks."""
+    return [
+        PublishedPort(protocol=port["Type"], host_port=port["PublicPort"], address=address, port=port["PrivatePort"])
+        for container in client.containers()
+        for network in ((container.get("NetworkSettings") or {}).get("Networks") or {}).values()
+        for address in (network.get("IPAddress"), network.get("GlobalIPv6Address"))
+        for port in container.get("Ports") or ()
+        if address and port.get("PublicPort")
+    ]

@@ -22,7 +22,7 @@ from node.runtime.docker.container_state_record import Record
 from node.runtime.docker.create_request import create_body, endpoints_of, instance_filter, networks_of
 from node.runtime.docker.engine_connection import Engine, deadline, engine_address
 from node.runtime.docker.errors import DockerApiError, as_error
-from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, PING_TIMEOUT_S, EngineLostError, EngineWatch
+from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, EngineLostError, EngineWatch
 from node.runtime.docker.exec import open_exec
 from node.runtime.docker.external_stop_detection import ExitHistory
 from node.runtime.docker.hooks import POST_START_S, run_hooks
@@ -47,6 +47,7 @@ from node.runtime.docker.response_parser import (
     read_stats,
     read_version,
 )
+from node.runtime.docker.running_containers import published_ports
 from node.runtime.docker.sandbox import Sandbox
 from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.static_addresses import StaticAddresses
@@ -70,7 +71,7 @@ from node.runtime.interface import (
     RuntimeStateChanged,
     Workload,
 )
-from node.runtime.network_attachment_types import Attachment
+from node.runtime.network_attachment_types import Attachment, PublishedPort
 from node.runtime.pause_gate import PauseGate
 from orca.clock_rng_ids import Clock
 from orca.errors import (
@@ -155,6 +156,7 @@ class DockerRuntime:
         self._oom_log = KernelOomLog()
         self._samples = StatsSampler(self._engine)
         self._watch = EngineWatch(self._engine, instance_filter(cluster, node))
+        self.images.progressed.subscribe(self._watch.note_activity)
         self._records: dict[AllocationId, Record] = {}
         self._creating: dict[AllocationId, None] = {}
         self.neighbours = ContainerAddresses(cluster, self._records.values, self._networks.bridges)
@@ -218,7 +220,7 @@ class DockerRuntime:
             self._state = RuntimeState(kind=self.kind, is_available=False, reason=self.calls.down_reason)
 
     async def _report_slow_start(self, report: Report) -> None:
-        """Report the runtime as unavailable in time if the engine responds but is slow."""
+        """Report the runtime as unavailable in time if the engine is hung or slow."""
         await trio.sleep(CONNECT_TIMEOUT_S)
         if not self._is_reported:
             reason = f"Docker at {self._engine.address.url} did not list its containers within {CONNECT_TIMEOUT_S:g} s"
@@ -240,9 +242,7 @@ class DockerRuntime:
 
         url = self._engine.address.url
         try:
-            with deadline(CONNECT_TIMEOUT_S, f"Docker at {url} did not report its version"):
-                await self._watch.ping(PING_TIMEOUT_S)
-                self._version = read_version(await self._engine.get_json("/version", timeout_s=CONNECT_TIMEOUT_S))
+            self._version = read_version(await self._watch.connect())
             self._engine.api_version, self._has_init = self._version.api_version, self._version.has_init
             await self._watch.follow(synced, handle)
         except EngineLostError as error:
@@ -377,6 +377,13 @@ class DockerRuntime:
         told = await self._system_info()
         backend = told.get("FirewallBackend")
         return str(backend.get("Driver", "")) if isinstance(backend, dict) else "iptables" if told else ""
+
+    async def published_ports(self) -> list[PublishedPort]:
+        """Return the published ports of all containers on the engine. Raises RuntimeUnavailableError."""
+        try:
+            return await self.calls.query("list_published_ports", published_ports)
+        except DockerApiError as refusal:
+            raise RuntimeUnavailableError(f"Docker cannot list its containers: {refusal.message}") from refusal
 
     async def _system_info(self) -> dict[str, object]:
         try:

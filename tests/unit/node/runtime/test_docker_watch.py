@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -9,10 +10,14 @@ import trio.testing
 
 from node.runtime.docker.engine_connection import Engine, engine_address
 from node.runtime.docker.event_watch import EngineLostError, EngineWatch
+from node.runtime.docker.pull_and_build import Images
 from node.runtime.docker.response_parser import EngineEvent, ListedContainer
+from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.stats import StatsSampler
 from node.workloads.local_logs_exec import STATS_DEADLINE_S
-from orca.errors import InstanceNotFoundError
+from orca.errors import InstanceNotFoundError, RuntimeUnavailableError
+from orca.model.image_pin import ImagePin
+from orca.model.spec import PullPolicy
 
 DETECTION_S = 5.0
 """What is promised between the last word of an engine and its loss."""
@@ -51,7 +56,7 @@ class MemoryEngine(Engine):
                 return
             if path == b"/_ping":
                 await trio.sleep(self.answer_s)
-            body = b"[]" if path == b"/containers/json" else b"OK"
+            body = b"OK" if path == b"/_ping" else b"[]"
             await self._say(stream, b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n" + body)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             return  # the caller has given up
@@ -146,3 +151,63 @@ async def test_container_that_is_removed_while_its_sample_is_waited_for_is_not_f
     async with following() as (engine, _, _):
         with pytest.raises(InstanceNotFoundError):
             await StatsSampler(engine).take("removed")
+
+
+@pytest.mark.parametrize("answer_s", [3.0, 8.0, 25.0])
+async def test_slow_engine_soon_stays_available_and_its_hang_is_still_detected(autojump_clock, answer_s):
+    async def handle(_):
+        pass
+
+    async with following() as (engine, _, _):
+        engine.answer_s, engine.hangs_at = answer_s, 3600.0
+        watch, losses = EngineWatch(engine, []), []
+        while trio.current_time() < engine.hangs_at:
+            await watch.connect()
+            with pytest.raises(EngineLostError):
+                await watch.follow(lambda _: None, handle)
+            losses.append(trio.current_time())
+        assert len(losses) <= 5
+        assert losses[-2] < 200
+        assert losses[-1] <= engine.hangs_at + 33
+
+
+async def test_one_pause_does_not_delay_the_detection_of_the_next_hang(autojump_clock):
+    async def handle(_):
+        pass
+
+    async with following() as (engine, _, _):
+        watch = EngineWatch(engine, [])
+        for _ in range(2):
+            engine.hangs_at = float("inf")
+            await watch.connect()
+            engine.hangs_at = trio.current_time() + 1
+            with pytest.raises(EngineLostError):
+                await watch.follow(lambda _: None, handle)
+            assert trio.current_time() - engine.last_word_at <= DETECTION_S
+
+
+async def test_pull_survives_a_missed_ping_and_the_next_attempt_joins_it(autojump_clock, monkeypatch):
+    pulls = []
+
+    async def pull_slowly(self, pull):
+        pulls.append("begun")
+        await trio.sleep(60)
+        pulls.append("finished")
+
+    monkeypatch.setattr(Images, "_pull_from_registry", pull_slowly)
+    async with trio.open_nursery() as nursery:
+        calls = SdkPool("unix:///memory", 1)
+        images = Images(MemoryEngine(nursery), calls, None)
+        prepare = partial(images.prepare, nursery, "app:1", ImagePin(), PullPolicy.ALWAYS, "shop", lambda _: None)
+
+        async def miss_a_ping():
+            await trio.sleep(10)
+            calls.close("no response to a ping")
+
+        calls.open(nursery, "1.41")
+        nursery.start_soon(miss_a_ping)
+        with pytest.raises(RuntimeUnavailableError):
+            await prepare()
+        calls.open(nursery, "1.41")
+        await prepare()
+    assert pulls == ["begun", "finished"]
