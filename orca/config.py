@@ -106,6 +106,8 @@ def _check_address(name: str, host: str) -> None:
 
 SUBNET_PREFIX: Final = 20
 """The size of the subnets that nodes claim from `network.range`."""
+AUTOMATIC_RANGES: Final = ("10.48.0.0/12", "172.24.0.0/14", "100.80.0.0/12")
+"""The default of `network.range`, then its substitutes for hosts whose routes cover it."""
 _UNUSABLE_RANGES: Final = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "198.18.0.0/15", "224.0.0.0/3")
 
 

@@ -172,6 +172,8 @@ def check_availability(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility |
     node = site.facts
     if not node.accepts_work:
         return Infeasibility(node.refusal or "is not accepting new work")
+    if spec.postgres is not None and node.subnet_problem:
+        return Infeasibility(f"has no cluster addresses, which `postgres` needs: {node.subnet_problem}")
     for runtime in node.runtimes:
         if runtime.kind is spec.runtime:
             if runtime.is_available:

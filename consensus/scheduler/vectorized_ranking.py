@@ -78,6 +78,8 @@ class Columns:
     def _feasible_mask(self, spec: ServiceSpec, bounds: AllowedNodes | None) -> Mask:
         placement, resources = spec.placement, spec.resources
         mask = self._runtime_mask(spec.runtime).copy()
+        if spec.postgres is not None:
+            mask &= np.array([not one.facts.subnet_problem for one in self._sites], dtype=np.bool_)
         if placement.node is not None:
             named = (Constraint(kind, Operator.IN, (placement.node,)) for kind in ("name", "id"))
             mask &= self._constraint_mask(next(named)) | self._constraint_mask(next(named))

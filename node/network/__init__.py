@@ -14,6 +14,7 @@ The daemon programs the network and the kernel carries it, so traffic does not d
 * `service_directory` turns the desired and observed state into a `forwarding_table`, and `iptables_sync` writes that to
   `iptables`. The rules translate a virtual address to a ready replica (`backend_selection`), and let a container reach
   only the replicas that share a network with it.
+* `engine_firewall` keeps a copy of Docker's own rules, and puts them back after a reload of the host's firewall.
 * TCP connections that the kernel cannot forward are redirected to `tcp_relay`, which waits for a ready replica and
   reaches it over the mesh. It also takes those that must be counted for scale-to-zero.
 * WebAssembly guests get the same names and the relay through `guest_access`, without root or Docker.

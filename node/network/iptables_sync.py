@@ -79,6 +79,11 @@ class Forwarding:
         self._table_s = 0.0
         self.addresses_changed = Hook[[]]()
 
+    @property
+    def failure(self) -> str:
+        """The reason why the rules cannot be written; empty if the last attempt succeeded."""
+        return self._failure
+
     def cluster_address(self, allocation: AllocationId) -> str:
         """Return the address at which other hosts reach a running container; empty until the rules let them."""
         if self._published is None or not self._published.subnets:
@@ -101,7 +106,7 @@ class Forwarding:
             return
         with trio.move_on_after(ADOPTION_S):
             await self._is_adopted.wait()
-        if self._published is None or not self._bridges().keys() <= self._published.bridges:
+        if self._published is None or not self.bridges().keys() <= self._published.bridges:
             await self._update()
 
     async def install(self, relay_port: int) -> None:
@@ -164,13 +169,14 @@ class Forwarding:
                     reason=error.message,
                 )
 
-    def _bridges(self) -> dict[str, str]:
+    def bridges(self) -> dict[str, str]:
+        """Return the identity of each network of this node's replicas, by its bridge."""
         return self._neighbours.bridges(self._directory.local_specs())
 
     def _table(self) -> Table:
         began = trio.current_time()
         containers, reachable = self._neighbours.attachments(), self._tunnels.reachable
-        table = self._directory.table(containers, self._bridges(), reachable, self._clock.wall())
+        table = self._directory.table(containers, self.bridges(), reachable, self._clock.wall())
         self._table_s = trio.current_time() - began
         return table
 

@@ -19,6 +19,7 @@ from node.network.auth_services import AuthServices
 from node.network.discovery_startup import ServiceDiscovery
 from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
+from node.network.engine_firewall import EngineFirewall
 from node.network.guest_access import GuestAccess
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
@@ -29,6 +30,7 @@ from node.network.tcp_relay import Relay
 from node.network.tunnel.controller import ENGINE_TIMEOUT_S, NFTABLES_FIX, NO_DOCKER_FIREWALL, Tunnels
 from node.proxy.idle_tracking import ServiceActivity
 from node.proxy.mesh_tunnels import RemoteReplicas
+from node.runtime.network_attachment_types import PublishedPort
 from orca.errors import RuntimeUnavailableError
 from orca.model.allocation import Endpoint, Phase
 from orca.model.container_engine import ContainerEngine
@@ -54,6 +56,10 @@ _UNFILTERED_BRIDGES: Final = NetworkLimit(
     "br_netfilter is not loaded",
     fix="run `modprobe br_netfilter`, add it to /etc/modules-load.d, and restart the node",
 )
+_FIREWALL_FIX: Final = (
+    "`systemctl restart docker` rewrites the rules, but restarts all its containers; `orca drain` moves them away first"
+)
+_IPTABLES_FIX: Final = "check that `iptables -t nat -S` works as root; the node keeps trying"
 _UNBOUND_FIX: Final = "install the package iptables, load the kernel module nf_tables, and restart the node"
 
 
@@ -79,6 +85,7 @@ class Network:
         self.addresses = AddressKeeper(node, context.data_path, state, self._stale.drop_everywhere)
         whole = IPv4Network(context.config.network.range)
         self._subnets = SubnetAllocator(node, whole, cluster.proposer, self._stale.drop_everywhere)
+        self._subnets.shortage_changed.subscribe(lambda problem: cluster.local_node.update(subnet_problem=problem))
         self.tunnels = Tunnels(context, cluster, self._subnets, None if docker is None else self._firewall_backend)
         self._kernel: Kernel | None = None
         self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint)
@@ -90,6 +97,9 @@ class Network:
         )
         self._relay = Relay(self._directory, self.remote, uses, self._relay_full)
         self.discovery = None if docker is None else self._make_discovery(docker)
+        self._engine_firewall = EngineFirewall(
+            context.observed, self._firewall_users, self._published_ports, self._uses_nftables
+        )
         names = SnapshotBuilder(node, state, context.observed, self._directory, None)
         self.guests = GuestAccess(self._directory, names, self._relay, egress)
         self.auth_services = AuthServices(state, self._relay, egress)
@@ -99,7 +109,8 @@ class Network:
         """Return the mesh handlers and tasks."""
         return Feature(
             mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve},
-            tasks={"address leases": self.addresses.run},
+            tasks={"address leases": self.addresses.run}
+            | ({} if self.discovery is None else {"Docker's firewall rules": self._engine_firewall.run}),
             early_tasks={"tunnels": self.tunnels.run}
             | ({} if self.discovery is None else {"service discovery": self.discovery.run}),
         )
@@ -143,7 +154,7 @@ class Network:
 
     async def diagnose(self) -> TunnelReport:
         """Describe the path to each node, and what this host keeps from working."""
-        report, limits = await self.tunnels.diagnose(), []
+        report, limits = await self.tunnels.diagnose(), self.firewall_faults()
         if self._kernel is not None and self._kernel.bridges.unfiltered:
             limits.append(_UNFILTERED_BRIDGES)
         if self._kernel is not None and (failure := self._kernel.ports.failure):
@@ -152,6 +163,26 @@ class Network:
         if self._docker is not None and await self._uses_nftables():
             limits.append(_NFTABLES)
         return replace(report, limits=tuple(limits))
+
+    def firewall_faults(self) -> list[NetworkLimit]:
+        """Return the firewall rules of this host that are missing and cannot be restored."""
+        faults = []
+        if problem := self._engine_firewall.problem:
+            effect = "its containers may be cut off from the outside, and not isolated from each other"
+            faults.append(NetworkLimit(problem=f"{effect}: {problem}", fix=_FIREWALL_FIX))
+        if self._forwarding is not None and (failure := self._forwarding.failure):
+            faults.append(NetworkLimit(problem=f"Orca cannot write its firewall rules: {failure}", fix=_IPTABLES_FIX))
+        return faults
+
+    def _firewall_users(self) -> tuple[frozenset[str], frozenset[str]] | None:
+        if self._docker is None or self._forwarding is None or self.discovery is None or not self.discovery.is_serving:
+            return None
+        runs = (one.namespace for attachments in self._docker.neighbours.attachments().values() for one in attachments)
+        return frozenset(self._forwarding.bridges()), frozenset(runs)
+
+    async def _published_ports(self) -> list[PublishedPort]:
+        assert self._docker is not None, "only called on a node with Docker"
+        return await self._docker.published_ports()
 
     async def engine(self) -> ContainerEngine:
         """Return this node's container engine, or the last known one while it is unavailable."""
@@ -179,7 +210,7 @@ class Network:
         context, replica, containers = self._context, self._cluster.replica, docker.neighbours
         node, directory = context.identity.node, self._directory
         kernel = self._kernel = Kernel(
-            directory.range, directory.node_address, self.tunnels.interface, self._subnets.whole
+            directory.range, directory.node_address, self.tunnels.interface, self._subnets.cluster_range
         )
         forwarding = Forwarding(
             directory,

@@ -10,9 +10,10 @@ import trio
 
 from consensus.state.commands import ClaimSubnet
 from consensus.state.schema import explain_lag
+from node.core.callback_hooks import Hook
 from node.core.proposer import Proposer
 from node.network.host_commands import run_command
-from node.network.subnet_plan import next_bridge_subnet, next_subnet
+from node.network.subnet_plan import choose_range, explain_shortage, next_bridge_subnet, next_subnet
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
 
@@ -32,8 +33,9 @@ async def host_routes(*, except_device: str = "") -> list[IPv4Network]:
 
 
 class SubnetAllocator:
-    """The subnets of node `own` within the range `whole`. `problem` is the reason why the last claim failed.
+    """The subnets of node `own` within the cluster's range; `whole` is the configured one.
 
+    `problem` is the reason why the last claim failed.
     `drop_stale_routes` returns the names of the nodes that may still route the subnets of former nodes.
     """
 
@@ -42,10 +44,19 @@ class SubnetAllocator:
     ) -> None:
         self._drop_stale_routes = drop_stale_routes
         self._own = own
-        self.whole = whole
+        self._configured = whole
         self._proposer = proposer
         self._claiming = trio.Lock()
         self.problem = ""
+        self._shortage = ""
+        self.shortage_changed = Hook[[str]]()
+        """Called with the reason while the range has no subnet at all for this node, and with "" afterwards."""
+
+    def cluster_range(self, routes: Collection[IPv4Network] = ()) -> IPv4Network:
+        """Return the range from which nodes claim subnets. `routes` matter only before the first claim."""
+        state = self._proposer.state
+        claimed = [*(subnet for node in state.nodes.values() for subnet in node.subnets), *state.retired_subnets]
+        return choose_range(self._configured, claimed, routes)
 
     async def ensure_subnet(self) -> bool:
         """Claim this node's first subnet unless it has one; return whether it has one now."""
@@ -75,7 +86,14 @@ class SubnetAllocator:
         if problem and problem != self.problem:
             _log.warning("cannot claim a subnet of the cluster network", reason=problem)
         self.problem = problem
+        if not problem:
+            self._report_shortage("")
         return not problem
+
+    def _report_shortage(self, shortage: str) -> None:
+        if shortage != self._shortage:
+            self._shortage = shortage
+            self.shortage_changed(shortage)
 
     async def _commit_free_subnet(self) -> None:
         proposer = self._proposer
@@ -83,28 +101,30 @@ class SubnetAllocator:
             if lag := explain_lag(proposer.state, ClaimSubnet.since):
                 raise NotAvailableError(f"the cluster is partly upgraded; {lag}")
             await trio.sleep(0.05)  # the leader is about to raise the schema
-        avoided = await host_routes()
-        if await self._commit_subnet(avoided, reusable=()):
+        routes = await host_routes()
+        whole, avoided = self.cluster_range(routes), list(routes)
+        if await self._commit_subnet(whole, avoided, reusable=()):
             return
         if retired := set(proposer.state.retired_subnets):
             if silent := await self._drop_stale_routes():
                 raise NotAvailableError(
-                    f"the free subnets of {self.whole} belonged to former nodes, and {', '.join(silent)} may still "
+                    f"the free subnets of {whole} belonged to former nodes, and {', '.join(silent)} may still "
                     "route them; start that node. If it is gone for good, `orca nodes rm` gives it up with its volumes"
                 )
-            if await self._commit_subnet(avoided, reusable=retired):
+            if await self._commit_subnet(whole, avoided, reusable=retired):
                 return
-        raise NotAvailableError(
-            f"all of {self.whole} is claimed by other nodes or overlaps this host's routes (`ip route`); set "
-            "network.range in cluster.toml on all nodes to a larger or unused range"
-        )
+        shortage = explain_shortage(whole, routes)
+        record = proposer.state.nodes.get(self._own)
+        if record is not None and not record.subnets:
+            self._report_shortage(shortage)
+        raise NotAvailableError(shortage)
 
-    async def _commit_subnet(self, avoided: list[IPv4Network], reusable: Collection[str]) -> bool:
+    async def _commit_subnet(self, whole: IPv4Network, avoided: list[IPv4Network], reusable: Collection[str]) -> bool:
         """Claim a subnet outside `avoided` that no former node has had, unless it is `reusable`."""
         proposer = self._proposer
         while True:
             retired = [IPv4Network(one) for one in proposer.state.retired_subnets if one not in reusable]
-            subnet = next_subnet(self.whole, self._own, proposer.state.nodes.values(), [*avoided, *retired])
+            subnet = next_subnet(whole, self._own, proposer.state.nodes.values(), [*avoided, *retired])
             if subnet is None:
                 return False
             try:

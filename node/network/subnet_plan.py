@@ -10,9 +10,10 @@ from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
 from consensus.state.records import NodeRecord
-from orca.config import SUBNET_PREFIX
+from orca.config import AUTOMATIC_RANGES, SUBNET_PREFIX
 
 BRIDGE_PREFIX: Final = 24
+_AUTOMATIC: Final = tuple(map(IPv4Network, AUTOMATIC_RANGES))
 
 
 def tunnel_address(node: NodeRecord) -> IPv4Address | None:
@@ -29,6 +30,40 @@ def mapped_addresses(node: NodeRecord) -> list[str]:
     """Return the addresses that the node translates to containers on networks outside the range."""
     own = tunnel_address(node)
     return [] if own is None else [str(own + step) for step in range(1, 2 ** (32 - BRIDGE_PREFIX) - 2)]
+
+
+def choose_range(configured: IPv4Network, claimed: Iterable[str], routes: Collection[IPv4Network]) -> IPv4Network:
+    """Return the cluster's range. With the default setting, the first claim chooses it, and later ones follow."""
+    if configured != _AUTOMATIC[0]:
+        return configured
+    subnets = [IPv4Network(one) for one in claimed]
+    if subnets:
+        return next((whole for whole in _AUTOMATIC if any(map(whole.overlaps, subnets))), configured)
+    return unused_range(routes) or configured
+
+
+def unused_range(routes: Collection[IPv4Network]) -> IPv4Network | None:
+    """Return the first of the automatic ranges of which `routes` leave most free."""
+    for whole in _AUTOMATIC:
+        subnets = list(whole.subnets(new_prefix=SUBNET_PREFIX))
+        if 2 * len(list(_free(subnets, "", [route for route in routes if route.overlaps(whole)]))) >= len(subnets):
+            return whole
+    return None
+
+
+def explain_shortage(whole: IPv4Network, routes: Collection[IPv4Network]) -> str:
+    """Return why a host with `routes` finds no subnet in `whole`, and the fix."""
+    covering = next((route for route in routes if whole.subnet_of(route)), None)
+    if covering is None:
+        return (
+            f"all of network.range ({whole}) is claimed by other nodes or overlaps this host's routes (`ip route`); "
+            "set network.range in cluster.toml on all nodes to a larger or unused range, and restart them one at a time"
+        )
+    example = f', such as "{free}"' if (free := unused_range([*routes, whole])) else ""
+    return (
+        f"this host's route to {covering} covers network.range ({whole}); narrow that route, or set network.range in "
+        f"cluster.toml on all nodes to an unused range{example}, and restart them one at a time"
+    )
 
 
 def next_subnet(

@@ -58,6 +58,7 @@ from node.services.deploy_warnings import (
     unknown_networks,
 )
 from node.services.host_access_policy import check_nothing_added
+from node.services.network_requirements import check_cluster_addresses
 from node.services.placement_preview import with_placements
 from node.services.settings_files import choose_mounts
 from node.store.blobs import BlobStore
@@ -165,6 +166,7 @@ class ServiceOperations:
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
+        check_cluster_addresses(self._replica.state, request.specs, self._observed.nodes.values())
         comparison = await compare_credentials(self._encryption, request, is_allowed=may_compare_secrets)
         request = msgspec.structs.replace(request, specs=comparison.specs)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
@@ -274,6 +276,7 @@ class ServiceOperations:
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         self._check_certificates(request)
+        check_cluster_addresses(self._replica.state, request.specs, self._observed.nodes.values())
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
         unsecured = await self._blob_replication.secure(request.specs)
         schema = self._replica.state.schema

@@ -33,7 +33,8 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     `api` is its API URL, often reachable only from its own host. `takes_requests` is false while it shuts down, when
     other nodes cannot reach its replicas. `failed_gpus` maps the UUIDs of unusable devices, which are not in `gpus`,
-    to the reason. `store_problem` is set while it cannot write its Raft log, and so cannot vote.
+    to the reason. `store_problem` is set while it cannot write its Raft log, and so cannot vote. `dial_problem`
+    is set while peers cannot connect to it, and `subnet_problem` while its containers can get no cluster address.
     """
 
     id: NodeId
@@ -55,6 +56,8 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     held_ports: tuple[HeldPort, ...] = ()
     commit: str = ""
     ingress: IngressFacts | None = None
+    dial_problem: str = ""
+    subnet_problem: str = ""
 
 
 class NodeAvailability(enum.Enum):

@@ -6,6 +6,7 @@ Chains belong to a range of addresses and are replaced whole, so repeating a ste
 import contextlib
 import os
 import shutil
+from collections.abc import Callable
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
@@ -23,10 +24,10 @@ _RESTORE: Final = ["iptables-restore", "--wait", "--noflush"]
 class Kernel:
     """The rules of this host for the range `own`, in which the node has the address `node`.
 
-    `tunnel` is the interface that leads to the rest of the `cluster` range.
+    `tunnel` is the interface that leads to the rest of the range that `cluster` returns.
     """
 
-    def __init__(self, own: IPv4Network, node: IPv4Address, tunnel: str, cluster: IPv4Network) -> None:
+    def __init__(self, own: IPv4Network, node: IPv4Address, tunnel: str, cluster: Callable[[], IPv4Network]) -> None:
         self._cluster = cluster
         self._relay_port = 0
         self.bridges = Bridges()
@@ -102,7 +103,7 @@ class Kernel:
     async def add_route(self, namespace: str) -> None:
         """Route cluster addresses to this host in a container. Newer engines give internal networks no gateway."""
         routes = "".join(
-            f"route replace {one} via {self._node} dev eth0 onlink\n" for one in (self._own, self._cluster)
+            f"route replace {one} via {self._node} dev eth0 onlink\n" for one in (self._own, self._cluster())
         )
         await succeeds(["nsenter", f"--net={namespace}", "ip", "-batch", "-"], routes)  # the container may have exited
 

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import dnslib
 import pytest
 
+from node.network.iptables.engine_rules import read_engine_rules
 from tests.support.waiting import PATIENCE_S, pause, until
 from tests.system.echo_service import PORT, Client, echo, echoes, start, wait_until_adopted
 
@@ -139,9 +140,14 @@ def test_container_address_cached_before_an_upgrade_survives_redeploys(host, cli
 
 
 def test_rules_return_after_a_firewall_reload(host, client):
+    def engine_rules():
+        return sorted(read_engine_rules(host.network.run("iptables-save")).rules)
+
     host.deploy(echo("db"))
     address = client.resolve("db")
-    host.network.run("iptables", "-t", "nat", "-F")
+    containers, before = host.container_ids(), engine_rules()
+    assert any("MASQUERADE" in rule.text for rule in before)
+    host.network.run("sh", "-c", "for table in filter nat; do iptables -t $table -F && iptables -t $table -X; done")
 
     def is_reached():
         with contextlib.suppress(OSError):
@@ -149,6 +155,9 @@ def test_rules_return_after_a_firewall_reload(host, client):
         return False
 
     until(is_reached, "the service is reachable again", 2 * PATIENCE_S)  # one attempt may take 30 s
+    until(lambda: engine_rules() == before, "Docker's rules are back")
+    assert host.container_ids() == containers
+    host.docker("network", "rm", host.docker("network", "create", "after-reload").strip())
 
 
 def test_every_name_crosses_hosts_and_an_internal_network_reaches_nothing_else(hosts, host):

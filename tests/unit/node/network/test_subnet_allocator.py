@@ -79,3 +79,27 @@ async def test_subnet_of_a_removed_node_is_claimed_last_and_only_once_no_node_ro
     silent.clear()
     assert await third.ensure_subnet()
     assert (proposer.state.nodes["n-2"].subnets, proposer.state.retired_subnets) == (retired, {})
+
+
+async def test_new_cluster_avoids_a_route_that_covers_the_default_range_and_later_nodes_follow(routes):
+    routes.append(IPv4Network("10.0.0.0/8"))
+    first, second = await allocators("10.48.0.0/12")
+    subnets = [await first.subnet_for("orca-shop-default", [])]
+    routes.clear()
+    subnets.append(await second.subnet_for("orca-shop-default", []))
+    assert all(IPv4Network(one).subnet_of(IPv4Network("172.24.0.0/14")) for one in subnets)
+
+
+@pytest.mark.parametrize("whole", ["10.48.0.0/12", "10.200.0.0/16"])
+async def test_node_whose_route_covers_the_range_of_its_cluster_reports_the_fix_until_the_route_goes(routes, whole):
+    first, second = await allocators(whole)
+    reported = []
+    second.shortage_changed.subscribe(reported.append)
+    assert await first.ensure_subnet()
+    routes.append(IPv4Network("10.0.0.0/8"))
+    assert not await second.ensure_subnet()
+    (shortage,) = reported
+    assert all(part in shortage for part in ("10.0.0.0/8", "network.range", whole, "172.24.0.0/14"))
+    routes.clear()
+    assert await second.ensure_subnet()
+    assert reported == [shortage, ""]

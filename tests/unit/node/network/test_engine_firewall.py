@@ -1,0 +1,134 @@
+"""Docker's rules are restored after a reload of the firewall, and nothing else is."""
+
+import pytest
+import trio
+
+from node.core.observed_state_watch import WatchedObservedTable
+from node.network import engine_firewall
+from node.network.engine_firewall import EngineFirewall
+from node.network.iptables.engine_rules import on_interfaces, read_engine_rules, restore_input, was_flushed
+from node.runtime.network_attachment_types import PublishedPort
+from orca.errors import RuntimeUnavailableError
+
+BRIDGE = "br-0123456789ab"
+INTERFACES = {"lo", "eth0", "docker0", BRIDGE}
+WEB = PublishedPort(protocol="tcp", host_port=8080, address="10.48.1.2", port=80)
+LISTING = f"""\
+# Warning: iptables-legacy tables present
+*filter
+:FORWARD DROP [0:0]
+:DOCKER - [0:0]
+:DOCKER-USER - [0:0]
+-A INPUT -i docker0 -j ACCEPT
+-A FORWARD -j DOCKER-USER
+-A FORWARD -i {BRIDGE} ! -o {BRIDGE} -j ACCEPT
+-A FORWARD -i eth0 -j ACCEPT
+-A FORWARD -j ORCA-FWD-C6120000
+-A DOCKER -d 10.48.1.2/32 ! -i {BRIDGE} -o {BRIDGE} -p tcp -m tcp --dport 80 -j ACCEPT
+-A DOCKER-USER -s 192.0.2.1/32 -j DROP
+COMMIT
+*nat
+:DOCKER - [0:0]
+-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
+-A POSTROUTING -s 10.48.1.0/24 ! -o {BRIDGE} -j MASQUERADE
+-A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE
+-A POSTROUTING -o eth0 -j MASQUERADE
+-A DOCKER ! -i {BRIDGE} -p tcp -m tcp --dport 8080 -j DNAT --to-destination 10.48.1.2:80
+COMMIT
+"""
+SAVED, NOTHING = read_engine_rules(LISTING), read_engine_rules("")
+
+
+def test_only_the_engines_rules_are_restored_and_in_their_order():
+    assert restore_input(SAVED, NOTHING, [WEB]).splitlines() == [
+        "*filter",
+        "-N DOCKER",
+        "-N DOCKER-USER",
+        "-I FORWARD 1 -j DOCKER-USER",
+        f"-I FORWARD 2 -i {BRIDGE} ! -o {BRIDGE} -j ACCEPT",
+        f"-A DOCKER -d 10.48.1.2/32 ! -i {BRIDGE} -o {BRIDGE} -p tcp -m tcp --dport 80 -j ACCEPT",
+        "COMMIT",
+        "*nat",
+        "-N DOCKER",
+        "-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER",
+        f"-A POSTROUTING -s 10.48.1.0/24 ! -o {BRIDGE} -j MASQUERADE",
+        "-A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE",
+        f"-A DOCKER ! -i {BRIDGE} -p tcp -m tcp --dport 8080 -j DNAT --to-destination 10.48.1.2:80",
+        "COMMIT",
+    ]
+
+
+def test_port_of_a_container_that_has_gone_is_not_sent_to_the_next_owner_of_its_address():
+    other = PublishedPort(protocol="tcp", host_port=9090, address="10.48.1.2", port=81)
+    assert "--dport" not in restore_input(SAVED, NOTHING, [other])
+
+
+def test_removed_network_is_neither_a_reload_nor_restored():
+    remaining = read_engine_rules("\n".join(line for line in LISTING.splitlines() if BRIDGE not in line))
+    saved = on_interfaces(SAVED, INTERFACES - {BRIDGE})
+    assert not was_flushed(saved, remaining)
+    assert BRIDGE not in restore_input(saved, NOTHING, [WEB])
+
+
+class Host:
+    """Lists `listing`, which a restore sets back to `LISTING` unless the host `is_broken`."""
+
+    def __init__(self):
+        self.listing, self.is_broken = LISTING, False
+        users = (frozenset({BRIDGE}), frozenset())
+        self.firewall = EngineFirewall(WatchedObservedTable(), lambda: users, self.ports, self.uses_nftables)
+
+    async def ports(self):
+        return [WEB]
+
+    async def uses_nftables(self):
+        return False
+
+    async def run_command(self, command, text=""):
+        if command[0] == "iptables-restore":
+            if self.is_broken:
+                raise RuntimeUnavailableError("iptables-restore failed")
+            self.listing = LISTING
+        return self.listing if command[0] == "iptables-save" else ""
+
+
+@pytest.fixture
+def host(monkeypatch, tmp_path):
+    async def run_inline(function):
+        return function()
+
+    made = Host()
+    monkeypatch.setattr(engine_firewall, "run_command", made.run_command)
+    monkeypatch.setattr(engine_firewall, "ENGINE_CONFIG", tmp_path / "daemon.json")
+    monkeypatch.setattr(engine_firewall.socket, "if_nameindex", lambda: list(enumerate(INTERFACES)))
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)
+    return made
+
+
+async def test_failed_restore_is_reported_and_retried(host, nursery, autojump_clock):
+    nursery.start_soon(host.firewall.run)
+    await trio.sleep(1)
+    host.listing, host.is_broken = "", True
+    await trio.sleep(30)
+    assert "iptables-restore failed" in host.firewall.problem
+    host.is_broken = False
+    await trio.sleep(30)
+    assert (host.listing, host.firewall.problem) == (LISTING, "")
+
+
+async def test_reload_before_the_daemon_started_is_reported_until_docker_restarts(host, nursery, autojump_clock):
+    host.listing = ""
+    nursery.start_soon(host.firewall.run)
+    await trio.sleep(1)
+    assert BRIDGE in host.firewall.problem
+    host.listing = LISTING
+    await trio.sleep(30)
+    assert host.firewall.problem == ""
+
+
+async def test_engine_that_is_told_to_write_no_rules_is_not_reported(host, nursery, autojump_clock):
+    engine_firewall.ENGINE_CONFIG.write_text('{\n  "iptables" : false\n}')
+    host.listing = ""
+    nursery.start_soon(host.firewall.run)
+    await trio.sleep(30)
+    assert host.firewall.problem == ""
