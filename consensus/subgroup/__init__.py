@@ -1,8 +1,8 @@
 """Voter selection: the leader's choice of Raft voters, as a pure function of what it knows.
 
 The number of voters follows the cluster's size: 1 for one or two nodes, 3 from three, 5 from seven and 7 from
-twenty-five, unless `wanted` overrides it. Workers never vote and do not count. More voters tolerate more failures, but
-every write waits for more disks.
+twenty-five, unless `wanted` overrides it. Workers never vote and do not count, and neither does a node that peers
+cannot dial. More voters tolerate more failures, but every write waits for more disks.
 
 `next_change` returns the single change to make now, if any. Called after each change, and whenever the observed state
 changes, it converges on the target. It is stateless, so a new leader continues where the old one stopped. Its rules, in

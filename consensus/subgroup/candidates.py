@@ -30,6 +30,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     `is_leaving`: it was asked to leave or to give up its duties. `may_vote`: False for a worker, which never becomes or
     stays a voter and does not count towards the group's size.
     `is_silent`: it is alive in gossip but does not respond to the leader, so it counts as dead.
+    `is_dialable`: False if peers cannot connect to it. It then counts like a worker, unless it is already a voter.
     `is_fit`: False if it was recently an unresponsive member, which bars it for a while.
     """
 
@@ -46,6 +47,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     may_vote: bool = True
     is_silent: bool = False
     is_fit: bool = True
+    is_dialable: bool = True
     learner_for_s: float = 0.0
 
 

@@ -222,7 +222,7 @@ class _VoterSelector:
 
 
 def _is_eligible(peer: Peer) -> bool:
-    return peer.may_vote and not peer.is_leaving
+    return peer.may_vote and not peer.is_leaving and (peer.is_dialable or peer.seat is RaftRole.VOTER)
 
 
 def _removal_reason(peer: Peer) -> str:
@@ -231,7 +231,9 @@ def _removal_reason(peer: Peer) -> str:
         return f"it is alive but has not responded to the leader for {_span(peer.dead_for_s)}"
     if not peer.is_alive:
         return f"it has been dead for {_span(peer.dead_for_s)}"
-    return "it is leaving" if peer.is_leaving else "it is a worker, which does not vote"
+    if peer.is_leaving:
+        return "it is leaving"
+    return "peers cannot connect to it" if peer.may_vote else "it is a worker, which does not vote"
 
 
 def _span(seconds: float) -> str:

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from node.core.alert_rules.nodes import STORE_REJECTS_WRITES
+from node.core.alert_rules.nodes import DIAL_FIX, STORE_REJECTS_WRITES
 from node.core.event_identity import EventDraft
 from node.core.observed_state_watch import WatchedObservedTable
 from node.store.event_recorder import EventRecorder
@@ -35,6 +35,7 @@ class LocalNode:
         self._publish = publish
         self._changed = changed
         self._runtimes = {one.kind: one for one in facts.runtimes}
+        self._removal = ""
         self._expected: frozenset[RuntimeKind] = frozenset()
         observed.put_node(facts)
 
@@ -47,21 +48,40 @@ class LocalNode:
 
     def removed(self, reason: str) -> None:
         """Stop accepting work because the cluster removed this node."""
-        self.update(accepts_work=False, refusal=reason)
+        self._removal = reason
+        self._update_acceptance()
         self._record(EventKind.NODE_REMOVED, reason, Severity.ERROR)
 
     def store_failed(self, reason: str) -> None:
         """Stop accepting work until the store has recovered."""
         if not self.facts.store_problem:  # report once: a leader sends entries several times a second
             _log.error("failed to write to the store", reason=reason)
-            self.update(accepts_work=False, refusal=f"its store rejects writes: {reason}", store_problem=reason)
+            self._update_acceptance(store_problem=reason)
             self.report_store()
 
     def store_succeeded(self) -> None:
         """Accept work again after `store_failed`."""
         if self.facts.store_problem:
-            self.update(accepts_work=True, refusal="", store_problem="")
+            self._update_acceptance(store_problem="")
             self.report_store()
+
+    def set_dial_problem(self, problem: str) -> None:
+        """Accept no work while peers cannot connect to this node; "" means that they can."""
+        if problem == self.facts.dial_problem:
+            return
+        if problem:
+            _log.warning("this node takes no vote and no new replicas", reason=problem, fix=DIAL_FIX)
+        self._update_acceptance(dial_problem=problem)
+
+    def _update_acceptance(self, **problems: str) -> None:
+        facts = msgspec.structs.replace(self.facts, **problems)
+        refusals = (
+            self._removal,
+            facts.store_problem and f"its store rejects writes: {facts.store_problem}",
+            facts.dial_problem and f"{facts.dial_problem}; {DIAL_FIX}",
+        )
+        refusal = next(filter(None, refusals), "")
+        self.update(accepts_work=not refusal, refusal=refusal, **problems)
 
     def report_store(self) -> None:
         """Record the event that raises or resolves the `store-full` alert."""

@@ -24,6 +24,7 @@ from node.cluster.endpoints.secrets import SecretEndpoints
 from node.cluster.endpoints.shared_domains import SharedDomainEndpoints
 from node.cluster.fact_publisher import LocalNode
 from node.cluster.membership import Membership
+from node.cluster.membership.dial_back import DialBack
 from node.cluster.membership.fact_transport import FactTransport
 from node.cluster.membership.host_probe import probe_departed_hosts
 from node.cluster.membership.peer_facts import PeerFacts
@@ -81,6 +82,7 @@ class ClusterServices:
         self._transport = RaftTransport(self.mesh, lambda peer, message: self.replica.receive(peer, message))
         self.replica: ReplicaDriver = self._build_replica(log)
         self.local_node = LocalNode(facts, context.observed, context.record, self.membership.tell_node, self._replan)
+        self.dial_back = self._build_dial_back()
         self.feed = StateFeed(
             self.replica,
             self.mesh.connect,
@@ -120,15 +122,7 @@ class ClusterServices:
         self._trust_service = self.trust.control(
             self.removal, self.reader.observation, lambda: self.addresses.mesh, stop
         )
-        self.secrets = Secrets(
-            self.replica,
-            self.mesh,
-            local.data_keys,
-            clock,
-            ids,
-            others=self.other_nodes,
-            environment=context.environment,
-        )
+        self.secrets = self._build_secrets(local)
         self.tokens = ApiTokens(self.proposer)
         self.audit = AuditLog(self.replica)
         self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
@@ -164,6 +158,7 @@ class ClusterServices:
                 Purpose.STANDING: self._recovery.serve,
                 Purpose.TRUST: self.trust.service.serve,
                 Purpose.SECRETS: self.secrets.sharing.serve,
+                Purpose.DIAL_BACK: self.dial_back.serve,
                 Purpose.FACTS: self.membership.serve_facts,
             },
             early_tasks={
@@ -180,6 +175,7 @@ class ClusterServices:
             },
             tasks={
                 "node registration": self._register,
+                "dial-back check": self.dial_back.run,
                 "memory usage": partial(report_memory_usage, self.local_node),
                 "store monitor": lambda: monitor_store(
                     self.local_node, self._context.events.retained, self._has_store_recovered
@@ -226,6 +222,11 @@ class ClusterServices:
         if alive or self.replica.state.nodes:
             return alive
         return [peer.node for peer in self.trust.started.own.peers]  # gossip knows no one yet
+
+    def _live_peers(self) -> list[NodeId]:
+        """A node that has just joined may hear from the leader before it hears any gossip."""
+        leader = self.replica.leader
+        return self.other_nodes() or ([] if leader is None or self.replica.is_leader else [leader])
 
     def _feed_sources(self) -> list[NodeId]:
         """Fall back to all nodes when gossip knows none: its key may have changed while this node was down."""
@@ -325,6 +326,21 @@ class ClusterServices:
             transport=self._transport,
             publish_blocked=self.membership.tell_blocked,
             blocked_of=self.peer_facts.blocked.get,
+        )
+
+    def _build_dial_back(self) -> DialBack:
+        return DialBack(self.mesh, self.membership.mesh_address, self._live_peers, self.local_node.set_dial_problem)
+
+    def _build_secrets(self, trust: LocalTrust) -> Secrets:
+        context = self._context
+        return Secrets(
+            self.replica,
+            self.mesh,
+            trust.data_keys,
+            context.clock,
+            context.ids,
+            others=self.other_nodes,
+            environment=context.environment,
         )
 
     def _build_quorum(self, log: FileLogStore) -> tuple[VoterController, QuorumRecovery]:

@@ -32,6 +32,7 @@ class Purpose(enum.Enum):
     STALE_ROUTES = "stale_routes"
     FLOATING_IP = "floating_ip"
     INGRESS_PROBE = "ingress_probe"
+    DIAL_BACK = "dial_back"
 
     @property
     def priority(self) -> Priority:

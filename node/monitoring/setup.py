@@ -9,11 +9,13 @@ from msgspec.structs import replace
 
 from consensus.replica import AppliedCommand
 from node.api.routing import routes_of
+from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
 from node.core.public_address.views import address_findings
 from node.core.published_ports import public_port_findings
 from node.feature import Counters, Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
+from node.monitoring.doctor.ca_checks import ca_findings
 from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
 from node.monitoring.doctor.project_checks import project_findings
 from node.monitoring.doctor.volume_checks import volume_findings
@@ -84,7 +86,7 @@ class Monitoring:
             monitored.proxy,
             peer_offset_s=PeerClocks(cluster.peers, clock).offset_s,
             own_rules=lambda: replica.state.own_rules,
-            faults=FaultMetrics(cluster, context.observed, monitored.network.tunnels).sample,
+            faults=FaultMetrics(cluster, context.observed, monitored.network, clock).sample,
         )
         self.series = SeriesQueries(
             identity.name, SeriesReader(self._recorder.recorder, store), cluster.peers, cluster.reader
@@ -152,6 +154,7 @@ class Monitoring:
         denied = await destination_findings(self._monitored.network.egress)
         state = self._cluster.replica.state
         findings = (*reply.findings, *denied, *backups, *project_findings(state), *public_port_findings(state))
+        findings += tuple(ca_findings(ca_ends(state), self._context.clock.wall()))
         return replace(
             reply, findings=(*findings, *volume_findings(state), *address_findings(state, self._context.observed.nodes))
         )

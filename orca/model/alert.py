@@ -58,6 +58,10 @@ class AlertRule(OpenEnum):
     RUN_TIMED_OUT = "run-timed-out"
     SERVICE_BLOCKED = "service-blocked"
     TUNNEL_DOWN = "tunnel-down"
+    FIREWALL_BROKEN = "firewall-broken"
+    NODE_UNDIALABLE = "node-undialable"
+    NO_SUBNET = "no-subnet"
+    CA_EXPIRES = "ca-expires"
     OWN = "own"
     """A custom rule."""
 

@@ -46,6 +46,7 @@ def make_peers(  # noqa: PLR0913 - one argument per source of node data
     excused: Collection[NodeId] = (),
     silent_for_s: Mapping[NodeId, float] | None = None,
     unfit: Collection[NodeId] = (),
+    undialable: Collection[NodeId] = (),
 ) -> list[Peer]:
     """Return all nodes of the cluster as seen by the leader.
 
@@ -78,6 +79,7 @@ def make_peers(  # noqa: PLR0913 - one argument per source of node data
                 may_vote=may_vote(record),
                 is_silent=is_silent,
                 is_fit=node not in unfit,
+                is_dialable=node not in undialable,
                 learner_for_s=learner_for_s.get(node, 0.0),
             )
         )

@@ -124,14 +124,16 @@ class VoterController:
         self._record(EventKind.GROUP_CHANGED, self._last_change, Severity.INFO)
 
     def _peers(self) -> list[Peer]:
+        facts = self._facts()
         return self._policy.peers(
             self._replica.state.nodes,
             self._seen(),
             self._replica.raft.membership,
             tuple(self._replica.raft.progress()),
-            loads_of(self._replica.state, self._facts()),
+            loads_of(self._replica.state, facts),
             self._clock.now(),
-            [node for node, facts in self._facts().items() if facts.store_problem],
+            [node for node in self._replica.state.nodes if node not in facts or facts[node].store_problem],
+            [node for node, one in facts.items() if one.dial_problem],
         )
 
     def _store_problem(self, node: NodeId) -> str:
@@ -185,7 +187,9 @@ class VoterController:
         raft = self._replica.raft
         one, sight = progress.get(node), seen.get(node)
         contact_s = None if one is None else self._clock.now() - one.contact_at
-        is_own, problem = node == self._node, self._store_problem(node)
+        is_own, problem, facts = node == self._node, self._store_problem(node), self._facts().get(node)
+        if not problem and facts is not None and node not in raft.membership.voters:
+            problem = facts.dial_problem
         return QuorumMember(
             id=node,
             name=self.name_of(node),
@@ -209,5 +213,7 @@ class VoterController:
 
 
 def _is_in_transition(peer: Peer) -> bool:
-    """Return whether a timer may soon make a role change due for the peer."""
+    """Return whether a timer or a new fact may soon make a role change due for the peer."""
+    if peer.seat is RaftRole.NONE and peer.is_alive and not (peer.is_fit and peer.is_dialable):
+        return True  # its facts may change, which does not signal `changed`
     return peer.seat is RaftRole.LEARNER or peer.is_leaving or (peer.seat is RaftRole.VOTER and not peer.is_alive)

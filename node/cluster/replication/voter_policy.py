@@ -64,7 +64,7 @@ class VoterPolicy:
         """Mark `node` as leaving for the next `LEAVING_TTL_S`."""
         self._excused[node] = now
 
-    def peers(
+    def peers(  # noqa: PLR0913, PLR0917 - one argument per source of node data
         self,
         nodes: Mapping[NodeId, NodeRecord],
         seen: Mapping[NodeId, GossipNode],
@@ -72,7 +72,8 @@ class VoterPolicy:
         progress: tuple[PeerProgress, ...],
         loads: Mapping[NodeId, float],
         now: Instant,
-        without_store: Collection[NodeId] = (),
+        unfit: Collection[NodeId] = (),
+        undialable: Collection[NodeId] = (),
     ) -> list[Peer]:
         """Return all nodes of the cluster as seen by this leader; see `make_peers`."""
         self._excused = {node: since for node, since in self._excused.items() if now - since < LEAVING_TTL_S}
@@ -90,7 +91,8 @@ class VoterPolicy:
             learner_for_s={node: now - since for node, since in self._learners_since.items()},
             excused=self._excused,
             silent_for_s=self._silent_for_s,
-            unfit={*self._unfit, *without_store},
+            unfit={*self._unfit, *unfit},
+            undialable=undialable,
         )
 
     def next_change(self, peers: list[Peer]) -> Change | None:

@@ -9,6 +9,11 @@ from orca.model.event import EventKind, Severity
 
 TUNNEL_DOWN: Final = "tunnel_down"
 TUNNEL_UNDERSIZED: Final = "tunnel_undersized"
+CLUSTER_CA_LEFT: Final = "cluster_ca_left_s"
+INGRESS_CA_LEFT: Final = "ingress_ca_left_s"
+CA_WARNING_S: Final = 180 * DAY
+"""Twice the lifetime of a node's certificate, and time enough to give every client the new CA."""
+CA_ERROR_S: Final = 30 * DAY
 _K = EventKind
 
 RULES: Final = (
@@ -26,6 +31,26 @@ RULES: Final = (
         fires="when the tunnel to a live node has lost all packets, or all large ones, for 10s",
         headline="A tunnel between live nodes drops traffic; reported by {where}.",
         causes=(("a firewall blocks the tunnel's UDP port", "the nodes still exchange gossip", "orca doctor"),),
+    ),
+    RuleSpec(
+        rule=AlertRule.CA_EXPIRES,
+        subject=SubjectKind.CLUSTER,
+        thresholds=tuple(
+            ThresholdRule(
+                figure=figure,
+                warn=CA_WARNING_S,
+                clear=CA_WARNING_S + DAY,
+                error=CA_ERROR_S,
+                hold_s=0.0,
+                calm_s=0.0,
+                is_low=True,
+                text=f"{{duration}} until the {name} CA expires",
+            )
+            for figure, name in ((CLUSTER_CA_LEFT, "cluster"), (INGRESS_CA_LEFT, "ingress"))
+        ),
+        fires="when the cluster CA or the ingress CA expires within 180 days",
+        headline="A CA of the cluster expires soon; reported by {where}.",
+        causes=(("a CA is replaced only on command", "it has not been rotated", "orca doctor"),),
     ),
     RuleSpec(
         rule=AlertRule.WEBHOOK_FAILED,

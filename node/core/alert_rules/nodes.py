@@ -8,7 +8,16 @@ from orca.model.event import EventKind, Severity
 
 STORE_REJECTS_WRITES: Final = "store_rejects_writes"
 """The `figure` that pairs a `store.full` event with the event of the recovery."""
+FIREWALL_BROKEN: Final = "firewall_broken"
+NO_SUBNET: Final = "no_subnet"
+UNDIALABLE: Final = "undialable"
+DIAL_FIX: Final = "open that TCP port to the other nodes, or set gossip.advertise to an address that they can reach"
 _K = EventKind
+
+
+def _while_set(figure: str, text: str, severity: Severity = Severity.WARNING) -> tuple[ThresholdRule]:
+    return (ThresholdRule(figure=figure, warn=1.0, clear=0.5, hold_s=10.0, calm_s=3.0, severity=severity, text=text),)
+
 
 RULES: Final = (
     RuleSpec(
@@ -57,6 +66,33 @@ RULES: Final = (
         calm_s=60 * MINUTE,
         headline="A second node was started from a cloned data directory of {name}.",
         causes=(("its host or data directory was copied", "its identity is in use", "orca events"),),
+    ),
+    RuleSpec(
+        rule=AlertRule.FIREWALL_BROKEN,
+        subject=SubjectKind.NODE,
+        thresholds=_while_set(FIREWALL_BROKEN, "firewall rules for containers are missing", Severity.ERROR),
+        fires="when firewall rules that containers need have been missing for 10s, and cannot be restored",
+        headline="Firewall rules that the containers on {name} need are missing.",
+        causes=(("its firewall was reloaded while the daemon was down", "the rules are missing", "orca doctor"),),
+    ),
+    RuleSpec(
+        rule=AlertRule.NODE_UNDIALABLE,
+        subject=SubjectKind.NODE,
+        thresholds=_while_set(UNDIALABLE, "peers cannot connect to its mesh port"),
+        fires="when no peer has been able to connect to a node's mesh port for 10s",
+        headline="Peers cannot connect to {name}, so it gets no new replicas and is not made a voter.",
+        causes=(
+            ("a firewall blocks its mesh port", "it can connect to its peers", "orca doctor"),
+            ("it advertises an address that peers cannot reach", "it can connect to its peers", "orca nodes"),
+        ),
+    ),
+    RuleSpec(
+        rule=AlertRule.NO_SUBNET,
+        subject=SubjectKind.NODE,
+        thresholds=_while_set(NO_SUBNET, "no subnet of network.range is free"),
+        fires="when a node has found no free subnet in network.range for 10s",
+        headline="{name} has no subnet of network.range, so its containers have no cluster addresses.",
+        causes=(("a route of its host covers the range, or the range is full", "no subnet is free", "orca doctor"),),
     ),
     RuleSpec(
         rule=AlertRule.GPU_FAULT,

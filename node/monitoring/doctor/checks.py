@@ -4,6 +4,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from node.core.alert_rules.nodes import DIAL_FIX
 from orca.model.alert import AlertView
 from orca.model.doctor import Finding, LinkKind, LinkView, NodeExamination, NodeReport, PathKind
 from orca.model.event import Severity
@@ -248,6 +249,13 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
             subject=report.name,
             message=f"cannot store changes, so it does not count as a voter: {report.store_problem}",
             mend=f"on {report.name}: free disk space or repair the disk; the node then recovers by itself",
+        )
+    if report.dial_problem:
+        yield Finding(
+            severity=Severity.WARNING,
+            subject=report.name,
+            message=f"gets no new replicas and is not made a voter: {report.dial_problem}",
+            mend=f"on {report.name}: {DIAL_FIX}",
         )
     if report.store_bytes_max and report.store_bytes / report.store_bytes_max > STORE_WARNING:
         yield Finding(

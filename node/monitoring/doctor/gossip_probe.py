@@ -9,7 +9,9 @@ from gossip.codec import CodecError, PacketCodec, StreamReader
 from gossip.codec.frames import encode_message
 from gossip.codec.streams import encode_stream
 from gossip.swim_and_serf_messages import Ack, Address, Ping
+from node.cluster.membership import dial_back
 from node.core.listen_addresses import split_host_port
+from node.mesh.driver import MeshAddress
 from orca.config import MESH_PORT
 
 TRY_S: Final = 2.0
@@ -65,13 +67,7 @@ async def dial(address: str) -> str:
     target = split_host_port(address, MESH_PORT)
     if target is None:
         return f"invalid address {address!r}"
-    with trio.move_on_after(TRY_S):
-        try:
-            await trio.aclose_forcefully(await trio.open_tcp_stream(*target))
-        except OSError as error:
-            return error.strerror or str(error)
-        return ""
-    return f"no response within {TRY_S:g}s"
+    return await dial_back.dial(MeshAddress(*target), TRY_S)
 
 
 async def _connect(address: Address) -> trio.SocketStream:

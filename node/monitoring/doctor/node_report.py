@@ -80,6 +80,7 @@ class ReportBuilder:
             is_gossip_sealed=self._membership.is_delegated or self._membership.is_sealed,
             names_problem=self._names_problem(),
             trusts_all_local_users=self._trusts_all_local_users,
+            dial_problem=facts.dial_problem,
             store_problem=facts.store_problem or _space_problem(self._data_path),
         )
 

@@ -1,33 +1,49 @@
-"""Metrics that only raise alerts and are not stored: blocked tunnels, and services that cannot be placed."""
+"""Metrics that only raise alerts and are not stored: network faults, expiring CAs and blocked services."""
 
 from collections.abc import Collection, Iterator
 
+from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
-from node.core.alert_rules.cluster import TUNNEL_DOWN, TUNNEL_UNDERSIZED
+from node.core.alert_rules.cluster import CLUSTER_CA_LEFT, INGRESS_CA_LEFT, TUNNEL_DOWN, TUNNEL_UNDERSIZED
+from node.core.alert_rules.nodes import FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
 from node.core.alert_rules.services import SERVICE_BLOCKED
 from node.core.observed_state_watch import WatchedObservedTable
-from node.monitoring.timeseries.series_names import peer_subject, service_subject
-from node.network.tunnel.controller import Tunnels
+from node.monitoring.timeseries.series_names import NODE, peer_subject, service_subject
+from node.network.setup import Network
+from orca.clock_rng_ids import Clock
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberState
 
 
 class FaultMetrics:
-    """Samples the faulty tunnels and the services that cannot be placed."""
+    """Samples the faults that this node sees."""
 
-    def __init__(self, cluster: ClusterServices, observed: WatchedObservedTable, tunnels: Tunnels) -> None:
+    def __init__(
+        self, cluster: ClusterServices, observed: WatchedObservedTable, network: Network, clock: Clock
+    ) -> None:
         self._cluster = cluster
         self._observed = observed
-        self._tunnels = tunnels
+        self._network = network
+        self._tunnels = network.tunnels
+        self._clock = clock
 
     def sample(self) -> dict[str, dict[str, float]]:
         """Return the faulty subjects by metric."""
+        facts, ends = self._cluster.local_node.facts, ca_ends(self._cluster.replica.state)
         return {
+            FIREWALL_BROKEN: {NODE: float(bool(self._network.firewall_faults()))},
+            UNDIALABLE: {NODE: float(bool(facts.dial_problem))},
+            NO_SUBNET: {NODE: float(bool(facts.subnet_problem))},
+            CLUSTER_CA_LEFT: self._left_s(ends.cluster_ms),
+            INGRESS_CA_LEFT: self._left_s(ends.ingress_ms),
             TUNNEL_DOWN: self._alive(self._tunnels.silent()),
             TUNNEL_UNDERSIZED: self._alive(self._tunnels.undersized()),
             SERVICE_BLOCKED: dict(self._blocked()),
         }
+
+    def _left_s(self, ends_at_ms: int | None) -> dict[str, float]:
+        return {} if ends_at_ms is None else {NODE: max(0.0, (ends_at_ms - self._clock.wall()) / 1000)}
 
     def _alive(self, peers: Collection[NodeId]) -> dict[str, float]:
         members = self._cluster.membership.members() if peers else ()

@@ -129,3 +129,17 @@ def test_peers_see_the_advertised_address() -> None:
             wait_alive([one, two], "n1", "n2")
             assert members_of(one)["n2"]["address"] == f"127.0.0.2:{two.gossip}"
             until(lambda: members_of(one)["n2"]["rtt_ms"] is not None, "it is probed there", SETTLE_S)
+
+
+def test_node_that_peers_cannot_dial_accepts_no_replicas_from_its_start() -> None:
+    with tempfile.TemporaryDirectory(prefix="orca-cluster-") as made:
+        cluster = Cluster(Path(made), 2)
+        one, two = cluster.nodes
+        two.config = '[gossip]\nadvertise = "127.0.0.2"\n'  # it listens on 127.0.0.1 only
+        with peers(one, two):
+            cluster.start()
+            facts = two.get("/v1/node").json()["facts"]
+            assert not facts["accepts_work"]
+            assert f"127.0.0.2:{two.mesh} (Connection refused)" in facts["refusal"]
+            assert "gossip.advertise" in facts["refusal"]
+            assert one.get("/v1/node").json()["facts"]["accepts_work"]

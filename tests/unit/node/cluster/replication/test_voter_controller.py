@@ -15,8 +15,10 @@ from orca.model.core_api_view import Observation
 from orca.model.event import EventKind, Severity
 from orca.model.ids import NodeId, StateRevision
 from orca.model.member_view import MemberState
+from orca.model.node import NodeFacts
 from orca.model.quorum_view import QuorumRole
 from orca.model.units import WallMs
+from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.consensus.driver_group import Clock, Peer, group, until
 
 CONFIG = SubgroupConfig(replace_after_s=20.0)
@@ -31,6 +33,8 @@ class Cluster:
         self.dead: dict[NodeId, float] = {}
         self.keepers: dict[NodeId, VoterController] = {}
         self.words: list[str] = []
+        self.dial_problems: dict[str, str] = {}
+        self.starting: set[str] = set()
 
     def seen(self) -> dict[NodeId, GossipNode]:
         now = trio.current_time()
@@ -45,6 +49,10 @@ class Cluster:
             for node in self.made.peers
         }
 
+    def facts(self) -> dict[NodeId, NodeFacts]:
+        started = (node for node in self.made.peers if node not in self.starting)
+        return {node: make_node(node, dial_problem=self.dial_problems.get(node, "")) for node in started}
+
     def record(self, kind: EventKind, words: str, _severity: Severity) -> None:
         assert kind is EventKind.GROUP_CHANGED
         self.words.append(words)
@@ -55,7 +63,7 @@ class Cluster:
             Clock(),
             peer.driver,
             seen=self.seen,
-            facts=dict,
+            facts=self.facts,
             record=self.record,
             config=CONFIG,
             changed=peer.decided,
@@ -192,3 +200,17 @@ async def test_quorum_status_shows_voters_reasons_and_progress(autojump_clock: o
         assert all(member.lag is None for member in follower.describe(observation).members), "only a leader knows"
         cluster.die(next(peer for peer in cluster.made.peers.values() if peer.node == voters[0].id))
         assert cluster.keepers[cluster.founder.node].failure_tolerance() == 0, "one more, and nothing is decided"
+
+
+async def test_node_that_peers_cannot_dial_becomes_a_voter_only_once_they_can(autojump_clock: object) -> None:
+    async with cluster_of("w1") as cluster:
+        cluster.starting.add("w2")
+        await cluster.admit("w2")
+        await trio.sleep(5)
+        cluster.dial_problems["w2"] = "peers cannot connect"
+        cluster.starting.clear()
+        await trio.sleep(120)
+        assert cluster.founder.driver.raft.membership.members == ("v0",), "two voters would tolerate no failure"
+        assert not any("w2" in words for words in cluster.words)
+        cluster.dial_problems.clear()
+        await until(lambda: len(cluster.voters) == 3, "three vote")
