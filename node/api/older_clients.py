@@ -67,7 +67,8 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         CauseKind: "engine-down network-blocked node-down",
     },
     (0, 3): {
-        AlertRule: "ca-expires firewall-broken no-subnet node-undialable database-degraded database-down database-unmonitored",
+        AlertRule: "ca-expires firewall-broken no-subnet node-undialable "
+        "database-degraded database-down database-unmonitored",
         EventKind: "database.failed_over database.switched_over database.down database.up database.degraded "
         "database.protected database.unmonitored database.monitored",
     },
