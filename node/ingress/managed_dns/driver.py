@@ -1,5 +1,6 @@
 """Update the managed zones while this node leads, each independently of the others."""
 
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -14,10 +15,11 @@ from node.core.clock_and_ids import boot_clock
 from node.core.public_address.eligibility import Candidate, Rank, candidates
 from node.feature import NodeContext
 from node.ingress.managed_dns.node_selection import FlapDamping, select_addresses
+from node.ingress.managed_dns.plan_execution import execute_plan
 from node.ingress.managed_dns.update_schedule import UpdateSchedule
 from node.ingress.managed_dns.zone_plan import ZoneGoal, ZonePlan
-from node.ingress.managed_dns.zone_session import ZoneSession, zone_session
-from orca.errors import NotAvailableError, NotLeaderError, OrcaError
+from node.ingress.managed_dns.zone_session import zone_session
+from orca.errors import NotLeaderError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.public_address import DnsAccount
 from orca.model.secrets import zone_secret
@@ -107,7 +109,7 @@ class ManagedDns:
         try:
             async with zone_session() as session:
                 plan = ZonePlan(goal, await session.read(zone.name, await self.account(zone.name)))
-                await self._apply(plan, session, zone, term)
+                await execute_plan(plan, session, partial(self._confirm, zone, term))
                 statuses = plan.statuses
         except NotLeaderError:
             schedule.failed(None, trio.current_time())
@@ -119,22 +121,6 @@ class ManagedDns:
             schedule.succeeded((goal, zone.version), trio.current_time())
         else:
             schedule.failed((goal, zone.version), trio.current_time(), session.retry_s if session else 0.0)
-
-    async def _apply(self, plan: ZonePlan, session: ZoneSession, zone: ZoneRecord, term: int) -> None:
-        """Raises NotLeaderError, or NotAvailableError after trying the other names."""
-        failure = ""
-        for domain, changes in plan.changes.items():
-            try:
-                for change in changes if session.is_usable else ():
-                    await session.write(change, await self._confirm(zone, term))
-                    after = change.after
-                    _log.info("changed DNS records", name=after.name, type=after.type, values=sorted(after.values))
-            except NotLeaderError:
-                raise
-            except NotAvailableError as error:
-                failure = failure or f"{domain}: {error.message}"
-        if failure:
-            raise NotAvailableError(failure)
 
     async def _confirm(self, zone: ZoneRecord, term: int) -> float:
         """Return a recent time at which this node led and the zone had these settings. Raises NotLeaderError."""

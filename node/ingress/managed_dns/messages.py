@@ -8,12 +8,16 @@ from orca.model.public_address import DnsAccount
 
 
 class RecordSet(msgspec.Struct, frozen=True):
-    """All records of one name and type. Names are lower-case and have no final dot; TXT values have no quotes."""
+    """All records of one name and type. Names are lower-case and have no final dot; TXT values have no quotes.
+
+    A set that `is_proxied` sends clients through the provider's own servers, and the provider chooses its TTL.
+    """
 
     name: str
     type: str
     values: frozenset[str] = frozenset()
     ttl_s: int = 0
+    is_proxied: bool = False
 
 
 class RecordChange(msgspec.Struct, frozen=True):
@@ -31,10 +35,14 @@ class ReadZone(msgspec.Struct, frozen=True, tag=True):
 
 
 class WriteChange(msgspec.Struct, frozen=True, tag=True):
-    """Nothing is sent after `deadline` on the boot clock."""
+    """Starts a change. Nothing is sent after `deadline` on the boot clock."""
 
     change: RecordChange
     deadline: float
+
+
+class AwaitChanges(msgspec.Struct, frozen=True, tag=True):
+    """Wait until the provider has carried out the changes that were started."""
 
 
 class AwaitText(msgspec.Struct, frozen=True, tag=True):
@@ -44,12 +52,13 @@ class AwaitText(msgspec.Struct, frozen=True, tag=True):
     value: str
 
 
-Request: TypeAlias = ReadZone | WriteChange | AwaitText
+Request: TypeAlias = ReadZone | WriteChange | AwaitChanges | AwaitText
 
 
 class Response(msgspec.Struct, frozen=True, kw_only=True):
-    """`retry_s` is the pause that a rate limit demands."""
+    """`retry_s` is the pause that a rate limit demands. `rejected` says, by record name, why a change failed."""
 
+    rejected: dict[str, str] = {}
     records: tuple[RecordSet, ...] = ()
     problem: str = ""
     retry_s: float = 0.0

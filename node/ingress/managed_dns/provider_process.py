@@ -8,8 +8,8 @@ from typing import Final
 import msgspec
 
 from node.core.clock_and_ids import boot_clock
-from node.ingress.managed_dns.messages import ReadZone, RecordSet, Request, Response, WriteChange
-from node.ingress.managed_dns.providers.interface import Provider, ProviderError
+from node.ingress.managed_dns.messages import AwaitChanges, ReadZone, RecordSet, Request, Response, WriteChange
+from node.ingress.managed_dns.providers.interface import PendingAction, Provider, ProviderError
 from orca.model.public_address import DnsProvider
 
 ORPHAN_S: Final = 300
@@ -38,6 +38,7 @@ class _Server:
 
     def __init__(self) -> None:
         self._daemon = os.getppid()
+        self._pending: list[tuple[str, PendingAction]] = []
 
     def respond(self, request: Request) -> Response:
         try:
@@ -46,8 +47,11 @@ class _Server:
             return Response(problem=f"{error.name} is missing on the node; install Orca with its `dns` extra")
         except Exception as error:  # noqa: BLE001 - the libraries raise even plain Exception
             text, retry_s = error.args if isinstance(error, ProviderError) else (f"{type(error).__name__}: {error}", 0)
-            text = " ".join(text.replace(self._opened.account.secret, "…").split())
-            return Response(problem="".join(filter(str.isprintable, text[:400])), retry_s=retry_s)
+            return Response(problem=self._shown(text), retry_s=retry_s)
+
+    def _shown(self, text: str) -> str:
+        text = " ".join(text.replace(self._opened.account.secret, "…").split())
+        return "".join(filter(str.isprintable, text[:400]))
 
     def _serve(self, request: Request) -> Response:
         if isinstance(request, ReadZone):
@@ -59,7 +63,11 @@ class _Server:
             for step in self._provider.steps(request.change):
                 if boot_clock() > request.deadline or os.getppid() != self._daemon:
                     raise ProviderError("the change took too long and was abandoned")
-                step()
+                if isinstance(action := step(), PendingAction):
+                    self._pending.append((request.change.after.name, action))
+        elif isinstance(request, AwaitChanges):
+            pending, self._pending = self._pending, []
+            return Response(rejected={name: self._shown(text) for name, action in pending if (text := action.wait())})
         else:
             from node.ingress.managed_dns.providers.propagation import wait_visible
 

@@ -3,8 +3,10 @@
 import math
 from typing import Final
 
-RECHECK_S: Final = (15.0, 300.0)
-"""The first look after a change catches a former leader's late request; later ones catch manual edits."""
+RECHECK_S: Final = (30.0, 300.0)
+"""The first look after a change catches a former leader's late request, which Hetzner may need 17 s to carry
+out. Later ones catch manual edits.
+"""
 BACKOFF_S_MAX: Final = 60.0
 RATE_LIMIT_S_MAX: Final = 900.0
 

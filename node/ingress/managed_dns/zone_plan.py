@@ -7,6 +7,7 @@ removed last, and a family is removed only after the other was written.
 
 import shlex
 from collections.abc import Iterable
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from consensus.state.public_address_records import DomainStatus
@@ -71,9 +72,17 @@ class ZonePlan:
             problem = "is left unchanged, because no live node has a public address"
             return DomainStatus(addresses=present, is_owned=is_owned, problem=problem, fix=ADDRESS_FIX)
         ipv6 = frozenset(one for one in goal.addresses if ":" in one)
+        is_proxied = self._is_proxied(domain)
         for kind, values in sorted((("A", goal.addresses - ipv6), ("AAAA", ipv6)), key=lambda one: not one[1]):
-            self._set(domain, self._get(domain, kind), values)
+            self._set(domain, self._get(domain, kind), values, is_proxied=is_proxied)
         return DomainStatus(addresses=tuple(sorted(goal.addresses)), is_owned=True)
+
+    def _is_proxied(self, domain: str) -> bool:
+        """Return whether clients now reach `domain` through the provider's proxy, if only by a wildcard."""
+        for name in covering(domain):
+            if found := [records for kind in ("A", "AAAA") if (records := self._get(name, kind)).values]:
+                return any(records.is_proxied for records in found)
+        return False
 
     def _obstacle(self, domain: str) -> DomainStatus | None:
         """Return why not even an adoption could publish `domain`."""
@@ -115,10 +124,20 @@ class ZonePlan:
     def _get(self, name: str, kind: str) -> RecordSet:
         return self._records.get((name, kind), RecordSet(name, kind))
 
-    def _set(self, domain: str, before: RecordSet, values: frozenset[str]) -> None:
-        after = RecordSet(before.name, before.type, values, self._goal.ttl_s if values else 0)
+    def _set(self, domain: str, before: RecordSet, values: frozenset[str], *, is_proxied: bool = False) -> None:
+        ttl_s = before.ttl_s if is_proxied else self._goal.ttl_s
+        after = (
+            RecordSet(before.name, before.type, values, ttl_s, is_proxied)
+            if values
+            else RecordSet(before.name, before.type)
+        )
         if after != before:
             self.changes.setdefault(domain, []).append(RecordChange(before, after))
+
+
+def stages(changes: Iterable[RecordChange]) -> list[list[RecordChange]]:
+    """Split the changes of one name into groups that may take effect in any order, such as those of both families."""
+    return [list(group) for _, group in groupby(changes, lambda change: (change.after.name, not change.after.values))]
 
 
 def _adopt_command(domain: str) -> str:

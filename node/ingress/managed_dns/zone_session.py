@@ -11,6 +11,7 @@ import trio
 
 from node.core.clock_and_ids import boot_clock
 from node.ingress.managed_dns.messages import (
+    AwaitChanges,
     AwaitText,
     ReadZone,
     RecordChange,
@@ -24,6 +25,7 @@ from orca.model.public_address import DnsAccount
 
 CALL_S: Final = 40.0
 WRITE_WINDOW_S: Final = 10.0
+FINISH_S: Final = 120.0
 VISIBLE_S: Final = 150.0
 
 
@@ -39,9 +41,19 @@ class ZoneSession:
         """Return all records. Call this first."""
         return (await self._call(ReadZone(zone, account))).records
 
-    async def write(self, change: RecordChange, confirmed_at: float | None = None) -> None:
-        """Apply a change, unless the right to do so was last confirmed too long ago on the boot clock."""
+    async def start(self, change: RecordChange, confirmed_at: float | None = None) -> None:
+        """Start a change, unless the right to do so was last confirmed too long ago on the boot clock."""
         await self._call(WriteChange(change, (boot_clock() if confirmed_at is None else confirmed_at) + WRITE_WINDOW_S))
+
+    async def finish(self) -> dict[str, str]:
+        """Wait for the changes that were started. Return why each failed one did, by the name of its records."""
+        return (await self._call(AwaitChanges(), FINISH_S)).rejected
+
+    async def write(self, change: RecordChange, confirmed_at: float | None = None) -> None:
+        """Start one change and wait for it."""
+        await self.start(change, confirmed_at)
+        if rejected := await self.finish():
+            raise NotAvailableError("; ".join(rejected.values()))
 
     async def wait_visible(self, name: str, value: str) -> None:
         """Wait until the name servers serve a TXT record."""

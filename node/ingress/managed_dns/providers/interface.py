@@ -2,12 +2,18 @@
 
 from collections.abc import Callable, Iterable
 from ipaddress import ip_address
-from typing import Final, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
 
 TIMEOUT_S: Final = 10.0
 Steps: TypeAlias = Iterable[Callable[[], object]]
+
+
+class PendingAction(NamedTuple):
+    """The result of a step that the provider carries out later. `wait` returns why it failed, or an empty string."""
+
+    wait: Callable[[], str]
 
 
 class ProviderError(Exception):
