@@ -1,9 +1,11 @@
-"""A real S3-compatible server, SeaweedFS, inside a network namespace."""
+"""A real S3-compatible server, SeaweedFS, inside a network namespace, and a mock of the errors of Amazon's."""
 
 import contextlib
 import json
 import shutil
 import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
@@ -15,6 +17,34 @@ CREDENTIALS = {"AWS_ACCESS_KEY_ID": "orca-test-key", "AWS_SECRET_ACCESS_KEY": "o
 needs_s3 = pytest.mark.skipif(
     not (shutil.which("weed") and shutil.which("restic")), reason="needs restic and SeaweedFS's weed"
 )
+ERRORS = {
+    "NoSuchBucket": (404, "The specified bucket does not exist"),
+    "InvalidAccessKeyId": (403, "The AWS Access Key Id you provided does not exist in our records."),
+    "SignatureDoesNotMatch": (403, "The request signature we calculated does not match the signature you provided."),
+    "ExpiredToken": (400, "The provided token has expired."),
+}
+
+
+@contextlib.contextmanager
+def rejecting_s3(code):
+    """Yield the URL of a repository on loopback, whose server responds to everything with one of the `ERRORS`."""
+    status, message = ERRORS[code]
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.do_HEAD()
+            self.wfile.write(f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode())
+
+        def do_HEAD(self):
+            self.send_response(status)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        try:
+            yield f"s3:http://127.0.0.1:{server.server_port}/backups"
+        finally:
+            server.shutdown()
 
 
 @contextlib.contextmanager

@@ -1,6 +1,7 @@
 """Run restic 0.14 or later. Credentials reach it through its environment and through files in memory."""
 
 import os
+import re
 import signal
 import subprocess
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Sequence
@@ -29,6 +30,13 @@ _STDERR_BYTES: Final = 8_000
 _FILE: Final = "data.tar"
 _INHERITED: Final = ("PATH", "HOME", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTPS_PROXY", "NO_PROXY")
 _MISSING: Final = ("does not exist", "no such file or directory")
+_RETRY: Final = "returned error, retrying after"
+_REJECTED_KEY: Final = re.compile(
+    r"access key id|request signature|token (has|is) (expired|malformed|invalid)|authorization header", re.IGNORECASE
+)
+_NO_BUCKET: Final = re.compile(r"bucket does not exist|NoSuchBucket", re.IGNORECASE)
+_OPEN_RETRIES_MAX: Final = 4
+"""About ten seconds of restic's backoff."""
 
 
 class _Summary(msgspec.Struct):
@@ -141,11 +149,15 @@ class _Child:
         self._stdin, self._stdout, self._stderr = process.stdin, process.stdout, process.stderr
         self._process, self._access, self._stall_s = process, access, stall_s
         self._said = b""
+        self._retried_error = ""
         self._has_said_all = trio.Event()
 
     async def read_errors(self) -> None:
         async for piece in self._stderr:
             self._said = (self._said + piece)[-_STDERR_BYTES:]
+            if not self._retried_error and (error := _hopeless_error(self._said.decode(errors="replace"))):
+                self._retried_error = error
+                self._process.send_signal(signal.SIGINT)
         self._has_said_all.set()
 
     async def send(self, piece: bytes) -> None:
@@ -158,7 +170,7 @@ class _Child:
         await self._stdin.aclose()
         while piece := await self._in_time(partial(self._stdout.receive_some, CHUNK_BYTES)):
             await send(bytes(piece))
-        if await self._in_time(self._process.wait):
+        if await self._in_time(self._process.wait) or self._retried_error:
             raise await self._error()
 
     async def output(self) -> bytes:
@@ -187,7 +199,7 @@ class _Child:
         raise NotAvailableError(f"{self._access.url} did not respond within {self._stall_s:g} s: {self._reason()}")
 
     def _reason(self) -> str:
-        text = self._said.decode(errors="replace")
+        text = self._retried_error or self._said.decode(errors="replace")
         for name, value in (("", self._access.password), *self._access.credentials.items()):
             text = text.replace(value, "***") if value and not name.endswith("REGION") else text
         lines = []
@@ -208,9 +220,24 @@ class _Child:
             return ConflictError(
                 f"{url}: {reason.partition(' storage ID')[0]}; an abandoned lock expires after 30 minutes"
             )
-        if "unable to open config file" in reason and any(one in reason for one in _MISSING):
+        if url.startswith("s3:") and _REJECTED_KEY.search(reason.replace(url, "")):
+            return NotAvailableError(
+                f"the storage rejected the credentials for {url}: {reason}; check AWS_ACCESS_KEY_ID, "
+                "AWS_SECRET_ACCESS_KEY and AWS_DEFAULT_REGION, and pass them to `orca backup repository URL`"
+            )
+        is_opening = "unable to open config file" in reason or reason.startswith("Stat(<config/")
+        if is_opening and any(one in reason for one in _MISSING):
             return NotFoundError(f"there is no repository at {url}" + "; is its disk mounted?" * url.startswith("/"))
         return NotAvailableError(f"restic failed on {url}: {reason}")
+
+
+def _hopeless_error(stderr: str) -> str:
+    """Return an error that restic would retry in vain for 15 minutes, as 0.18 does even when it opens a repository."""
+    retries = [line for line in stderr.split("\n")[:-1] if _RETRY in line]
+    opening = [line for line in retries if "Stat(<config/" in line]
+    hopeless = [line for line in retries if _REJECTED_KEY.search(line) or _NO_BUCKET.search(line)]
+    found = next(iter(hopeless or opening[_OPEN_RETRIES_MAX - 1 :]), "")
+    return re.sub(rf" {_RETRY} \S+", ":", found)
 
 
 def _backup(tags: Iterable[str]) -> tuple[str, ...]:

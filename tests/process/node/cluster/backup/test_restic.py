@@ -15,6 +15,7 @@ from orca.backup.recovery_key import make_recovery_key, repository_access
 from orca.errors import ForbiddenError, NodeUnreachableError, NotAvailableError, NotFoundError
 from tests.support.loopback_sshd import SSHD
 from tests.support.ports import free_port
+from tests.support.s3_server import CREDENTIALS, rejecting_s3
 from tests.support.waiting import until
 
 CURRENT = Path("/usr/local/lib/orca-tests/restic")
@@ -95,6 +96,22 @@ async def test_current_restic_over_sftp_stores_only_whole_streams_and_survives_a
     await trio.to_thread.run_sync(abandon_lock, restic.access, tmp_path / "repo")
     await restic.delete([snapshots["whole"]])
     assert not await trio.to_thread.run_sync(os.listdir, tmp_path / "repo/snapshots")
+
+
+@pytest.mark.parametrize("directory", [CURRENT.parent, "/usr/bin"], ids=["current", "debian"])
+@pytest.mark.parametrize(
+    ("code", "kind", "expected"),
+    [
+        ("NoSuchBucket", NotFoundError, "there is no repository"),
+        ("InvalidAccessKeyId", NotAvailableError, "rejected the credentials"),
+        ("SignatureDoesNotMatch", NotAvailableError, "rejected the credentials"),
+        ("ExpiredToken", NotAvailableError, "rejected the credentials"),
+    ],
+)
+async def test_missing_bucket_or_wrong_key_is_reported_and_not_retried(monkeypatch, directory, code, kind, expected):
+    monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
+    with rejecting_s3(code) as url, pytest.raises(kind, match=expected):
+        await Restic(repository_access(url, KEY, CREDENTIALS), None).catalog()
 
 
 async def test_unreachable_s3_is_an_error_that_hides_the_credentials():
