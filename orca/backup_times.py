@@ -6,3 +6,8 @@ from datetime import UTC, datetime
 def format_time(at_ms: int) -> str:
     """Format a time in the way that selects a backup."""
     return f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def format_end(at_ms: int) -> str:
+    """Format the end of a backup's data. It is rounded up, so that it selects that backup and not the one before."""
+    return format_time(at_ms + 999)

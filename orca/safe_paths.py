@@ -20,7 +20,7 @@ _LINKS_MAX: Final = 40
 _OPEN_ATTEMPTS: Final = 3
 _SEARCH: Final = getattr(os, "O_PATH", os.O_RDONLY) | os.O_DIRECTORY | os.O_NOFOLLOW
 _READ: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
-_TAR_TYPES: Final = {
+TAR_TYPES: Final = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
     stat.S_IFLNK: tarfile.SYMTYPE,
@@ -124,7 +124,7 @@ class Entry(NamedTuple):
     link: str = ""
 
 
-def walk(root: Path) -> Generator[Entry, None, None]:
+def walk(root: Path, *, opens_files: bool = True) -> Generator[Entry, None, None]:
     """Yield `root` and everything below it in name order, parents first. Raises OSError.
 
     An entry's status and content belong to the same file. Entries that are removed meanwhile are left out.
@@ -141,13 +141,13 @@ def walk(root: Path) -> Generator[Entry, None, None]:
                 continue
             parts = (*above, name) if len(levels) > 1 else ()
             try:
-                found = _open_entry(directory, name)
+                found = _open_entry(directory, name, opens_files=opens_files)
             except OSError as error:
                 raise OSError(error.errno, error.strerror, str(root.joinpath(*parts))) from error
             if found is None:
                 continue
             status, descriptor, link = found
-            if stat.S_ISREG(status.st_mode):
+            if opens_files and stat.S_ISREG(status.st_mode):
                 with os.fdopen(descriptor, "rb") as file:
                     yield Entry(parts, status, file)
                 continue
@@ -165,14 +165,14 @@ def _names(directory: int) -> Iterator[str]:
     yield from sorted(os.listdir(directory))
 
 
-def _open_entry(directory: int, name: str) -> tuple[os.stat_result, int, str] | None:
+def _open_entry(directory: int, name: str, *, opens_files: bool) -> tuple[os.stat_result, int, str] | None:
     """Return the status, the descriptor of a file or directory, and the target of a link; None if it is gone."""
     for _ in range(_OPEN_ATTEMPTS):
         try:
             status = os.lstat(name, dir_fd=directory)
             if stat.S_ISLNK(status.st_mode):
                 return status, -1, os.readlink(name, dir_fd=directory)
-            if not (stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)):
+            if not ((opens_files and stat.S_ISREG(status.st_mode)) or stat.S_ISDIR(status.st_mode)):
                 return status, -1, ""
             descriptor = os.open(name, _READ, dir_fd=directory)
         except OSError as error:
@@ -195,7 +195,7 @@ def tar_members(root: Path, name: str) -> Generator[tuple[tarfile.TarInfo, IO[by
         if stat.S_ISSOCK(status.st_mode):
             continue
         member = tarfile.TarInfo("/".join((name, *parts)))
-        member.type, member.linkname = _TAR_TYPES[stat.S_IFMT(status.st_mode)], link
+        member.type, member.linkname = TAR_TYPES[stat.S_IFMT(status.st_mode)], link
         member.mode, member.mtime = stat.S_IMODE(status.st_mode), status.st_mtime
         member.uid, member.gid = status.st_uid, status.st_gid
         member.devmajor, member.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)

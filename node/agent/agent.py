@@ -75,7 +75,7 @@ class Agent:
         proxy = self._proxy = make_proxy(config, context.data_path, clock, context.rng())
         runtimes = Runtimes(context, proxy, lambda: cluster.replica.state)
         local = LocalAllocations(context.identity.node, clock, cluster.replica, context.observed, runtimes.by_kind)
-        backups = Backups(context, cluster, runtimes.volumes, runtimes.binds, local.exec)
+        backups = Backups(context, cluster, runtimes.volumes, runtimes.binds, local.exec, runtimes.snapshots)
         repository, backup_checks = repository_feature(context, cluster, runtimes, backups)
         network = self._network = self._build_network(runtimes)
         ingress = self._ingress = Ingress(context, cluster, proxy, network)

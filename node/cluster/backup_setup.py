@@ -7,9 +7,11 @@ from node.api.caller import Caller
 from node.api.routing import routes_of
 from node.cluster.backup.api_operations import BackupManager
 from node.cluster.backup.collector import Collector
+from node.cluster.backup.reader_factory import Exec
 from node.cluster.backup.scheduled_volumes import MarkedVolume
 from node.cluster.backup.scheduler import BackupScheduler
-from node.cluster.backup.volumes import Exec, VolumeBackups, VolumeData
+from node.cluster.backup.snapshots.driver import Snapshots
+from node.cluster.backup.volumes import VolumeBackups, VolumeData
 from node.cluster.endpoints.backups import BackupEndpoints
 from node.cluster.endpoints.volumes import VolumeEndpoints
 from node.cluster.setup import ClusterServices
@@ -29,6 +31,7 @@ class Backups:
         volumes: Mapping[RuntimeKind, VolumeData],
         binds: VolumeData | None,
         run_command: Exec,
+        snapshots: Snapshots,
     ) -> None:
         identity, clock, replica, keys = context.identity, context.clock, cluster.replica, cluster.trust.data_keys
         self._node = identity.node
@@ -52,6 +55,7 @@ class Backups:
             volumes,
             binds,
             credentials=cluster.secrets.credentials,
+            snapshots=snapshots,
         )
         self._scheduler = BackupScheduler(
             context.config.backup, replica, keys, self.service, self._read_volume, clock, context.record
@@ -73,7 +77,7 @@ class Backups:
         project, name = volume.project, volume.name
         before = await self._cluster.secrets.credentials.reveal_text(project, volume.before)
         if volume.node == self._node:
-            async with await self.volumes.save(project, name, is_live=True, before=before) as chunks:
+            async with self.volumes.save(project, name, is_live=True, before=before) as chunks:
                 yield chunks
             return
         caller = Caller(actor="backups", origin="local", role=ApiRole.DEPLOYER)

@@ -28,6 +28,11 @@ class PauseGate:
                 self._resumed.pop(one, None)
             resumed.set()
 
+    async def wait_for_all(self, allocations: Collection[AllocationId]) -> None:
+        """Wait until none of `allocations` is paused."""
+        while paused := [self._resumed[allocation] for allocation in allocations if allocation in self._resumed]:
+            await paused[0].wait()
+
     async def wait(self, allocation: AllocationId) -> None:
         """Wait until `allocation` is not paused."""
         if allocation in self._resumed:

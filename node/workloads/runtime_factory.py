@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from consensus.state.cluster import ClusterState
+from node.cluster.backup.snapshots.driver import Containers, Snapshots
 from node.cluster.backup.volumes import VolumeData
 from node.feature import NodeContext
 from node.proxy.server import ProxyServer
@@ -12,6 +13,7 @@ from node.runtime.bind_sources import BindSources, writable_paths
 from node.runtime.interface import Runtime
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.volume_backup import WasmVolumeData
+from node.workloads.storage.transfer.writer_pause import WriterPause
 from orca.errors import OrcaError, RuntimeUnavailableError
 from orca.model.ids import ProjectName
 from orca.model.spec import RuntimeKind
@@ -41,6 +43,7 @@ class Runtimes:
         self.volumes: dict[RuntimeKind, VolumeData] = {RuntimeKind.WASM: WasmVolumeData(path / "volumes")}
         self.docker: DockerRuntime | None = None
         self.binds: VolumeData | None = None
+        self.snapshots = Snapshots(context.clock, path)
         if context.config.docker:
             from node.runtime import docker  # slow to import
 
@@ -56,6 +59,8 @@ class Runtimes:
             self.by_kind[RuntimeKind.DOCKER] = self.docker
             self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data
             self.binds = self.docker.volume_data.of_binds(self.bind_sources)
+            pause = WriterPause(self.docker.url, path / "transfers", self.docker.pause_gate)
+            self.snapshots.containers = Containers(self.docker.volume_paths.mounts, pause.paused)
 
     async def network_names(self) -> set[str]:
         """Return the names of the engine's networks; none if it cannot tell."""

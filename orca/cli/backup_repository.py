@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from orca.backup.recovery_key import recipient_of, repository_access, repository_password
-from orca.backup_times import format_time
+from orca.backup_times import format_end
 from orca.cli import backup_repository_output as output
 from orca.cli.parser_and_dispatch import Session
 from orca.cli.recovery_key_input import read_recovery_key
@@ -148,7 +148,8 @@ async def restore_volume(session: Session, into: str, flags: dict[str, Any]) -> 
     if session.console.as_json:
         session.console.data(reply)
     else:
-        session.console.line(f"restored {reply.volume} as of {format_time(reply.made_at_ms or 0)}", "green")
+        session.console.line(f"restored {reply.volume} as of {format_end(reply.made_at_ms or 0)}", "green")
+        output.print_omissions(session.console, reply.volume, reply.omissions)
     return 0
 
 

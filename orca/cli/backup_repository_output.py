@@ -3,14 +3,15 @@
 from collections.abc import Sequence
 from typing import Final
 
-from orca.backup_times import format_time
+from orca.backup_times import format_end, format_time
 from orca.cli.console import Console
 from orca.cli.text_layout import Column, clean
-from orca.model.backup_repository import RepositoryView, StoredBackupView, VerificationView
+from orca.model.backup_repository import RepositoryView, StoredBackupView, StoredPartView, VerificationView
 from orca.model.units import format_bytes, format_duration
 
 _METHODS: Final = {
     "postgres": "pg_basebackup",
+    "snapshot": "snapshot",
     "stopped": "while stopped",
     "declared": "while running",
     "live": "while running",
@@ -32,9 +33,17 @@ def print_repository(console: Console, view: RepositoryView) -> None:
     if view.made_at_ms is None:
         console.line("no backup yet; `orca backup now` makes one and waits for it")
     else:
-        console.line(f"latest backup: {view.backup} of {format_time(view.made_at_ms)}")
+        console.line(f"latest backup: {view.backup}, begun at {format_time(view.made_at_ms)}")
     print_verifications(console, view.verifications)
+    for volume, omissions in view.omissions.items():
+        print_omissions(console, volume, omissions)
     print_problems(console, view)
+
+
+def print_omissions(console: Console, volume: str, omissions: Sequence[str]) -> None:
+    """Print the application's data that the backup of a volume does not hold."""
+    for omission in omissions:
+        console.line(clean(f"not in the backup of {volume}: {omission}"), "yellow")
 
 
 def print_problems(console: Console, view: RepositoryView) -> None:
@@ -60,7 +69,7 @@ def print_backups(console: Console, backups: Sequence[StoredBackupView]) -> None
     rows = [
         [
             clean(one.id),
-            format_time(one.made_at_ms),
+            format_end(one.until_ms or one.made_at_ms),
             *(str(sum(part.kind == kind for part in one.parts)) for kind in ("volume", "image")),
             format_bytes(sum(part.size_bytes for part in one.parts)),
             format_bytes(one.added_bytes),
@@ -71,17 +80,17 @@ def print_backups(console: Console, backups: Sequence[StoredBackupView]) -> None
     ]
     if rows:
         console.table(
-            (Column("BACKUP"), Column("CREATED"), *numbers, Column("STATE"), Column("CLUSTER", shrinks_to=8)), rows
+            (Column("BACKUP"), Column("DATA UP TO"), *numbers, Column("STATE"), Column("CLUSTER", shrinks_to=8)), rows
         )
 
 
 def print_parts(console: Console, backups: Sequence[StoredBackupView]) -> None:
-    """Print one row for each volume and image of each backup."""
+    """Print one row for each volume and image of each backup, and what the first backup leaves out."""
     columns = (
         Column("BACKUP"),
         Column("CONTENT", shrinks_to=16),
         Column("COPY"),
-        Column("DATA FROM"),
+        Column("DATA UP TO"),
         Column("SIZE", is_number=True),
         Column("READ"),
     )
@@ -89,15 +98,22 @@ def print_parts(console: Console, backups: Sequence[StoredBackupView]) -> None:
         [
             clean(one.id),
             *map(clean, (part.name, part.copy) if part.kind == "volume" else (f"image {part.copy}", "")),
-            format_time(part.made_at_ms),
+            format_end(part.until_ms or part.made_at_ms),
             format_bytes(part.size_bytes),
-            _METHODS.get(part.method, ""),
+            _describe_method(part),
         ]
         for one in backups
         for part in one.parts
     ]
     if rows:
         console.table(columns, rows)
+    for part in backups[0].parts if backups else ():
+        print_omissions(console, part.name, part.omissions)
+
+
+def _describe_method(part: StoredPartView) -> str:
+    pause = f", paused {format_duration(part.pause_ms / 1000)}" if part.pause_ms else ""
+    return _METHODS.get(part.method, "") + pause
 
 
 def print_verifications(console: Console, results: Sequence[VerificationView]) -> None:

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, Final
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
     from contextlib import AbstractAsyncContextManager
 
     from orca.cli.console import Console
@@ -66,10 +66,10 @@ _MORE: Final = (
     option(
         "--before", metavar="COMMAND", help="volume: shell command to run first in a replica that mounts the volume."
     ),
-    option("--live", "is_live", is_flag=True, help="volume: back up even though replicas may be writing."),
+    option("--live", "is_live", is_flag=True, help="volume: accept files that change while they are read."),
     option("--overwrite", is_flag=True, help="restore: replace the volume's existing files."),
     option("--volume", metavar="[PROJECT/]NAME", help="restore: the volume to take from the repository."),
-    option("--at", metavar="ID|TIME", help="restore, verify: this backup, or the last up to a time (UTC by default)."),
+    option("--at", metavar="ID|TIME", help="restore, verify: this backup, or the last with nothing after a UTC time."),
     option("--copy", metavar="COPY", help="restore: which replica's data, as `orca backup ls VOLUME` shows it."),
     option("--cancel", "is_cancelled", is_flag=True, help="restore: give up the rest of a restore of the cluster."),
     option(
@@ -216,13 +216,24 @@ async def _create(session: Session, name: str) -> None:
 
 
 async def _save_volume(session: Session, volume: str, name: str = "", *, flags: dict[str, Any]) -> None:
+    from orca.cli.text_layout import clean
     from orca.client.volumes import TRANSFER_TIMEOUT_S
 
     project, volume = _split(volume)
+
+    def warn(omissions: "Sequence[str]") -> None:
+        for omission in omissions:
+            session.console.note(clean(f"not in the backup: {omission}"))
+
     await _write(
         *(session, name, volume, TRANSFER_TIMEOUT_S),
         lambda client: client.about_volumes.save(
-            project, volume, on=flags["on_node"], is_live=flags["is_live"], before=flags["before"] or ""
+            project,
+            volume,
+            on=flags["on_node"],
+            is_live=flags["is_live"],
+            before=flags["before"] or "",
+            report_omissions=warn,
         ),
     )
 
@@ -277,6 +288,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
     import trio
 
     from orca.backup import packed_files, read_volume
+    from orca.cli.backup_repository_output import print_omissions
     from orca.cli.recovery_key_input import read_recovery_key
     from orca.client.volumes import TRANSFER_TIMEOUT_S
     from orca.errors import NotFoundError
@@ -310,6 +322,7 @@ async def _restore_volume(session: Session, file: str, volume: str = "", *, flag
         console.data(reply)
     else:
         console.line(f"restored {about.files} files from {file} to {reply.volume}", "green")
+        print_omissions(console, reply.volume, about.omissions)
 
 
 async def _write_out(pieces: "AsyncIterator[bytes]") -> None:
@@ -418,6 +431,7 @@ async def _inspect(console: "Console", name: str, key_file: str | None) -> None:
 def _show_volume(about: "VolumeContents", console: "Console") -> None:
     from datetime import UTC, datetime
 
+    from orca.cli.backup_repository_output import print_omissions
     from orca.cli.text_layout import clean
     from orca.model.units import format_bytes
 
@@ -429,6 +443,7 @@ def _show_volume(about: "VolumeContents", console: "Console") -> None:
         f"verified: volume {clean(about.volume)} from node {clean(about.node)} at {made:%Y-%m-%d %H:%M:%S} UTC", "green"
     )
     console.line(f"{about.files} files, {format_bytes(about.size_bytes)}")
+    print_omissions(console, about.volume, about.omissions)
 
 
 def _show(about: "BackupContents", console: "Console") -> None:

@@ -1,9 +1,9 @@
 """API calls that list, move, back up and restore volumes."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final, Literal
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import msgspec
 
@@ -20,6 +20,7 @@ from orca.model.volume_view import VolumeChangeReply, VolumeRequest, VolumesRepl
 
 VolumeAction = Literal["move", "move/cancel", "standby", "standby/remove", "promote"]
 PACKED: Final = "application/gzip"
+OMISSION_HEADER: Final = "orca-backup-omits"
 TRANSFER_TIMEOUT_S: Final = 3600.0
 """Timeout before and between chunks. A pre-backup command may run first, and disks may be slow."""
 
@@ -61,14 +62,25 @@ class VolumeCalls:
 
     @asynccontextmanager
     async def save(
-        self, project: ProjectName, volume: str, *, on: str | None = None, is_live: bool = False, before: str = ""
+        self,
+        project: ProjectName,
+        volume: str,
+        *,
+        on: str | None = None,
+        is_live: bool = False,
+        before: str = "",
+        report_omissions: Callable[[Sequence[str]], object] = len,
     ) -> AsyncGenerator[AsyncIterator[bytes], None]:
-        """Stream an encrypted backup of a volume. The iterator raises NodeUnreachableError if it is cut off."""
+        """Stream an encrypted backup of a volume. The iterator raises NodeUnreachableError if it is cut off.
+
+        `report_omissions` gets the names of the application's data that the backup does not hold.
+        """
         query = (("on", on), ("live", is_live or None), ("before", before or None))
         target = target_of(f"{_path(project, volume)}/backup", query)
         async with self._caller.open("POST", target, headers=(), body=b"") as stream:
             if stream.status >= 400:
                 raise decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"POST {target}")
+            report_omissions([unquote(value) for name, value in stream.headers if name == OMISSION_HEADER])
             yield Guarded(stream.chunks(idle_timeout_s=TRANSFER_TIMEOUT_S), self._address)
 
     async def restore(

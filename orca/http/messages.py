@@ -112,12 +112,13 @@ class StreamResponse(msgspec.Struct, frozen=True, kw_only=True):
     """A streamed response.
 
     `content` is entered before the head is sent, so errors on entry become normal error responses. It is exited when
-    the stream ends, the client disconnects or the server stops.
+    the stream ends, the client disconnects or the server stops. `late_headers` is called once it has been entered.
     """
 
     content: AbstractAsyncContextManager[AsyncIterator[bytes]]
     status: int = 200
     headers: Headers = ()
+    late_headers: Callable[[], Headers] = tuple
 
 
 class Upgrade(msgspec.Struct, frozen=True, kw_only=True):

@@ -234,7 +234,7 @@ class _Connection:
             try:
                 if self._h11.they_are_waiting_for_100_continue:
                     await self._send(h11.InformationalResponse(status_code=100, headers=[]))
-                await self._send(self._head(reply.status, list(reply.headers)))
+                await self._send(self._head(reply.status, [*reply.headers, *reply.late_headers()]))
                 if method != "HEAD":
                     async for piece in pieces:
                         await self._send(h11.Data(data=piece))

@@ -61,7 +61,7 @@ class VolumeContents(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     """Contents and origin of the backup of a volume, named `<project>/<name>`.
 
     `files` and `size_bytes` are known only after reading the whole backup. `storage` is `docker`, `wasm` or the host
-    path of a bind mount; older releases left it empty.
+    path of a bind mount; older releases left it empty. `omissions` name the application's data that it does not hold.
     """
 
     format: int
@@ -73,14 +73,16 @@ class VolumeContents(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     files: int = 0
     size_bytes: Bytes = Bytes(0)
     storage: str = ""
+    omissions: tuple[str, ...] = ()
 
 
 class VolumeRestored(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A volume that was restored on `node`. `made_at_ms` is the time of data from the repository."""
+    """A volume that was restored on `node`. Data from the repository has nothing from after `made_at_ms`."""
 
     volume: str
     node: str
     made_at_ms: WallMs | None = None
+    omissions: tuple[str, ...] = ()
 
 
 class RecoveryKeyRequest(msgspec.Struct, frozen=True, kw_only=True):

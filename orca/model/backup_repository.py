@@ -61,7 +61,11 @@ class VolumeRestoreRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unk
 
 
 class StoredPartView(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume or image in a backup. `made_at_ms` is before the backup if an earlier one had to be reused."""
+    """A volume or image in a backup. `made_at_ms` is before the backup if an earlier one had to be reused.
+
+    Its reading began at `made_at_ms`, and it has nothing from after `until_ms`. `omissions` name the application's data
+    that it does not hold.
+    """
 
     kind: str
     name: str
@@ -71,10 +75,16 @@ class StoredPartView(msgspec.Struct, frozen=True, kw_only=True):
     size_bytes: int
     files: int
     method: str
+    until_ms: WallMs | None = None
+    pause_ms: int = 0
+    omissions: tuple[str, ...] = ()
 
 
 class StoredBackupView(msgspec.Struct, frozen=True, kw_only=True):
-    """A backup in the repository. `added_bytes` is the new data of its volumes and images, before compression."""
+    """A backup in the repository. `added_bytes` is the new data of its volumes and images, before compression.
+
+    It began at `made_at_ms`, and has nothing from after `until_ms`.
+    """
 
     id: str
     cluster: str
@@ -82,6 +92,7 @@ class StoredBackupView(msgspec.Struct, frozen=True, kw_only=True):
     is_complete: bool
     added_bytes: int
     parts: tuple[StoredPartView, ...]
+    until_ms: WallMs | None = None
 
 
 class StoredBackupsReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -140,6 +151,8 @@ class RepositoryView(msgspec.Struct, frozen=True, kw_only=True):
     """The volumes whose data in the latest backup is from an earlier one."""
     verifications: tuple[VerificationView, ...]
     restore: RestoreView | None
+    omissions: dict[str, tuple[str, ...]] = {}
+    """The application's data that the latest backup of each volume does not hold."""
 
 
 class RepositoryReply(msgspec.Struct, frozen=True, kw_only=True):

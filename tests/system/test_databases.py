@@ -57,12 +57,22 @@ def test_running_database_below_its_mount_is_backed_up_and_a_new_one_fails_verif
     host.path("/srv/restic").mkdir()
     manual = ("--every", "0", "--verify-every", "0", "--exclude", "nested-*")
     cluster.orca("backup", "repository", "/srv/restic", *manual)
-    assert [one["method"] for one in host.json("backup", "now")["made"]["parts"]] == ["postgres"]
+    container = ("exec", "-e", "PGPASSWORD=secret", replica.container["Id"], "psql", "-U", "app", "-qAt")
+    replica.host.docker(
+        *container, "-c", "create unlogged table sessions as select 1", "-c", "create table orders as select 1"
+    )
+    (part,) = host.json("backup", "now")["made"]["parts"]
+    assert (part["method"], part["pause_ms"]) == ("postgres", 0)
+    assert [text.rpartition(": ")[2] for text in part["omissions"]] == ["app.public.sessions"]
     (trial,) = host.json("backup", "verify", "nested")["verifications"]
-    assert trial["is_healthy"]
+    assert (trial["is_healthy"], "passed pg_amcheck" in trial["note"]) == (True, True), trial
     assert trial["node_name"] != replica.host.name
-    # pg_basebackup cannot read this dump, so the files are copied.
-    cluster.back_up("volume", "nested", "--before", "umask 077; echo > $PGDATA/dump.sql")
+    # pg_basebackup cannot read this dump, so a snapshot is made. It has a table whose only page is damaged.
+    path = replica.host.docker(*container, "-c", "checkpoint", "-c", "select pg_relation_filepath('orders')").strip()
+    damage = f"umask 077; echo > $PGDATA/dump.sql; yes | head -c 100 | dd of=$PGDATA/{path} conv=notrunc"
+    replica.host.docker("exec", replica.container["Id"], "sh", "-c", damage)
+    assert [one["method"] for one in host.json("backup", "now")["made"]["parts"]] == ["snapshot"]
+    assert "failed pg_amcheck" in host.orca("backup", "verify", "nested").out
 
     deploy_nested("19/docker")
 

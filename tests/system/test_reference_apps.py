@@ -115,6 +115,23 @@ def test_second_replica_has_every_upload(cluster, docs):
         assert uploads <= set(replica.host.docker("exec", replica.container["Id"], "ls", "media").split())
 
 
+def test_backup_under_writes_passes_the_check_of_every_database(cluster, sites):
+    host = cluster.hosts[0]
+    cluster.create_recovery_key()
+    host.path("/srv/restic").mkdir()
+    host.orca("backup", "repository", "/srv/restic", "--every", "0", "--verify-every", "0").good()
+    with contextlib.ExitStack() as visitors:
+        for site in sites:
+            visitors.enter_context(site.visitors.without_errors())
+        parts = host.json("backup", "now")["made"]["parts"]
+    assert {part["method"] for part in parts if part["kind"] == "volume"} == {"postgres", "snapshot"}
+    checks = {"blog/db": "CHECK TABLE", "comments/isso": "integrity_check", "docs/redis": "redis-check"}
+    for service, check in checks.items():
+        (trial,) = host.json("backup", "verify", service)["verifications"]
+        assert (f"passed {check}" in trial["note"], "not checked" in trial["note"]) == (True, False), trial
+    host.orca("backup", "repository", "off").good()
+
+
 def test_dump_through_run_brings_back_deleted_data(cluster, sites, traffic):
     def dump_and_reload(site):
         site.shell(f"{site.DUMP} >../{site.name}.dump; {site.ERASE}").good()

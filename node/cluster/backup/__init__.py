@@ -12,6 +12,9 @@ reschedules their replicas and rotates the data keys they knew. The group gets a
 node that contacts the new cluster learns that it was removed, so the two never form a quorum. The cluster ID, names,
 CAs, tokens and secrets are kept, so clients see only downtime, and volumes that are still on a host are found again.
 
-**Not in a file**: volume data (see `volumes`), locally built images that were never pushed, events and metrics.
+**Volumes** (`volumes`, `reader_factory`) are read from a base backup of their Postgres or from `snapshots`, and
+`omissions` names what such a copy cannot hold.
+
+**Not in a file**: volume data, locally built images that were never pushed, events and metrics.
 Finished scheduled runs and deploy jobs do not run again; ordinary jobs do, as in any new cluster.
 """

@@ -4,9 +4,11 @@ A container is recognized by `$PGDATA`, not by its image's name, so images that 
 """
 
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
+
+import trio
 
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
 from orca.errors import ConflictError
@@ -19,7 +21,7 @@ if [ -S "$(sed -n 5p "$PGDATA/postmaster.pid")/.s.PGSQL.$(sed -n 4p "$PGDATA/pos
 then echo serving; else echo idle; fi
 for path in "$PGDATA" "$@"; do readlink -f "$path" || echo "$path"; done
 """
-_CONNECT: Final = """
+CONNECT: Final = """
 [ -f "$PGDATA/postmaster.pid" ] || { echo "Postgres is not running" >&2; exit 1; }
 PGPORT=$(sed -n 4p "$PGDATA/postmaster.pid") PGHOST=$(sed -n 5p "$PGDATA/postmaster.pid")
 user=${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}
@@ -29,7 +31,7 @@ export PGPORT PGHOST="${PGHOST:-127.0.0.1}" PGUSER="${user:-postgres}" PGPASSWOR
 """
 # A backup to standard output fetches its WAL at the end. The slot keeps that WAL, and ends with the session.
 BASE_BACKUP: Final = (
-    _CONNECT
+    CONNECT
     + r"""
 exec psql -Xqw -o /dev/null -d replication=true -c "CREATE_REPLICATION_SLOT backup_$$ TEMPORARY PHYSICAL RESERVE_WAL" \
   -c '\! pg_basebackup -w -D - -F tar -X fetch -c fast || kill $PPID'
@@ -42,13 +44,24 @@ names=$(find . -xdev -path "$2" -prune -print -o -print) || exit
 printf '%s\\n' "$names" | tar -c -f - --no-recursion -T - || { [ $? = 1 ] && tar --version | grep -q GNU; }
 """
 _PREFLIGHT: Final = (
-    _CONNECT
+    CONNECT
     + """
 psql -Xqw -o /dev/null -d replication=true -c IDENTIFY_SYSTEM && [ -z "$(ls "$PGDATA/pg_tblspc")" ] &&
   [ -z "$(find "$PGDATA/" ! -user "$(stat -L -c %u "$PGDATA")" ! -perm -004 2>/dev/null)" ]
 """
 )
-QUERY: Final = _CONNECT + '[ "$(psql -XAtw -d template1 -c "select pg_is_in_recovery()")" = f ]'
+QUERY: Final = CONNECT + '[ "$(psql -XAtw -d template1 -c "select pg_is_in_recovery()")" = f ]'
+_DESCRIBE: Final = """
+query() { psql -XAtw -c "$1" </dev/null; }
+export PGDATABASE=template1 PGOPTIONS='-c search_path=pg_catalog'
+query "select 'slot ' || slot_name from pg_replication_slots where slot_type = 'logical' and not temporary"
+query 'select datname from pg_database where datallowconn' | while IFS= read -r PGDATABASE; do
+  query "select format('unlogged %I.%s', current_database(), oid::regclass) from pg_class
+    where relpersistence = 'u' and relkind = 'r' order by 1 limit 100"
+done
+true
+"""
+_DESCRIBE_S: Final = 60.0
 
 
 class DataDirectory(NamedTuple):
@@ -83,6 +96,16 @@ async def allows_base_backup(open_exec: OpenExec) -> bool:
     except ConflictError:
         return False
     return True
+
+
+async def describe_server(open_exec: OpenExec) -> dict[str, list[str]]:
+    """Return the names of the `unlogged` tables and of each logical `slot`, as far as the server reports them."""
+    found: dict[str, list[str]] = {}
+    with trio.move_on_after(_DESCRIBE_S), suppress(ConflictError):
+        for line in (await run_script(open_exec, "psql", CONNECT + _DESCRIBE)).splitlines():
+            kind, _, name = line.partition(" ")
+            found.setdefault(kind, []).append(name)
+    return found
 
 
 async def run_script(open_exec: OpenExec, name: str, script: str, *arguments: str) -> str:

@@ -8,55 +8,51 @@ import posixpath
 import tarfile
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
-from typing import IO, Final, cast
+from functools import partial
+from typing import IO, Final, TypeAlias, cast
 
 import trio
 
+from node.cluster.backup.tar_summary import HEAD_BYTES, TarSummary
 from node.cluster.backup.thread_streams import iterate_in_thread, stream_from_thread
 from node.runtime.volume_tar_validation import CHUNK_BYTES
 from orca.errors import NotAvailableError
 
 _END: Final = bytes(2 * tarfile.BLOCKSIZE)
+_Write: TypeAlias = Callable[[bytes], object]
 
 
-@dataclass
-class TarSummary:
-    """What a stream held. `databases` are Postgres data directories; those in `locked` had a running server."""
-
-    files: int = 0
-    databases: set[str] = field(default_factory=set)
-    locked: set[str] = field(default_factory=set)
-
-    def add(self, entry: tarfile.TarInfo) -> None:
-        """Count one entry."""
-        self.files += not entry.isdir()
-        for suffix, found in (("/global/pg_control", self.databases), ("/postmaster.pid", self.locked)):
-            if entry.name.endswith(suffix):
-                found.add(entry.name.removesuffix(suffix))
+def read_entries(pieces: Iterator[bytes]) -> Iterator[tuple[tarfile.TarInfo, Iterator[bytes]]]:
+    """Yield each entry of an archive with its content. Blocks. Raises tarfile.TarError unless it is complete."""
+    reader = _Reader(pieces)
+    with tarfile.open(fileobj=cast("IO[bytes]", reader), mode="r|", bufsize=CHUNK_BYTES) as tar:
+        while (entry := tar.next()) is not None:
+            tar.members.clear()  # type: ignore[attr-defined]  # or it keeps every header in memory
+            content = tar.extractfile(entry) if entry.isreg() else None
+            yield entry, iter(()) if content is None else iter(partial(content.read, CHUNK_BYTES), b"")
+        reader.check_end(tar.offset)
 
 
-def copy_tars(
-    sources: Iterable[tuple[str, Iterator[bytes]]], write: Callable[[bytes], object], summary: TarSummary
-) -> None:
-    """Write one archive with each source's entries below its directory. Blocks. Raises NotAvailableError."""
+def incomplete_archive(error: tarfile.TarError) -> NotAvailableError:
+    """Return the error for an archive that `read_entries` rejected."""
+    return NotAvailableError(f"the archive is incomplete ({error}); a file may have shrunk while it was read")
+
+
+def copy_tars(sources: Iterable[tuple[str, Iterator[bytes]]], write: _Write, summary: TarSummary) -> None:
+    """Write one archive with each source's entries below its directory. Blocks.
+
+    Raises NotAvailableError, caused by a tarfile.TarError, if a source is incomplete.
+    """
     directories: set[str] = set()
-    for prefix, pieces in sources:
-        reader = _Reader(pieces)
-        try:
-            with tarfile.open(fileobj=cast("IO[bytes]", reader), mode="r|", bufsize=CHUNK_BYTES) as tar:
-                while (entry := tar.next()) is not None:
-                    tar.members.clear()  # type: ignore[attr-defined]  # or it keeps every header in memory
-                    _move(entry, prefix)
-                    if entry.name not in directories:
-                        directories.update([entry.name] if entry.isdir() else ())
-                        summary.add(entry)
-                        _copy(tar, entry, write)
-                reader.check_end(tar.offset)
-        except tarfile.TarError as error:
-            raise NotAvailableError(
-                f"the archive is incomplete ({error}); a file may have shrunk while it was read"
-            ) from error
+    try:
+        for prefix, pieces in sources:
+            for entry, content in read_entries(pieces):
+                _move(entry, prefix)
+                if entry.name not in directories:
+                    directories.update([entry.name] if entry.isdir() else ())
+                    summary.add(entry, _copy(entry, content, write))
+    except tarfile.TarError as error:
+        raise incomplete_archive(error) from error
     write(_END)
 
 
@@ -88,12 +84,16 @@ def _move(entry: tarfile.TarInfo, prefix: str) -> None:
     entry.pax_headers = {key: value for key, value in entry.pax_headers.items() if key not in {"path", "linkpath"}}
 
 
-def _copy(tar: tarfile.TarFile, entry: tarfile.TarInfo, write: Callable[[bytes], object]) -> None:
+def _copy(entry: tarfile.TarInfo, content: Iterator[bytes], write: _Write) -> bytes:
+    """Return the first bytes of the content."""
     write(entry.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape"))
-    if entry.isreg() and (content := tar.extractfile(entry)) is not None:
-        while piece := content.read(CHUNK_BYTES):
-            write(piece)
+    head = b""
+    for piece in content:
+        head = head or piece[:HEAD_BYTES]
+        write(piece)
+    if entry.isreg():
         write(bytes(-entry.size % tarfile.BLOCKSIZE))
+    return head
 
 
 class _Reader:

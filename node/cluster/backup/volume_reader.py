@@ -1,60 +1,129 @@
 """Read a volume as a complete tar archive, in the way that keeps its data consistent."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 import trio
 
+from node.cluster.backup.omissions import Servers, listed, omissions
 from node.cluster.backup.postgres_backup import BASE_BACKUP, OTHER_FILES, DataDirectory, OpenExec, script_output
-from node.cluster.backup.tar_streams import TarSummary, copy_tars
+from node.cluster.backup.snapshots.driver import Snapshot
+from node.cluster.backup.tar_streams import copy_tars
+from node.cluster.backup.tar_summary import Database, TarSummary, describe_database
 from node.cluster.backup.thread_streams import iterate_in_thread, stream_from_task, stream_from_thread
 from node.runtime.volume_tar_validation import FILES
-from orca.errors import ConflictError
+from orca.errors import ConflictError, NotAvailableError
 
 if TYPE_CHECKING:
     from orca.backup import Sink
 
 
 @dataclass(frozen=True, kw_only=True)
-class VolumeReader:
-    """Reads once. `method` is `postgres`, `stopped`, `declared` (the user vouches for the files) or `live`."""
+class BaseBackupReader:
+    """Reads the volume of a running Postgres, of the service `served_by`, without a pause."""
 
-    method: str
     storage: str
     served_by: str
-    """The service that runs the Postgres."""
-    files: Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]
-    postgres: tuple[OpenExec, DataDirectory] | None
-    has_writers: Callable[[], bool]
+    servers: Servers
+    open_exec: OpenExec
+    directory: DataDirectory
     summary: TarSummary = field(default_factory=TarSummary)
+    method = "postgres"
+
+    @property
+    def omissions(self) -> list[str]:
+        """The data that the archive lacks. More may be known once it has been read."""
+        others = [
+            describe_database(*pair) for pair in self.summary.databases.items() if pair[1] is not Database.POSTGRES
+        ]
+        beside = f"a consistent state of {listed(others)}, which shares the volume with Postgres; give it its own"
+        return omissions(self.summary, self.servers) + [beside] * bool(others)
+
+    def close(self) -> None:
+        """Do nothing, because nothing is kept."""
 
     @asynccontextmanager
     async def open(self) -> AsyncGenerator[AsyncIterator[bytes], None]:
-        """Stream the files under `volume/`. The iterator raises OrcaError unless the archive is usable."""
-        async with AsyncExitStack() as stack:
-            if self.postgres is None:
-                sources = [("", await stack.enter_async_context(self.files()))]
-            else:
-                run, (target, path, _) = self.postgres
-                others = script_output(run, "tar", OTHER_FILES, target, path if path == "." else f"./{path}")
-                database = script_output(run, "pg_basebackup", BASE_BACKUP)
-                sources = [
-                    (FILES, await stack.enter_async_context(stream_from_task(others))),
-                    (f"{FILES}/{path}", await stack.enter_async_context(stream_from_task(database))),
-                ]
+        """Stream the files under `volume/`, once. The iterator raises OrcaError unless the archive is usable."""
+        target, path, _ = self.directory
+        others = script_output(self.open_exec, "tar", OTHER_FILES, target, path if path == "." else f"./{path}")
+        database = script_output(self.open_exec, "pg_basebackup", BASE_BACKUP)
+        async with stream_from_task(others) as other_files, stream_from_task(database) as database_files:
 
             def copy(sink: "Sink") -> None:
-                copy_tars(((prefix, iterate_in_thread(one)) for prefix, one in sources), sink.write, self.summary)
-                trio.from_thread.run_sync(self._check_no_live_database)
+                sources = [
+                    (FILES, iterate_in_thread(other_files)),
+                    (f"{FILES}/{path}", iterate_in_thread(database_files)),
+                ]
+                copy_tars(sources, sink.write, self.summary)
 
-            yield await stack.enter_async_context(stream_from_thread(copy))
+            async with stream_from_thread(copy) as chunks:
+                yield chunks
 
-    def _check_no_live_database(self) -> None:
-        has_started = self.method == "stopped" and self.summary.databases and self.has_writers()
-        if has_started or (self.method == "live" and self.summary.locked & self.summary.databases):
-            raise ConflictError(
-                "the volume holds a running Postgres that pg_basebackup did not reach; unless it was just starting, "
-                "set PGDATA in its service, or write a dump with `backup.before`"
-            )
+
+@dataclass(frozen=True, kw_only=True)
+class SnapshotReader:
+    """Reads a snapshot. One that is not of one instant passes only with a dump, or if the user `is_vouching` for it."""
+
+    storage: str
+    served_by: str
+    servers: Servers
+    snapshot: Snapshot
+    is_stopped: bool
+    is_vouching: bool
+    has_dump: bool
+    summary: TarSummary = field(default_factory=TarSummary)
+
+    @property
+    def method(self) -> str:
+        """`snapshot`, `stopped`, or `declared` for files that changed while they were read."""
+        return "declared" if self.snapshot.problem else "stopped" if self.is_stopped else "snapshot"
+
+    @property
+    def omissions(self) -> list[str]:
+        """The data that the archive lacks. More may be known once it has been read."""
+        found = omissions(self.snapshot.summary, self.servers)
+        if self.snapshot.problem:
+            found.append(f"a state of one instant, because {self.snapshot.problem}")
+        if self.snapshot.has_unlocked_tables:
+            found.append("the end of a running write to a MyISAM or Aria table, because the server could not be locked")
+        return found
+
+    def close(self) -> None:
+        """Free the snapshot's space."""
+        self.snapshot.copy.close()
+
+    def open(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Stream the files under `volume/`, once. Raises ConflictError, as may the iterator, if they are unusable."""
+        self._check_consistent()
+        return self._stream()
+
+    @asynccontextmanager
+    async def _stream(self) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        async with self.snapshot.open() as files:
+
+            def copy(sink: "Sink") -> None:
+                copy_tars([("", iterate_in_thread(files))], sink.write, self.summary)
+                try:
+                    trio.from_thread.run_sync(self._check_consistent)
+                except ConflictError as error:  # a stream carries no hint
+                    raise NotAvailableError(f"{error.message}; {error.hint}") from error
+
+            async with stream_from_thread(copy) as chunks:
+                yield chunks
+
+    def _check_consistent(self) -> None:
+        found = self.snapshot.summary.databases | self.summary.databases
+        if not self.snapshot.problem or self.has_dump or (self.is_vouching and not found):
+            return
+        subject = listed([describe_database(*pair) for pair in found.items()]) or "the volume"
+        hint = "write a dump with `backup.before` or --before"
+        raise ConflictError(
+            f"cannot copy {subject} consistently: {self.snapshot.problem}",
+            hint=hint if found else f"{hint}; if the volume has no database, use `backup = true` or --live",
+        )
+
+
+VolumeReader: TypeAlias = BaseBackupReader | SnapshotReader

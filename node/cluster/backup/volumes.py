@@ -1,7 +1,7 @@
 """Back up and restore this node's volumes."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -16,10 +16,12 @@ from consensus.state.volume_links import removal_conflict
 from consensus.state.volume_queries import STORAGE_SCHEMA, describe_replacement, has_moved_away, must_have_files
 from consensus.state.volume_records import VolumeRecord
 from consensus.state.volume_writers import engine_name_of
-from node.cluster.backup.postgres_backup import DataDirectory, allows_base_backup, find_data_directory
+from node.cluster.backup.omissions import listed
+from node.cluster.backup.reader_factory import Exec, PreparedVolume, ReaderFactory
 from node.cluster.backup.replicated_restore import ReplicatedRestore
 from node.cluster.backup.restore_locks import RestoreLocks
 from node.cluster.backup.restore_target import check_creatable, named_node, replaced_node, restore_target
+from node.cluster.backup.snapshots.driver import Snapshots
 from node.cluster.backup.tar_streams import is_empty_tar
 from node.cluster.backup.thread_streams import iterate_in_thread, stream_from_thread
 from node.cluster.backup.volume_reader import VolumeReader
@@ -27,17 +29,18 @@ from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.credential_masking import KnownValues
 from node.core.proposer import Log
 from node.core.request_to_command import raise_if_rejected
-from node.runtime.interface import ExecRequest, ExecSession, LogStream
+from node.runtime.interface import ExecRequest, LogStream
 from node.runtime.volume_identity import Fingerprint, is_same_volume
+from node.runtime.volume_place import VolumePlace
 from node.store.node_identity import Identity
 from orca.clock_rng_ids import Clock
-from orca.errors import ConflictError, InstanceNotFoundError, NotFoundError, OrcaError, RuntimeFailedError
+from orca.errors import ConflictError, NotFoundError, OrcaError
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus
 from orca.model.backup import BACKUP_FORMAT, VolumeContents
 from orca.model.ids import AllocationId, NodeId, ProjectName, display_name
 from orca.model.job_derivation import is_run
 from orca.model.spec import RuntimeKind, ServiceSpec
-from orca.model.storage import volumes_of
+from orca.model.storage import volumes_of, written_volumes
 from orca.version import VERSION
 
 if TYPE_CHECKING:
@@ -45,9 +48,6 @@ if TYPE_CHECKING:
 
 _STDERR_BYTES_MAX: Final = 2_000
 RECORD_TIMEOUT_S: Final = 2.0
-
-
-Exec = Callable[[AllocationId, ExecRequest], AbstractAsyncContextManager[ExecSession]]
 
 
 class VolumeData(Protocol):
@@ -63,6 +63,10 @@ class VolumeData(Protocol):
 
     async def create(self, project: ProjectName, volume: str) -> None:
         """Create the volume unless it exists."""
+        ...
+
+    async def locate(self, project: ProjectName, volume: str) -> VolumePlace:
+        """Return where the volume's files are."""
         ...
 
     def read(self, project: ProjectName, volume: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
@@ -88,8 +92,10 @@ class VolumeBackups:
         binds: VolumeData | None = None,
         *,
         credentials: SpecCredentials | None = None,
+        snapshots: Snapshots | None = None,
     ) -> None:
         self._credentials = credentials
+        self._readers = ReaderFactory(open_exec, snapshots or Snapshots(clock))
         self._cluster, self._node = identity.cluster, identity.node
         self._name = identity.name
         self._clock = clock
@@ -169,44 +175,65 @@ class VolumeBackups:
         is_mounted = any(_mounts(state.spec_of(one), project, volume, one.slot) for one in state.allocations.values())
         return state.schema >= STORAGE_SCHEMA and not is_mounted
 
+    @asynccontextmanager
     async def save(
-        self, project: ProjectName, volume: str, *, is_live: bool, before: str
-    ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        self,
+        project: ProjectName,
+        volume: str,
+        *,
+        is_live: bool,
+        before: str,
+        report_omissions: Callable[[Sequence[str]], object] = len,
+    ) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """Stream the volume, encrypted to the recovery key. The shell command `before` first runs in a replica.
 
-        Raises ConflictError without a recovery key, if it is not the recorded volume, or if replicas may write to it
-        (unless `is_live` or `before`).
+        Raises ConflictError without a recovery key, if it is not the recorded volume, or if no consistent copy can be
+        made (see `SnapshotReader`).
         """
-        state = self._replica.state
-        if not state.settings.backup_recipient:
+        recipient = self._replica.state.settings.backup_recipient
+        if not recipient:
             raise ConflictError(
                 "cannot create a backup: the cluster has no recovery key",
                 hint="create one with `orca backup key --new` and store it outside the cluster",
             )
-        reader = await self._reader(project, volume, before, is_declared=is_live or bool(before), is_live=is_live)
-        if reader.method == "live" and (writers := self._writers(project, volume)):
-            raise ConflictError(
-                f"{_names(writers)} may write to volume {volume} during the backup, which would make it inconsistent",
-                hint=(
-                    f"run `orca stop {display_name(writers[0].service)}` first, use --before COMMAND to write a dump "
-                    "into the volume, or use --live if files are never modified in place"
-                ),
+        prepared = await self._prepare(project, volume, before, is_vouching=is_live, has_run=set())
+        reader = (await self._open_readers([prepared]))[prepared.id]
+        with closing(reader):
+            files, omissions = reader.open(), [*reader.omissions, *self._other_volumes(prepared)]
+            report_omissions(omissions)
+            about = VolumeContents(
+                format=BACKUP_FORMAT,
+                release=VERSION,
+                cluster=self._cluster,
+                volume=prepared.id,
+                node=self._name,
+                made_at_ms=self._clock.wall(),
+                storage=reader.storage,
+                omissions=tuple(omissions),
             )
-        about = VolumeContents(
-            format=BACKUP_FORMAT,
-            release=VERSION,
-            cluster=self._cluster,
-            volume=f"{project}/{volume}",
-            node=self._name,
-            made_at_ms=self._clock.wall(),
-            storage=reader.storage,
-        )
-        return self._encrypted(reader.open(), state.settings.backup_recipient, about)
+            async with self._encrypted(files, recipient, about) as chunks:
+                yield chunks
 
-    async def unattended_reader(self, project: ProjectName, volume: str) -> VolumeReader:
-        """Prepare to read a volume as its services ask. Raises ConflictError unless this node has its data."""
-        state = self._replica.state
-        record = state.volumes.get(f"{project}/{volume}")
+    def _other_volumes(self, prepared: PreparedVolume) -> list[str]:
+        written = {volume.id for writer, spec in prepared.writers for volume in written_volumes(spec, writer.slot)}
+        others = sorted(written - {prepared.id})
+        return [f"the other volumes of its services: {listed(others)}"] if others else []
+
+    async def unattended_readers(self, volume: str, companions: Sequence[str]) -> dict[str, VolumeReader]:
+        """Prepare to read a volume as its services ask, and those of `companions` that share its instant.
+
+        The caller closes the readers. Raises ConflictError unless this node has the volume's data.
+        """
+        has_run = set[tuple[AllocationId, str]]()
+        prepared = [await self._prepare_unattended(volume, has_run)]
+        for companion in companions if prepared[0].base_backup is None else ():
+            with suppress(OrcaError):  # its own request reports that
+                prepared.append(await self._prepare_unattended(companion, has_run))
+        return await self._open_readers(prepared)
+
+    async def _prepare_unattended(self, volume_id: str, has_run: set[tuple[AllocationId, str]]) -> PreparedVolume:
+        state, (project_name, _, volume) = self._replica.state, volume_id.partition("/")
+        record, project = state.volumes.get(volume_id), ProjectName(project_name)
         if (
             record is None
             or not record.fingerprint(self._node)
@@ -214,39 +241,54 @@ class VolumeBackups:
         ):
             raise ConflictError(f"it is no longer on {self._name}")
         setting = next(filter(None, (state.spec_of(one).backup for one in self._writers(project, volume))), None)
-        return await self._reader(project, volume, setting.before if setting else "", is_declared=setting is not None)
+        before = setting.before if setting else ""
+        return await self._prepare(project, volume, before, is_vouching=setting is not None, has_run=has_run)
 
-    async def _reader(
-        self, project: ProjectName, volume: str, before: str, *, is_declared: bool, is_live: bool = False
-    ) -> VolumeReader:
-        data = await self._data(project, volume)
+    async def _prepare(
+        self,
+        project: ProjectName,
+        volume: str,
+        before: str,
+        *,
+        is_vouching: bool,
+        has_run: set[tuple[AllocationId, str]],
+    ) -> PreparedVolume:
+        """`has_run` collects the `before` commands, so that one runs only once for several volumes."""
+        data, state = await self._data(project, volume), self._replica.state
         self.restores.check_free(project, volume)
         await self._check_identity(data, project, volume)
         writers = self._writers(project, volume)
-        if before:
+        if before and not (writers and (writers[0].id, before) in has_run):
             await self._run(project, before, volume, writers)
-        server = await self._find_postgres(volume, writers)
-        if server and (before or is_live) and not await allows_base_backup(partial(self._open_exec, server[0].id)):
-            server = None  # the user has a dump, or has asked for the files as they are
-        return VolumeReader(
-            method="postgres" if server else "stopped" if not writers else "declared" if is_declared else "live",
-            storage=self.host_path(project, volume) or next(k.value for k, one in self._volumes.items() if one is data),
-            served_by=server[0].service if server else "",
-            files=partial(self._read, data, project, volume),
-            postgres=server and (partial(self._open_exec, server[0].id), server[1]),
-            has_writers=lambda: bool(self._writers(project, volume)),
+            has_run.add((writers[0].id, before))
+        path = self.host_path(project, volume)
+        mounts = (
+            mount
+            for record in state.services.values()
+            for mount in volumes_of(record.spec, writers[0].slot if writers else 0)
         )
+        prepared = PreparedVolume(
+            id=f"{project}/{volume}",
+            storage=path or next(kind.value for kind, one in self._volumes.items() if one is data),
+            place=await data.locate(project, path or volume),
+            read=partial(self._read, data, project, volume),
+            check_identity=partial(self._check_identity, data, project, volume),
+            writers=[(writer, state.spec_of(writer)) for writer in writers],
+            targets={mounted.mount.target for mounted in mounts if mounted.id == f"{project}/{volume}"},
+            is_vouching=is_vouching,
+            has_dump=bool(before),
+        )
+        return await self._readers.find_servers(prepared)
 
-    async def _find_postgres(self, volume: str, writers: list[Allocation]) -> tuple[Allocation, DataDirectory] | None:
-        """Return the replica that has its database in the volume, preferring the server to those that share it."""
-        found = []
-        for one, spec in [(one, self._replica.state.spec_of(one)) for one in writers]:
-            names = {each.mount.target: each.name for each in volumes_of(spec, one.slot)}
-            if spec.runtime is RuntimeKind.DOCKER:
-                with suppress(InstanceNotFoundError, RuntimeFailedError):  # it is not running
-                    directory = await find_data_directory(partial(self._open_exec, one.id), list(names))
-                    found += [(one, directory)] if directory and names[directory.target] == volume else []
-        return max(found, key=lambda pair: pair[1].is_serving, default=None)
+    async def _open_readers(self, prepared: Sequence[PreparedVolume]) -> dict[str, VolumeReader]:
+        state = self._replica.state
+        # A pause of its primary would look like a hang, and start a failover.
+        replicated = {
+            one.id
+            for one in state.allocation_table.of_node(self._node).values()
+            if state.spec_of(one).postgres is not None
+        }
+        return await self._readers.open(prepared, replicated)
 
     async def create_empty(self, project: ProjectName, volume: str, storage: str) -> None:
         """Create a volume for a restore of the cluster. Raises ConflictError if it already has files."""

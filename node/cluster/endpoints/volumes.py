@@ -1,9 +1,10 @@
 """Volume backup and restore: `/v1/volumes`. Backups are encrypted; the client decrypts them for a restore."""
 
-from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Annotated, Final
+from urllib.parse import quote
 
 import msgspec
 from msgspec import Meta
@@ -12,7 +13,7 @@ from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.routing import WRITE_ERRORS, BodyKind, Call, NoBody, check_content_type, route
 from node.cluster.backup.volumes import VolumeBackups
 from node.core.state_freshness import StateReader
-from orca.client.volumes import PACKED, TRANSFER_TIMEOUT_S
+from orca.client.volumes import OMISSION_HEADER, PACKED, TRANSFER_TIMEOUT_S
 from orca.errors import (
     ConflictError,
     ForbiddenError,
@@ -34,7 +35,9 @@ class SaveQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Query parameters of `POST /v1/volumes/{project}/{name}/backup`."""
 
     on: _On = None
-    live: Annotated[bool, Meta(description="back up even if replicas may write to the volume")] = False
+    live: Annotated[
+        bool, Meta(description="accept files that change while they are read, unless they are a database")
+    ] = False
     before: Annotated[str, Meta(description="a shell command to run first in a replica that mounts the volume")] = ""
 
 
@@ -74,12 +77,18 @@ class VolumeEndpoints:
     async def save_volume(self, call: Call[SaveQuery, NoBody]) -> StreamResponse:
         project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
         home = self.volumes.home(project, volume, query.on)
-        content: AbstractAsyncContextManager[AsyncIterator[bytes]]
+        omissions: list[str] = []
         if self._is_remote(call, home):
-            content = _remote_backup(call, home)
+            content = _remote_backup(call, home, omissions.extend)
         else:
-            content = await self.volumes.save(project, volume, is_live=query.live, before=query.before)
-        return StreamResponse(headers=(("content-type", MEDIA), ("cache-control", "no-store")), content=content)
+            content = self.volumes.save(
+                project, volume, is_live=query.live, before=query.before, report_omissions=omissions.extend
+            )
+        return StreamResponse(
+            headers=(("content-type", MEDIA), ("cache-control", "no-store")),
+            late_headers=lambda: tuple((OMISSION_HEADER, quote(text, safe=" ,:/")) for text in omissions),
+            content=content,
+        )
 
     @route(
         "PUT",
@@ -116,11 +125,15 @@ class VolumeEndpoints:
 
 
 @asynccontextmanager
-async def _remote_backup(call: Call[SaveQuery, NoBody], home: NodeId) -> AsyncGenerator[AsyncIterator[bytes], None]:
+async def _remote_backup(
+    call: Call[SaveQuery, NoBody], home: NodeId, report_omissions: Callable[[Sequence[str]], object]
+) -> AsyncGenerator[AsyncIterator[bytes], None]:
     assert call.far is not None, "checked by the caller"
     project, volume, query = ProjectName(call.path["project"]), call.path["name"], call.query
     async with (
         call.far.client(home, call.caller, answer_s=TRANSFER_TIMEOUT_S) as client,
-        client.about_volumes.save(project, volume, on=home, is_live=query.live, before=query.before) as pieces,
+        client.about_volumes.save(
+            project, volume, on=home, is_live=query.live, before=query.before, report_omissions=report_omissions
+        ) as pieces,
     ):
         yield pieces

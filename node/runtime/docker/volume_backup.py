@@ -4,6 +4,7 @@ The engine can read and write the files of a container that has never run. The v
 temporary container of an empty image, independent of the service that uses it.
 """
 
+import os
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -25,6 +26,7 @@ from node.runtime.docker.running_containers import running_with_mounts
 from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.volume_fingerprint import fingerprint_of
 from node.runtime.docker.volumes import EngineName, Volumes
+from node.runtime.volume_place import VolumePlace
 from node.runtime.volume_tar_validation import CHUNK_BYTES, spooled
 from orca import safe_paths
 from orca.errors import ConflictError, NotFoundError
@@ -125,6 +127,28 @@ class DockerVolumeData:
             for mount in one.get("Mounts") or ()
             if mount.get("RW") and name in {mount.get("Name"), mount.get("Source")}
         }
+
+    async def locate(self, project: ProjectName, volume: str) -> VolumePlace:
+        """Return where the volume's files are. Raises like `read`."""
+        name = await self._existing(project, volume)
+        try:
+            found = await self._calls.query("inspect_volume", lambda client: client.inspect_volume(name))
+        except DockerApiError as refusal:
+            raise as_error(refusal, f"inspect volume {name}") from refusal
+        is_plain = found["Driver"] == "local" and not found.get("Options")
+        return VolumePlace(await self._visible(found["Mountpoint"]) if is_plain else None, (name,))
+
+    async def _visible(self, path: str) -> Path | None:
+        """Return the directory if this node can read all of it, and sees the same owners as a container."""
+        try:
+            info = await self._calls.query("info", lambda client: client.info())
+        except DockerApiError as refusal:
+            raise as_error(refusal, "inspect the engine") from refusal
+        maps_users = any("name=userns" in name or "name=rootless" in name for name in info.get("SecurityOptions") or ())
+        is_local = info.get("KernelVersion") == os.uname().release
+        if os.geteuid() or maps_users or not is_local or not await trio.Path(path).is_dir():
+            return None
+        return Path(await trio.Path(path).resolve())
 
     def of_binds(self, sources: BindSources) -> "DockerBindData":
         """Return the equivalent accessor for bind-mounted directories."""
@@ -245,6 +269,11 @@ class DockerBindData(DockerVolumeData):
             await trio.to_thread.run_sync(lambda: safe_paths.Directory(real, create=0o777).close())
         except OSError as error:
             raise ConflictError(f"cannot create directory {volume}: {error.strerror}") from error
+
+    async def locate(self, project: ProjectName, volume: str) -> VolumePlace:
+        """Return where the directory is. Raises NotFoundError or ConflictError."""
+        real = await self.sources.resolve(await self._existing(project, volume))
+        return VolumePlace(real if await self._visible(str(real)) else None, (volume, str(real)))
 
     async def _find(self, project: ProjectName, volume: str) -> str | None:
         kind = (await inspect_path(str(await self.sources.resolve(volume)))).kind

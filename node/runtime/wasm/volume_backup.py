@@ -11,6 +11,7 @@ from typing import IO
 import trio
 
 from node.runtime.bind_source_inspection import inspect_path
+from node.runtime.volume_place import VolumePlace
 from node.runtime.volume_tar_validation import CHUNK_BYTES, FILES, entries, spooled
 from node.runtime.wasm.mounts import VOLUME_NAME
 from orca import safe_paths
@@ -39,6 +40,10 @@ class WasmVolumeData:
             await trio.Path(self._volumes_dir / project / volume).mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             raise ConflictError(f"cannot create volume {volume}: {error.strerror}") from error
+
+    async def locate(self, project: ProjectName, volume: str) -> VolumePlace:
+        """Return where the volume's files are. Raises NotFoundError."""
+        return VolumePlace(Path(await trio.Path(await self._existing(project, volume)).resolve()))
 
     @asynccontextmanager
     async def read(self, project: ProjectName, volume: str) -> AsyncGenerator[AsyncIterator[bytes], None]:

@@ -23,6 +23,7 @@ from node.cluster.backup.tar_streams import checked_tar
 from node.cluster.backup.thread_streams import gzipped
 from node.cluster.backup.volumes import VolumeBackups
 from node.workloads.backups.trial import Trials
+from node.workloads.backups.volume_reads import VolumeReads
 from node.workloads.images.retention import retained_specs
 from orca.errors import NotFoundError, RuntimeUnavailableError
 from orca.model.doctor import Finding
@@ -41,6 +42,7 @@ class LocalData:
     state: Callable[[], ClusterState]
     volumes: VolumeBackups
     docker: "DockerRuntime | None"
+    reads: VolumeReads
     trials: Trials
     check: Callable[[], Awaitable[list[Finding]]]
 
@@ -48,7 +50,7 @@ class LocalData:
         """Perform one request. Raises OrcaError."""
         match request:
             case ReadVolume():
-                return await self._read_volume(request.volume, send)
+                return await self.reads.read(request, send)
             case PrepareVolume():
                 await self._create_with_driver(request.volume)
                 await self.volumes.create_empty(*_split(request.volume), request.storage)
@@ -79,15 +81,6 @@ class LocalData:
         if self.docker is None:
             raise RuntimeUnavailableError("Docker is disabled on the node")
         return self.docker
-
-    async def _read_volume(self, volume: str, send: Send) -> Result:
-        reader = await self.volumes.unattended_reader(*_split(volume))
-        async with reader.open() as pieces:
-            async for piece in pieces:
-                await send(piece)
-        return Result(
-            files=reader.summary.files, method=reader.method, storage=reader.storage, served_by=reader.served_by
-        )
 
     async def _create_with_driver(self, volume: str) -> None:
         """Docker cannot add a driver's options later, and the replica would not start without them."""

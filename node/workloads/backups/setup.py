@@ -1,5 +1,6 @@
 """Build the backup repository feature."""
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from consensus.scheduler.node_snapshot import NodeSnapshot, snapshot_nodes
@@ -15,6 +16,7 @@ from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.workloads.backups.local_data import LocalData
 from node.workloads.backups.trial import Trials
+from node.workloads.backups.volume_reads import VolumeReads
 from node.workloads.runtime_factory import Runtimes
 
 
@@ -28,10 +30,12 @@ def repository_feature(
         return [one for one in snapshot_nodes(context.observed.nodes, replica.state.nodes) if one.record is not None]
 
     trials = Trials(context, cluster, runtimes.bind_sources)
+    reads = VolumeReads(backups.volumes, context.clock)
     data = LocalData(
         state=lambda: replica.state,
         volumes=backups.volumes,
         docker=runtimes.docker,
+        reads=reads,
         trials=trials,
         check=lambda: diagnosis.local_findings(),
     )
@@ -48,7 +52,10 @@ def repository_feature(
         record_event=context.record,
     )
     diagnosis: BackupDiagnosis = BackupDiagnosis(runner, context.config.backup, identity.name)
-    tasks = {"backup repository": partial(runner.run, cluster.changes.decided)}
+    tasks: dict[str, Callable[[], Awaitable[None]]] = {
+        "backup repository": partial(runner.run, cluster.changes.decided),
+        "backup snapshots": reads.run,
+    }
     if runtimes.docker is not None:
         tasks["backup trials"] = partial(trials.remove_leftovers, runtimes.docker)
     routes = routes_of(RepositoryEndpoints(RepositoryOperations(runner, backups.volumes)))

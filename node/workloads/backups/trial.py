@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.state.records import RevisionRecord
 from node.cluster.backup.repository.peer_rpc import Result, RunTrial
-from node.cluster.backup.tar_streams import TarSummary, checked_tar
+from node.cluster.backup.tar_streams import checked_tar
+from node.cluster.backup.tar_summary import TarSummary
 from node.cluster.setup import ClusterServices
 from node.core.redaction import without_secrets
 from node.core.wakeup import Wakeup
@@ -109,7 +110,7 @@ class Trials:
             container=await docker.sandbox.start(workload, image.id),
             spec=spec,
             probes=probes_of(spec, (await docker.inventory.with_settings(image)).healthcheck),
-            contents={one.mount.target: contents.get(one.id, TarSummary()) for one in volumes},
+            volumes={one.id: (one.mount.target, contents.get(one.id, TarSummary())) for one in volumes},
             expects_postgres=any(one.served_by == spec.id for one in request.parts),
             redact=lambda text: credentials.mask_text(spec.id, without_secrets(text, values)),
         ).judge()

@@ -10,10 +10,12 @@ import trio
 
 from node.cluster.backup.postgres_backup import QUERY, find_data_directory, run_script
 from node.cluster.backup.repository.peer_rpc import Result
-from node.cluster.backup.tar_streams import TarSummary
+from node.cluster.backup.server_scripts import running_databases
+from node.cluster.backup.tar_summary import Database, TarSummary
 from node.core.redaction import Redact
 from node.runtime.interface import ExecRequest
 from node.runtime.volume_tar_validation import FILES
+from node.workloads.backups.integrity_checks import IntegrityChecks
 from node.workloads.health.host_header import HostHeaders
 from node.workloads.health.probe_runner import ExecOutcome, run_check
 from node.workloads.health.probe_selection import ProbeSet
@@ -37,17 +39,38 @@ _EXEC_START_S: Final = 10.0
 
 @dataclass(frozen=True, kw_only=True)
 class TrialHealth:
-    """`contents` describes what was restored to each mount target."""
+    """`volumes` has the mount target of each volume, and what was restored to it."""
 
     container: "SandboxContainer"
     spec: ServiceSpec
     probes: ProbeSet
-    contents: Mapping[str, TarSummary]
+    volumes: Mapping[str, tuple[str, TarSummary]]
     expects_postgres: bool
     redact: Redact
 
+    @property
+    def contents(self) -> dict[str, TarSummary]:
+        """What was restored to each mount target."""
+        return dict(self.volumes.values())
+
     async def judge(self) -> Result:
-        """Wait until the service is healthy. Raises OrcaError if it fails."""
+        """Wait until the service is healthy, and check its databases. Raises OrcaError if either fails."""
+        health, checks = await self._judge_health(), IntegrityChecks(self._run_check, self.redact)
+        if any(summary.databases for summary in self.contents.values()):
+            await checks.check(self.volumes, await running_databases(self.container.exec))
+        is_healthy = health.is_healthy or checks.has_queried
+        notes = [*([] if is_healthy else [health.note]), *checks.report.notes()]
+        return Result(is_healthy=is_healthy, note="; ".join(notes), examined=tuple(checks.examined))
+
+    async def _run_check(self, command: tuple[str, ...]) -> ExecOutcome:
+        """A server may crash on damaged data, which ends its container."""
+        try:
+            return await self._exec(command)
+        finally:
+            if exited := await self.container.describe_exit():
+                raise RuntimeFailedError(f"it exited during the integrity check: {self.redact(exited)[-400:]}")
+
+    async def _judge_health(self) -> Result:
         probes = list(filter(None, (self.probes.startup, self.probes.readiness or self.probes.liveness)))
         is_dependent = bool(self.spec.depends_on) and not self.expects_postgres
         try:
@@ -97,7 +120,7 @@ class TrialHealth:
             raise ConflictError("Postgres does not use the restored database")
         if found is None or not (found.is_serving or self.expects_postgres):
             return
-        if posixpath.normpath(f"{FILES}/{found.path}") not in self.contents[found.target].databases:
+        if posixpath.normpath(f"{FILES}/{found.path}") not in self.contents[found.target].paths(Database.POSTGRES):
             raise NotAvailableError("the backup has no database where Postgres expects one, so it created an empty one")
         await run_script(self.container.exec, "a query", QUERY)
 

@@ -56,9 +56,11 @@ def test_volume_is_backed_up_while_running_and_restored_once_stopped(node: Node)
     node.cli("deploy", node.file("orca.toml", SERVICE)).good()
     key = node.file("key", node.cli("backup", "key", "--new").good().out)
     file = str(node.directory / "books.age")
-    rejected = node.cli("backup", "volume", "books", file)
-    assert rejected.code
-    assert "ledger.1 may write" in rejected.err
+    node.cli("exec", "ledger", "--", "ln", "-s", "/etc/hosts", "/data/link").good()
+    linked = node.cli("backup", "volume", "books", f"{file}.linked").good()
+    assert "link -> /etc/hosts" in linked.err
+    assert "link -> /etc/hosts" in node.cli("backup", "inspect", f"{file}.linked", "--recovery-key-file", key).out
+    node.cli("exec", "ledger", "--", "rm", "/data/link").good()
     failed = node.cli("backup", "volume", "books", file, "--before", "echo no room >&2; exit 3")
     assert "exited with code 3 in ledger.1: no room" in failed.err
     node.cli("backup", "volume", "books", file, "--before", "echo 12.50 > /data/dump").good()

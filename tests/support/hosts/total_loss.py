@@ -14,7 +14,7 @@ def back_up_destroy_and_restore(cluster, service):
         parts = hosts[-1].json("backup", "now")["made"]["parts"]
         assert [one["method"] for one in parts].count("postgres") == 1, parts
         (trial,) = first.json("backup", "verify", service)["verifications"]
-        assert (trial["is_healthy"], trial["note"]) == (True, ""), trial
+        assert (trial["is_healthy"], trial["note"]) == (True, "Postgres passed pg_amcheck"), trial
         assert not [host.name for host in hosts if CREDENTIALS["AWS_SECRET_ACCESS_KEY"] in host.log]
 
         for host in hosts:

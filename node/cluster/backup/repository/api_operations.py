@@ -149,7 +149,7 @@ class RepositoryOperations:
         async with self._runner.session() as session:
             catalog = await session.restic.catalog()
             latest = None if request.at else catalog.find(session.record.status.backup)
-            backup = latest or catalog.select(request.at, (session.cluster, session.since_ms))
+            backup = latest or catalog.select(request.at, (session.cluster, session.since_ms), source)
             stored = [one for one in backup.parts if one.kind == VOLUME]
             if not (parts := [one for one in stored if one.name == source]):
                 names = ", ".join(dict.fromkeys(one.name for one in stored)) or "none"
@@ -160,7 +160,7 @@ class RepositoryOperations:
             part = self._choose(parts, volume, target, request.copy)
             write = WriteVolume(volume=volume, storage=storage, overwrite=request.overwrite)
             await session.peers.call(target, write, produce=partial(session.restic.read, catalog.snapshots[part.id]))
-        return VolumeRestored(volume=volume, node=target, made_at_ms=part.at_ms)
+        return VolumeRestored(volume=volume, node=target, made_at_ms=part.until_ms, omissions=part.omissions)
 
     def _choose(self, parts: list[Part], volume: str, target: NodeId, copy: str) -> Part:
         """Never give one replica the data of another, unless asked to."""

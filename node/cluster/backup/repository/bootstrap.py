@@ -77,6 +77,8 @@ async def fetch_state(
     _log.info("restoring from the repository", backup=manifest.id, made_at=format_time(manifest.at_ms))
     for part in (one for one in manifest.parts if one.kind == VOLUME and one.at_ms < manifest.at_ms):
         _log.warning("a volume's data is older than the backup", volume=part.name, made_at=format_time(part.at_ms))
+    for part in (one for one in manifest.parts if one.omissions):
+        _log.warning("a volume's backup leaves data out", volume=part.name, omissions=part.omissions)
     shutil.rmtree(scratch, ignore_errors=True)
     try:
         await restic.extract(catalog.snapshots[manifest.id], scratch)

@@ -1,5 +1,6 @@
 """Read backups from the tags of restic's snapshots, and select one by ID or time. No I/O."""
 
+import math
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Final, TypeVar
@@ -8,7 +9,7 @@ from urllib.parse import parse_qsl, urlencode
 import msgspec
 from msgspec.structs import replace
 
-from orca.backup_times import format_time
+from orca.backup_times import format_end, format_time
 from orca.errors import ConflictError, NotAvailableError, NotFoundError
 from orca.model.units import WallMs
 
@@ -18,9 +19,10 @@ STATE_FILE: Final = "cluster.age"
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """An entry of `restic snapshots`."""
+    """An entry of `restic snapshots`. `time` is when restic began it."""
 
     id: str
+    time: datetime
     tags: tuple[str, ...] | None = None
 
 
@@ -39,7 +41,11 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Part(msgspec.Struct, frozen=True, kw_only=True):
-    """One copy of a volume, or an image, whose `name` is its digest and `copy` its name. See `VolumeReader`."""
+    """One copy of a volume, or an image, whose `name` is its digest and `copy` its name. See `VolumeReader`.
+
+    Its reading began at `at_ms`, and it holds nothing that was written after `until_ms`. `omitted` has a line for each
+    kind of the application's data that it lacks.
+    """
 
     id: str
     kind: str
@@ -51,6 +57,14 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
     method: str = ""
     storage: str = ""
     served_by: str = ""
+    until_ms: WallMs = WallMs(0)
+    pause_ms: int = 0
+    omitted: str = ""
+
+    @property
+    def omissions(self) -> tuple[str, ...]:
+        """The lines of `omitted`."""
+        return tuple(self.omitted.splitlines())
 
 
 class Manifest(Origin, frozen=True, kw_only=True):
@@ -60,6 +74,12 @@ class Manifest(Origin, frozen=True, kw_only=True):
     is_complete: bool
     added_bytes: int = 0
     parts: tuple[Part, ...] = ()
+
+    def until_ms(self, volume: str = "") -> WallMs:
+        """Return the time after which nothing is in the backup, or in its copies of `volume` if it has any."""
+        volumes = [part for part in self.parts if part.kind == VOLUME]
+        named = [part.until_ms for part in volumes if part.name == volume]
+        return max(named or [self.at_ms, *(part.until_ms for part in volumes)])
 
     def volume(self, name: str, copy: str) -> Part | None:
         """Return the part with this copy of a volume."""
@@ -100,9 +120,17 @@ class Catalog:
         self.uploads = [origin for origin, _ in uploads]
         self.snapshots = {origin.id: snapshot for origin, snapshot in uploads}
         self.backups: list[Manifest] = []
-        for one in listed:
+        committed_at_ms: dict[str, WallMs] = {}
+        for one in sorted(listed, key=lambda snapshot: snapshot.time):
             for backup in _read(one, "orca-backup", Manifest):
-                named = tuple(_read(one, "orca-has", Part))
+                # Release 0.2.0 recorded only when a part began. It had ended before a backup first named it.
+                time_ms = WallMs(math.ceil(one.time.timestamp() * 1000))
+                named = tuple(
+                    replace(
+                        part, until_ms=part.until_ms or committed_at_ms.setdefault(part.id, max(time_ms, part.at_ms))
+                    )
+                    for part in _read(one, "orca-has", Part)
+                )
                 parts = tuple(part for part in named if part.id in self.snapshots)
                 self.backups.append(replace(backup, parts=parts, is_complete=backup.is_complete and parts == named))
                 self.snapshots[backup.id] = one.id
@@ -112,19 +140,20 @@ class Catalog:
         """Return the backup with this ID."""
         return next((one for one in self.backups if one.id == backup), None)
 
-    def select(self, at: str, writer: tuple[str, int] | None = None) -> Manifest:
-        """Return the backup with the ID `at`, or the last one up to that time, preferring those of `writer`.
+    def select(self, at: str, writer: tuple[str, int] | None = None, volume: str = "") -> Manifest:
+        """Return the backup with the ID `at`, or the last one with nothing from after that time.
 
+        Only `volume` counts for that, if one is given. The backups of `writer` are preferred.
         Raises NotFoundError, or ConflictError if that could mean the backups of several clusters.
         """
         if (named := self.find(at)) is not None:
             return named
-        found = [one for one in self.backups if not at or one.at_ms // 1000 <= _seconds(at)]
+        found = [one for one in self.backups if not at or one.until_ms(volume) <= _milliseconds(at)]
         if writer is not None:
             earlier = [one for one in found if one.cluster == writer[0] and one.at_ms < writer[1]]
             found = [one for one in found if one.writer == writer] or earlier
         if not found:
-            what = f"up to {at}" if at else "of this cluster" if self.backups else "yet"
+            what = f"without data from after {at}" if at else "of this cluster" if self.backups else "yet"
             raise NotFoundError(f"the repository has no backup {what}", hint="see `orca backup ls`")
         newest = found[0]
         # A cluster that went on after a copy of it was restored, as in a drill, is as likely to be meant.
@@ -139,14 +168,14 @@ class Catalog:
 
 def _latest(backups: Sequence[Manifest]) -> str:
     return ", ".join(
-        f"{one.id} ({format_time(one.at_ms)}, cluster {one.cluster}, writing since {format_time(one.since_ms)})"
+        f"{one.id} ({format_end(one.until_ms())}, cluster {one.cluster}, writing since {format_time(one.since_ms)})"
         for one in {one.writer: one for one in reversed(backups)}.values()
     )
 
 
-def _seconds(text: str) -> float:
+def _milliseconds(text: str) -> float:
     """A date means its end, and a time without a zone is in UTC, as in the listing."""
-    whole = f"{text}T23:59:59" if len(text) <= len("2026-01-31") else text
+    whole = f"{text}T23:59:59.999" if len(text) <= len("2026-01-31") else text
     try:
         time = datetime.fromisoformat(whole if "-" in text else "")  # an ID could pass for the compact form
     except ValueError:
@@ -154,4 +183,4 @@ def _seconds(text: str) -> float:
             f"{text[:80]!r} is neither the ID of a backup nor a time such as 2026-01-31T14:00Z",
             hint="see `orca backup ls`",
         ) from None
-    return (time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp()
+    return (time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000

@@ -65,6 +65,18 @@ def coverage(state: ClusterState, exclude: Iterable[str]) -> tuple[list[Copy], d
     return copies, left_out
 
 
+def groups(copies: Iterable[Copy]) -> list[list[Copy]]:
+    """Group the copies that one replica may write together, such as a database's tables and its log."""
+    found: list[tuple[set[tuple[ServiceId, NodeId]], list[Copy]]] = []
+    for copy in copies:
+        writers = {(mount.service.id, copy.node) for mount in copy.mounts if not mount.volume.mount.read_only}
+        joined = [group for group in found if group[0] & writers]
+        found = [group for group in found if not group[0] & writers]
+        members = [member for _, others in joined for member in others]
+        found.append((writers.union(*(others for others, _ in joined)), [*members, copy]))
+    return [members for _, members in found]
+
+
 def holders(state: ClusterState, record: VolumeRecord) -> list[NodeId]:
     """Return the nodes that have or had data of their own in a volume."""
     homes = {one.node for one in record.homes}

@@ -34,9 +34,11 @@ class _Message(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReadVolume(_Message, frozen=True, tag="read_volume"):
-    """Outputs a volume as a tar."""
+    """Outputs a volume as a tar. Its `companions` are copied at the same instant, and kept for the same `backup`."""
 
     volume: str
+    backup: str = ""
+    companions: tuple[str, ...] = ()
 
 
 class PrepareVolume(_Message, frozen=True, tag="prepare_volume"):
@@ -89,6 +91,13 @@ class Result(_Message, frozen=True):
     note: str = ""
     served_by: str = ""
     findings: tuple[Finding, ...] = ()
+    until_ms: int = 0
+    """The volume's data has nothing from after this time on its node's clock, which was `age_ms` ago."""
+    age_ms: int = 0
+    pause_ms: int = 0
+    omissions: tuple[str, ...] = ()
+    examined: tuple[str, ...] = ()
+    """The databases, as `<volume>:<path>`, about whose integrity the `note` of a trial reports."""
 
 
 Request: TypeAlias = ReadVolume | PrepareVolume | WriteVolume | ReadImage | LoadImage | RunTrial | CheckDestinations
@@ -129,7 +138,7 @@ class BackupPeers:
             )
         raise NotAvailableError(f"aborted after {SILENCE_S / 60:g} minutes or more without progress")
 
-    async def _locally(self, _: NodeId, request: Request, produce: Produce, send: Send) -> Result:
+    async def _locally(self, _node: NodeId, request: Request, produce: Produce, send: Send) -> Result:
         sender, receiver = trio.open_memory_channel[bytes](1)
 
         async def feed() -> None:
@@ -139,7 +148,8 @@ class BackupPeers:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(feed)
             result = await self._handle(request, receiver, send)
-            nursery.cancel_scope.cancel()
+            async for _ in receiver:  # `produce` may still fail after its last byte
+                pass
         return result
 
     async def _remotely(self, node: NodeId, request: Request, produce: Produce, send: Send) -> Result:

@@ -1,6 +1,7 @@
-"""Verify a backup: read all of it back, and start each service with data on a scratch copy."""
+"""Verify a backup: read all of it back, start each service with data on a scratch copy, and check the databases."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -10,16 +11,21 @@ from msgspec.structs import replace
 from consensus.state.repository_records import Verification
 from node.cluster.backup.repository.catalog import VOLUME, Catalog, Manifest, Part
 from node.cluster.backup.repository.coverage import coverage, matches
+from node.cluster.backup.repository.integrity_report import IntegrityReport
+from node.cluster.backup.repository.part_inspection import PartInspection
 from node.cluster.backup.repository.peer_rpc import Result, RunTrial, discard
 from node.cluster.backup.repository.restic import Send
 from node.cluster.backup.repository.session import RepositorySession, reason_of
 from node.cluster.backup.repository.verification_plan import Trial, trial_node, trials, why_not_started
+from node.cluster.backup.tar_summary import Database, TarSummary, describe_database
 from orca.backup_times import format_time
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
 from orca.model.backup_repository import VerifyRequest
 
 CLUSTER: Final = "cluster"
 """The subject for what no service's trial covers: the state, images and unused volumes."""
+_TORN: Final = ("live", "declared")
+_NOTE_MAX: Final = 3000
 
 
 async def verify(session: RepositorySession, request: VerifyRequest) -> list[Verification]:
@@ -57,6 +63,36 @@ async def _record(session: RepositorySession, results: list[Verification], *, is
     await session.update_status(verifications=tuple(results), verified_at_ms=session.now_ms(), verified_backup=verified)
 
 
+@dataclass
+class _Reading:
+    """Reads parts back, and collects what is known about the databases in them."""
+
+    session: RepositorySession
+    catalog: Catalog
+    report: IntegrityReport = field(default_factory=IntegrityReport)
+    summaries: dict[str, TarSummary] = field(default_factory=dict)
+
+    async def read(self, parts: Sequence[Part], send: Send) -> None:
+        for part in parts:
+            read = partial(self.session.restic.read, self.catalog.snapshots[part.id])
+            if part.kind == VOLUME:
+                inspection = PartInspection(self.session.directory / "inspection")
+                await inspection.run(read, send, self.report)
+                self.summaries[part.name] = inspection.summary
+            else:
+                await read(send)
+
+    def notes(self, examined: Collection[str], reason: str) -> list[str]:
+        """Say what was checked, and give the `reason` for the servers' databases that no trial has `examined`."""
+        for volume, summary in self.summaries.items():
+            for path, kind in summary.databases.items():
+                if kind is not Database.SQLITE and f"{volume}:{path}" not in examined:
+                    self.report.skip(describe_database(path, kind), reason)
+            if summary.files and not summary.databases:
+                self.report.skip(volume, "Orca knows no integrity check for such files")
+        return self.report.notes()
+
+
 class _Verifier:
     def __init__(self, session: RepositorySession, catalog: Catalog, backup: Manifest) -> None:
         self._session, self._catalog, self._backup = session, catalog, backup
@@ -74,40 +110,45 @@ class _Verifier:
             else why_not_started(spec)
         )
 
+        reading = _Reading(self._session, self._catalog)
+
         async def check() -> Result:
             if missing := [one for one in trial.missing if one in self._covered or not trial.parts]:
                 raise NotFoundError(f"the backup has no data of {', '.join(missing)}; see `orca backup ls`")
             if reason:
-                await self._read(trial.parts, discard)
-                return Result(note=f"not started: {reason}")
+                await reading.read(trial.parts, discard)
+                return Result(note="; ".join((f"not started: {reason}", *reading.notes((), "it was not started"))))
             if node is None:
                 raise NotAvailableError("no member has a working Docker engine")
             request = RunTrial(service=spec.id, slot=trial.slot, parts=trial.parts)
-            return await self._session.peers.call(node.id, request, produce=partial(self._read, trial.parts))
+            outcome = await self._session.peers.call(node.id, request, produce=partial(reading.read, trial.parts))
+            notes = [outcome.note, *reading.notes(outcome.examined, "the trial did not reach its server")]
+            return replace(outcome, note="; ".join(filter(None, notes)))
 
         result = await self._timed(spec.id, trial.parts, check)
         notes = [result.note]
         notes += [
             f"{one.name} is from {format_time(one.at_ms)}" for one in trial.parts if one.at_ms < self._backup.at_ms
         ]
+        notes += [f"{one.name} was read while its files could change" for one in trial.parts if one.method in _TORN]
+        notes += [f"{one.name} leaves out {omission}" for one in trial.parts for omission in one.omissions]
         if node is not None and not reason:
             result = replace(result, node_name=node.facts.name)
             notes += ["on the node that has the real data, because no other can run it"] * (node.id == trial.home)
-        return replace(result, note="; ".join(filter(None, notes)))
+        return replace(result, note="; ".join(filter(None, notes))[:_NOTE_MAX])
 
     async def rest(self, parts: Sequence[Part]) -> Verification:
         async def check() -> Result:
             await self._session.restic.read(self._catalog.snapshots[self._backup.id], discard, path="")
-            await self._read(parts, discard)
+            reading = _Reading(self._session, self._catalog)
+            await reading.read(parts, discard)
             if not self._backup.is_complete:
                 raise NotFoundError("the backup is incomplete; see `orca backup ls`")
-            return Result(note="the state, images and unused volumes")
+            return Result(
+                note="; ".join(("the state, images and unused volumes", *reading.notes((), "no service uses it")))
+            )
 
         return await self._timed(CLUSTER, parts, check)
-
-    async def _read(self, parts: Sequence[Part], send: Send) -> None:
-        for part in parts:
-            await self._session.restic.read(self._catalog.snapshots[part.id], send)
 
     async def _timed(self, subject: str, parts: Sequence[Part], check: Callable[[], Awaitable[Result]]) -> Verification:
         began, result, failure = trio.current_time(), Result(), ""

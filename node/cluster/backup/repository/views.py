@@ -38,7 +38,15 @@ def repository_view(state: ClusterState) -> RepositoryView | None:
         older={one.volume: one.at_ms for one in status.copies if one.at_ms and one.at_ms < (status.made_at_ms or 0)},
         verifications=tuple(map(verification_view, status.verifications)),
         restore=None if record.restore is None else _restore_view(state, record.restore),
+        omissions=_omissions(state, record),
     )
+
+
+def _omissions(state: ClusterState, record: RepositoryRecord) -> dict[str, tuple[str, ...]]:
+    found: dict[str, tuple[str, ...]] = {}
+    for copy in (copy for copy in record.status.copies if copy.omissions and copy.volume in state.volumes):
+        found[copy.volume] = tuple(dict.fromkeys((*found.get(copy.volume, ()), *copy.omissions)))
+    return found
 
 
 def _restore_view(state: ClusterState, progress: RestoreProgress) -> RestoreView:
@@ -75,6 +83,9 @@ def backup_view(backup: Manifest, catalog: Catalog) -> StoredBackupView:
             size_bytes=one.size_bytes,
             files=one.files,
             method=one.method,
+            until_ms=one.until_ms,
+            pause_ms=one.pause_ms,
+            omissions=one.omissions,
         )
         for one in backup.parts
     )
@@ -85,6 +96,7 @@ def backup_view(backup: Manifest, catalog: Catalog) -> StoredBackupView:
         is_complete=backup.is_complete,
         added_bytes=backup.added_bytes,
         parts=tuple(parts),
+        until_ms=backup.until_ms(),
     )
 
 
@@ -121,9 +133,11 @@ def _problems(state: ClusterState, record: RepositoryRecord) -> Iterator[tuple[S
         )
     for volume, reason in coverage(state, settings.exclude)[1].items():
         yield Severity.INFO, f"leave out volume {volume}: {reason}", ""
+    for volume, omissions in _omissions(state, record).items():
+        yield from ((Severity.INFO, f"of {volume} leave out {omission}", "") for omission in omissions)
     if live := sorted({one.volume for one in status.copies if one.method == "live" and one.volume in state.volumes}):
         yield (
             Severity.INFO,
-            f"of {', '.join(live)} are read while the files may change",
-            "give a database a `backup.before` command that dumps it; set `backup = true` for other services",
+            f"of {', '.join(live)} were read by an older release while the files could change",
+            "upgrade every node, then run `orca backup now`",
         )

@@ -8,8 +8,9 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
-from consensus.state.repository_records import CopyStatus
+from consensus.state.repository_records import OMISSIONS_SCHEMA, CopyStatus
 from node.cluster.backup.archive_contents import PreparedBackup, write
+from node.cluster.backup.omissions import listed
 from node.cluster.backup.repository.catalog import (
     IMAGE,
     STATE_FILE,
@@ -21,7 +22,7 @@ from node.cluster.backup.repository.catalog import (
     backup_tags,
     part_tags,
 )
-from node.cluster.backup.repository.coverage import Copy, built_images, coverage
+from node.cluster.backup.repository.coverage import Copy, built_images, coverage, groups
 from node.cluster.backup.repository.peer_rpc import ReadImage, ReadVolume, Result
 from node.cluster.backup.repository.restic import Send
 from node.cluster.backup.repository.retention import expired
@@ -29,6 +30,7 @@ from node.cluster.backup.repository.session import REASON_MAX, RepositorySession
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.image_pin import image_of
+from orca.model.units import WallMs
 
 
 class BackupWriter:
@@ -38,6 +40,7 @@ class BackupWriter:
         self._session, self._prepare = session, prepare
         self._failures: dict[tuple[str, str], str] = {}
         self._added_bytes = 0
+        self._instants: dict[tuple[NodeId, int], WallMs] = {}
 
     async def run(self) -> tuple[Manifest, Catalog]:
         """Return the backup, which may be incomplete. Raises OrcaError or OSError if there is none."""
@@ -52,7 +55,7 @@ class BackupWriter:
             self._failures["modules and shipped files", ""] = f"{len(prepared.missing)} are on no reachable node"
         copies, _ = coverage(prepared.state, session.record.settings.exclude)
         own = [one for one in before.backups if one.writer == origin.writer or one.id == session.record.status.backup]
-        parts = await self._volumes(copies, own)
+        parts = await self._volumes(copies, own, origin.id)
         for digest, specs in built_images(prepared.state).items():
             parts += await self._image(digest, image_of(specs[0]), [one for one in own if one.writer == origin.writer])
         backup = Manifest(
@@ -79,20 +82,35 @@ class BackupWriter:
             id=secrets.token_hex(6), cluster=session.cluster, since_ms=session.since_ms, at_ms=session.now_ms()
         )
 
-    async def _volumes(self, copies: Sequence[Copy], earlier: Sequence[Manifest]) -> list[Part]:
+    async def _volumes(self, copies: Sequence[Copy], earlier: Sequence[Manifest], backup: str) -> list[Part]:
         parts = {(part.name, part.copy): part for one in reversed(earlier) for part in one.parts if part.kind == VOLUME}
-        for copy in copies:
+        for group in groups(copies):
+            parts |= await self._group(group, backup)
+        return [parts[key] for key in sorted(parts)]
+
+    async def _group(self, copies: Sequence[Copy], backup: str) -> dict[tuple[str, str], Part]:
+        """Store volumes of one node, which copies them at one instant if it can."""
+        parts: dict[tuple[str, str], Part] = {}
+        for index, copy in enumerate(copies):
+            request = ReadVolume(
+                volume=copy.volume, backup=backup, companions=tuple(later.volume for later in copies[index + 1 :])
+            )
             try:
                 record = self._session.state.volumes.get(copy.volume)
                 if record is None or copy.node in record.lost:
                     raise ConflictError("its data is lost")
                 if all(one.id != copy.node for one in self._session.live_nodes()):
                     raise NotAvailableError("its node is down")
-                part = await self._store(copy.node, ReadVolume(volume=copy.volume), VOLUME, copy.volume)
+                part = await self._store(copy.node, request, VOLUME, copy.volume)
                 parts[copy.volume, copy.name] = replace(part, copy=copy.name)
             except OrcaError as error:
                 self._failures[copy.volume, copy.name] = reason_of(error)
-        return [parts[key] for key in sorted(parts)]
+        snapshots = [part for part in parts.values() if part.method == "snapshot"]
+        for part in snapshots:
+            if others := [other.name for other in snapshots if other.until_ms != part.until_ms]:
+                omission = f"a state of the same instant as {listed(others)}, which had to be copied separately"
+                parts[part.name, part.copy] = replace(part, omitted="\n".join((*part.omissions, omission)))
+        return parts
 
     async def _image(self, digest: str, name: str, earlier: Sequence[Manifest]) -> list[Part]:
         if stored := [part for one in earlier for part in one.parts if (part.kind, part.name) == (IMAGE, digest)]:
@@ -109,7 +127,7 @@ class BackupWriter:
     async def _store(self, node: NodeId, request: ReadVolume | ReadImage, kind: str, name: str) -> Part:
         origin = self._origin()
 
-        async def produce(send: Send) -> tuple[Result, int]:
+        async def produce(send: Send) -> tuple[Result, int, WallMs]:
             size = 0
 
             async def count(piece: bytes) -> None:
@@ -118,9 +136,9 @@ class BackupWriter:
                 await send(piece)
 
             result = await self._session.peers.call(node, request, send=count)
-            return result, size
+            return result, size, self._until_ms(node, result)
 
-        (read, size), added = await self._session.restic.store(part_tags(origin, name), produce)
+        (read, size, until_ms), added = await self._session.restic.store(part_tags(origin, name), produce)
         self._added_bytes += added
         return Part(
             id=origin.id,
@@ -132,7 +150,15 @@ class BackupWriter:
             method=read.method,
             storage=read.storage,
             served_by=read.served_by,
+            until_ms=until_ms,
+            pause_ms=read.pause_ms,
+            omitted="\n".join(" ".join(omission.split())[:REASON_MAX] for omission in read.omissions),
         )
+
+    def _until_ms(self, node: NodeId, read: Result) -> WallMs:
+        """Return the end of the data by the later of both clocks. An older node reports none, so it is now."""
+        until_ms = WallMs(max(read.until_ms, self._session.now_ms() - read.age_ms) + 1)
+        return self._instants.setdefault((node, read.until_ms), until_ms) if read.until_ms else until_ms
 
     async def _commit(self, backup: Manifest, prepared: PreparedBackup) -> None:
         staging = self._session.directory / "staging"
@@ -148,7 +174,11 @@ class BackupWriter:
         known = {(one.volume, one.name): CopyStatus(volume=one.volume, copy=one.name) for one in copies}
         for part in (one for one in backup.parts if one.kind == VOLUME):
             known[part.name, part.copy] = CopyStatus(
-                volume=part.name, copy=part.copy, at_ms=part.at_ms, method=part.method
+                volume=part.name,
+                copy=part.copy,
+                at_ms=part.at_ms,
+                method=part.method,
+                omissions=part.omissions if self._session.state.schema >= OMISSIONS_SCHEMA else (),
             )
         status = self._session.record.status
         await self._session.update_status(

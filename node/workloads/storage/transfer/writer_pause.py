@@ -43,8 +43,11 @@ class WriterPause:
             yield
             return
         note = self._directory / f"{transfer}.paused"
+        await on_disk(self._directory.mkdir, mode=0o700, exist_ok=True)
         await on_disk(note.write_text, " ".join(containers))
-        with self._gate.closed({one.allocation for one in writers if one.allocation is not None}):
+        allocations = {one.allocation for one in writers if one.allocation is not None}
+        await self._gate.wait_for_all(allocations)  # the end of another pause would resume them too early
+        with self._gate.closed(allocations):
             guard = await trio.lowlevel.open_process(
                 self._command(limit_s, containers),
                 stdin=subprocess.PIPE,

@@ -19,7 +19,7 @@ function verdict({ failure, is_healthy, note }) {
 
 const STORED_COLUMNS = [
   { title: "Backup", kind: "mono", cell: (one) => one.id.slice(0, 8) },
-  { title: "Made", cell: (one) => dateTime(one.made_at_ms) },
+  { title: "Made", cell: (one) => dateTime(one.until_ms ?? one.made_at_ms) },
   { title: "Status", cell: (one) => badge(one.is_complete ? { label: "Complete", tone: "good" } : { label: "Incomplete", tone: "bad" }) },
   { title: "Volumes", kind: "wide", cell: (one) => el("span.clamp", { title: volumeNames(one) }, volumeNames(one) || none()) },
   { title: "Size", kind: "number wide", cell: (one) => bytes(one.parts.reduce((sum, part) => sum + part.size_bytes, 0)) },
@@ -39,7 +39,7 @@ const FILE_COLUMNS = [
 ];
 
 function problems({ overdue_s, failure, repository }) {
-  const { restore, prune_failure, older = {}, left_out = {} } = repository ?? {};
+  const { restore, prune_failure, older = {}, left_out = {}, omissions = {} } = repository ?? {};
   const errors = [overdue_s > 0 && `A complete backup is ${duration(overdue_s * 1000)} late.`, failure, repository?.failure];
   const warnings = [
     restore && `A restore is unfinished${restore.nodes_missing ? ` and waits for ${count(restore.nodes_missing, "more node")}` : ""}.`,
@@ -48,6 +48,7 @@ function problems({ overdue_s, failure, repository }) {
     prune_failure && `Old backups were not deleted: ${prune_failure}`,
     ...Object.entries(older).map(([volume, atMs]) => `The latest data of ${volume} is from ${dateTime(atMs)}.`),
     ...Object.entries(left_out).map(([volume, reason]) => `${volume} is not backed up: ${reason}`),
+    ...Object.entries(omissions).flatMap(([volume, texts]) => texts.map((text) => `The backup of ${volume} leaves out ${text}`)),
   ];
   const box = (tone, texts) => texts.some(Boolean) && notice(tone, [...new Set(texts)].map((text) => text && el("p", withCode(capitalize(printable(text))))));
   return [box("bad", errors), box("warn", warnings)];

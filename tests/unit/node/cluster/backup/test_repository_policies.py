@@ -1,6 +1,7 @@
 """What counts as a backup, which one a time means, and what retention may delete."""
 
 import math
+from datetime import UTC, datetime
 
 import pytest
 from hypothesis import given
@@ -18,7 +19,9 @@ from consensus.state.repository_records import (
 from node.cluster.backup.repository.catalog import Catalog, Manifest, Origin, Part, Snapshot, backup_tags, part_tags
 from node.cluster.backup.repository.retention import expired
 from node.cluster.backup.repository.schedule import backup_due_ms, verification_due_ms
+from node.cluster.backup.repository.views import backup_view
 from orca.backup.recovery_key import make_recovery_key, repository_access
+from orca.backup_times import format_end
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.repository_address import parse_repository
 
@@ -26,9 +29,13 @@ HOUR = 3_600_000
 ONLY_LAST = RepositorySettings(url="/r", keep=1, keep_daily=0, keep_weekly=0)
 
 
+def time_of(hour):
+    return datetime.fromtimestamp(hour * 3600, UTC)
+
+
 def upload(hour, cluster="c", since=0):
     origin = Origin(id=f"p{hour}", cluster=cluster, since_ms=since * HOUR, at_ms=hour * HOUR)
-    return Snapshot(origin.id, tuple(part_tags(origin, "shop/data")))
+    return Snapshot(origin.id, time_of(hour), tuple(part_tags(origin, "shop/data")))
 
 
 def backup(hour, cluster="c", since=0, reuses=None, files=1):
@@ -50,7 +57,10 @@ def backup(hour, cluster="c", since=0, reuses=None, files=1):
         is_complete=not reuses,
         parts=(part,),
     )
-    return [Snapshot(made.id, tuple(backup_tags(made))), *([] if reuses else [upload(hour, cluster, since)])]
+    return [
+        Snapshot(made.id, time_of(hour), tuple(backup_tags(made))),
+        *([] if reuses else [upload(hour, cluster, since)]),
+    ]
 
 
 def deleted(snapshots, settings=ONLY_LAST, verified=""):
@@ -78,7 +88,7 @@ def test_backup_whose_part_was_deleted_is_incomplete():
         ([*backup(1), *backup(2)], {"b1", "p1"}),
         ([*backup(1), *backup(2, reuses=1), *backup(3, reuses=1)], {"b2"}),
         ([*backup(1), *backup(2, files=0), *backup(3, files=0)], {"b2", "p2"}),
-        ([Snapshot("theirs"), *backup(1, "other"), upload(2, "other"), *backup(3)], set()),
+        ([Snapshot("theirs", time_of(0)), *backup(1, "other"), upload(2, "other"), *backup(3)], set()),
         ([*backup(1), *backup(2), *backup(4, since=3)], set()),
         ([*backup(1), *backup(3, since=2, reuses=1), *backup(4)], {"b1"}),
     ],
@@ -119,6 +129,43 @@ def test_every_kept_backup_stays_whole(outcomes, keep):
 )
 def test_backup_is_selected_by_id_or_time(at, expected):
     assert Catalog([*backup(1), *backup(5), *backup(30)]).select(at).id == expected
+
+
+def slow_backup(name, began_s, committed_s, **until_s):
+    """Return the snapshots of a backup whose volumes end at the given seconds. Release 0.2.0 records none: 0."""
+    parts = [
+        Part(id=f"{name}-{volume}", kind="volume", name=volume, at_ms=began_s * 1000, until_ms=round(end * 1000))
+        for volume, end in until_s.items()
+    ]
+    origin = {"cluster": "c", "since_ms": 0, "at_ms": began_s * 1000}
+    made = Manifest(id=name, recipient="age1", is_complete=True, parts=tuple(parts), **origin)
+    tags = tuple(tag.replace("&until_ms=0&pause_ms=0", "") for tag in backup_tags(made))
+    uploads = [Snapshot(part.id, time_of(0), tuple(part_tags(Origin(id=part.id, **origin), ""))) for part in parts]
+    return [Snapshot(name, datetime.fromtimestamp(committed_s, UTC), tags), *uploads]
+
+
+@pytest.mark.parametrize(
+    ("until_s", "volume", "second", "expected"),
+    [
+        ({"db": 30.4, "files": 40}, "db", "20", "first"),
+        ({"db": 30.4, "files": 40}, "db", "30", "first"),
+        ({"db": 30.4, "files": 40}, "db", "31", "second"),
+        ({"db": 30.4, "files": 40}, "", "39", "first"),
+        ({"db": 30.4, "files": 40}, "", "40", "second"),
+        ({"db": 0, "files": 0}, "db", "49", "first"),
+        ({"db": 0, "files": 0}, "", "49", "first"),
+        ({"db": 0, "files": 0}, "db", "50", "second"),
+    ],
+)
+def test_time_never_selects_a_backup_that_was_still_reading(until_s, volume, second, expected):
+    catalog = Catalog([*slow_backup("first", 1, 3, db=2, files=2), *slow_backup("second", 20, 50, **until_s)])
+    assert catalog.select(f"1970-01-01T00:00:{second}Z", volume=volume).id == expected
+
+
+def test_listed_time_selects_its_own_backup():
+    catalog = Catalog([*slow_backup("first", 1, 3, db=2.001), *slow_backup("second", 20, 50.5, db=0)])
+    for made in catalog.backups:
+        assert catalog.select(format_end(backup_view(made, catalog).until_ms)) == made
 
 
 @pytest.mark.parametrize("at", ["1969-12-31", "yesterday", "01/02/1970", "b2", "20260101a012", "202601011012"])

@@ -5,7 +5,8 @@ import tarfile
 
 import pytest
 
-from node.cluster.backup.tar_streams import TarSummary, copy_tars
+from node.cluster.backup.tar_streams import copy_tars
+from node.cluster.backup.tar_summary import Database, TarSummary
 from orca.errors import NotAvailableError
 
 
@@ -40,4 +41,4 @@ def test_database_is_placed_below_the_other_files_of_its_volume():
             "volume/18/global",
             "volume/18/global/pg_control",
         ]
-    assert summary == TarSummary(files=2, databases={"volume/18"})
+    assert summary == TarSummary(files=2, databases={"volume/18": Database.POSTGRES})

@@ -68,8 +68,7 @@ class Kept(Admitted):
         self.stop_db()
 
     async def save(self, *, is_live: bool = False) -> None:
-        content = await self.volumes.save(DEFAULT, "data", is_live=is_live, before="")
-        async with content as pieces:
+        async with self.volumes.save(DEFAULT, "data", is_live=is_live, before="") as pieces:
             self.file.write_bytes(b"".join([piece async for piece in pieces]))
 
     async def restore(self, *, overwrite: bool = False, create: str | None = None) -> None:
@@ -107,13 +106,11 @@ async def test_without_a_key_nothing_is_read(tmp_path: Path) -> None:
         await Kept(tmp_path).save()
 
 
-async def test_volume_in_use_is_left_alone_unless_forced(tmp_path: Path) -> None:
+async def test_volume_in_use_is_backed_up_but_not_restored(tmp_path: Path) -> None:
     world = Kept(tmp_path)
     world.use_key()
     world.run_db()
-    with pytest.raises(ConflictError, match=r"db\.1 may write to volume data"):
-        await world.save()
-    await world.save(is_live=True)
+    await world.save()
     with pytest.raises(ConflictError, match=r"data is in use by db\.1"):
         await world.restore(overwrite=True)
     world.stop_db()
