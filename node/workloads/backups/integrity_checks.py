@@ -1,7 +1,7 @@
 """Run the integrity checks of database servers in the container of a trial, with the programs of its image.
 
-Each script exits with 0 if the data is sound, 3 if it is damaged, 5 while the server is starting, and otherwise prints
-why it cannot tell.
+Each script exits with 0 if the data is sound, 3 if it is damaged, 5 while the server is unreachable, and otherwise
+prints why it cannot tell.
 """
 
 import posixpath
@@ -78,7 +78,7 @@ said=$("$shell" "$@" --eval '
 echo "$said" | grep '^invalid collection' && exit 3
 echo "$said" | grep -qx 'all validated' && exit
 echo "$said" | grep -v '^ *$' | tail -n 2
-case $said in *ECONNREFUSED* | *"Connection refused"*) exit 5 ;; esac
+case $said in *MongoNetworkError* | *"Connection refused"* | *"network error"*) exit 5 ;; esac
 exit 4
 """
 _CHECKS: Final = {

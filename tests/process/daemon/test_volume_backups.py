@@ -1,9 +1,12 @@
 """Volume backup and restore on a real node with Docker."""
 
+import io
+import tarfile
 from pathlib import Path
 
 import pytest
 
+from orca.backup import packed_files
 from tests.process.daemon.terminal import terminal
 from tests.support.daemon import Node, running_node
 from tests.support.images import WEB_IMAGE
@@ -56,11 +59,11 @@ def test_volume_is_backed_up_while_running_and_restored_once_stopped(node: Node)
     node.cli("deploy", node.file("orca.toml", SERVICE)).good()
     key = node.file("key", node.cli("backup", "key", "--new").good().out)
     file = str(node.directory / "books.age")
-    node.cli("exec", "ledger", "--", "ln", "-s", "/etc/hosts", "/data/link").good()
+    node.cli("exec", "ledger", "--", "busybox", "ln", "-s", "/etc/hosts", "/data/link").good()
     linked = node.cli("backup", "volume", "books", f"{file}.linked").good()
     assert "link -> /etc/hosts" in linked.err
     assert "link -> /etc/hosts" in node.cli("backup", "inspect", f"{file}.linked", "--recovery-key-file", key).out
-    node.cli("exec", "ledger", "--", "rm", "/data/link").good()
+    node.cli("exec", "ledger", "--", "busybox", "rm", "/data/link").good()
     failed = node.cli("backup", "volume", "books", file, "--before", "echo no room >&2; exit 3")
     assert "exited with code 3 in ledger.1: no room" in failed.err
     node.cli("backup", "volume", "books", file, "--before", "echo 12.50 > /data/dump").good()
@@ -76,3 +79,36 @@ def test_volume_is_backed_up_while_running_and_restored_once_stopped(node: Node)
     assert node.cli("exec", "ledger", "--", "sh", "-c", "ls /data; cat /data/dump").good().out == "dump\nlog\n12.50\n"
     reported = [one["action"] for one in node.get("/v1/audit").json()["records"]]
     assert {"save_volume", "restore_volume"} <= set(reported)
+
+
+BUSY = """
+name: busy
+volumes:
+  plain: {{}}
+  mounted: {{driver_opts: {{type: none, o: bind, device: "{device}"}}}}
+services:
+  writer:
+    image: {image}
+    init: true
+    command: [sh, /write.sh]
+    volumes: ["plain:/plain", "mounted:/mounted", "./write.sh:/write.sh:ro"]
+"""
+WRITE = """
+for volume in plain mounted; do busybox dd if=/dev/urandom of=/$volume/between bs=1M count=8; done
+while :; do for file in /plain/a /plain/z /mounted/a /mounted/z; do echo >> $file; done; busybox usleep 500; done
+"""
+
+
+def test_files_that_never_hold_still_are_backed_up_at_one_instant(node: Node, tmp_path: Path) -> None:
+    """Only the engine can read the volume with driver options."""
+    node.file("write.sh", WRITE)
+    node.cli("deploy", node.file("compose.yaml", BUSY.format(device=tmp_path, image=WEB_IMAGE))).good()
+    key = node.cli("backup", "key", "--new").good().out.strip()
+    until((tmp_path / "z").exists, "the service writes")
+    for volume in ("plain", "mounted"):
+        file = node.directory / f"{volume}.age"
+        node.cli("backup", "volume", f"busy/{volume}", str(file)).good()
+        with tarfile.open(fileobj=io.BytesIO(b"".join(packed_files(file, key)))) as tar:
+            assert tar.getmember("volume/a").size - tar.getmember("volume/z").size in {0, 1}
+    written = (tmp_path / "z").stat().st_size
+    until(lambda: (tmp_path / "z").stat().st_size > written, "the service has resumed")
