@@ -67,6 +67,10 @@ def test_running_database_below_its_mount_is_backed_up_and_a_new_one_fails_verif
     (trial,) = host.json("backup", "verify", "nested")["verifications"]
     assert (trial["is_healthy"], "passed pg_amcheck" in trial["note"]) == (True, True), trial
     assert trial["node_name"] != replica.host.name
+    beside = "/var/lib/postgresql/app.db"
+    replica.host.docker("exec", replica.container["Id"], "sh", "-c", f"echo SQLite format 3 > {beside}")
+    assert [one["method"] for one in host.json("backup", "now")["made"]["parts"]] == ["snapshot"]
+    replica.host.docker("exec", replica.container["Id"], "rm", beside)
     # pg_basebackup cannot read this dump, so a snapshot is made. It has a table whose only page is damaged.
     path = replica.host.docker(*container, "-c", "checkpoint", "-c", "select pg_relation_filepath('orders')").strip()
     damage = f"umask 077; echo > $PGDATA/dump.sql; yes | head -c 100 | dd of=$PGDATA/{path} conv=notrunc"

@@ -61,6 +61,11 @@ query 'select datname from pg_database where datallowconn' | while IFS= read -r 
 done
 true
 """
+_FIND_OTHER_DATABASE: Final = """
+cd "$1" && find . -xdev -path "$2" -prune -o -type f -mtime -30 \\
+  '(' -name ibdata1 -o -name WiredTiger.wt -o -name '*.aof' ')' -print -o -type f -mtime -30 -exec sh -c '
+  for file; do head -c 15 "$file" | grep -q "^SQLite format 3" && echo "$file"; done' sh {} + | head -n 1
+"""
 _DESCRIBE_S: Final = 60.0
 
 
@@ -96,6 +101,16 @@ async def allows_base_backup(open_exec: OpenExec) -> bool:
     except ConflictError:
         return False
     return True
+
+
+async def has_other_database(open_exec: OpenExec, directory: DataDirectory) -> bool:
+    """Return whether the volume also has a database of another kind that is in use."""
+    if directory.path != ".":
+        with trio.move_on_after(_DESCRIBE_S), suppress(ConflictError):
+            return bool(
+                await run_script(open_exec, "find", _FIND_OTHER_DATABASE, directory.target, f"./{directory.path}")
+            )
+    return False
 
 
 async def describe_server(open_exec: OpenExec) -> dict[str, list[str]]:

@@ -13,6 +13,7 @@ from node.cluster.backup.postgres_backup import (
     allows_base_backup,
     describe_server,
     find_data_directory,
+    has_other_database,
 )
 from node.cluster.backup.server_scripts import running_databases
 from node.cluster.backup.snapshots.archive_copy import ReadArchive
@@ -72,11 +73,13 @@ class ReaderFactory:
             return volume
         server, directory = max(postgres, key=lambda pair: pair[1].is_serving)  # others may share its files
         run = partial(self.open_exec, server.id)
+        is_replicated = any(spec.postgres is not None for _, spec in volume.writers)
+        needs_snapshot = not is_replicated and await has_other_database(run, directory)
         return replace(
             volume,
             servers=replace(volume.servers, postgres=await describe_server(run)),
             served_by=server.service if directory.is_serving else "",
-            base_backup=(run, directory) if await allows_base_backup(run) else None,
+            base_backup=(run, directory) if not needs_snapshot and await allows_base_backup(run) else None,
         )
 
     async def open(

@@ -36,9 +36,11 @@ class BaseBackupReader:
     def omissions(self) -> list[str]:
         """The data that the archive lacks. More may be known once it has been read."""
         others = [
-            describe_database(*pair) for pair in self.summary.databases.items() if pair[1] is not Database.POSTGRES
+            describe_database(path, kind)
+            for path, kind in self.summary.databases.items()
+            if kind is not Database.POSTGRES and path not in self.summary.redis_saved_at_s  # a dump is written whole
         ]
-        beside = f"a consistent state of {listed(others)}, which shares the volume with Postgres; give it its own"
+        beside = f"a consistent state of {listed(others)}, which shares its volume with Postgres"
         return omissions(self.summary, self.servers) + [beside] * bool(others)
 
     def close(self) -> None:

@@ -58,7 +58,8 @@ class TrialHealth:
         health, checks = await self._judge_health(), IntegrityChecks(self._run_check, self.redact)
         if any(summary.databases for summary in self.contents.values()):
             await checks.check(self.volumes, await running_databases(self.container.exec))
-        is_healthy = health.is_healthy or checks.has_queried
+        has_probes = any((self.probes.startup, self.probes.readiness, self.probes.liveness))
+        is_healthy = health.is_healthy or (checks.has_queried and not has_probes)
         notes = [*([] if is_healthy else [health.note]), *checks.report.notes()]
         return Result(is_healthy=is_healthy, note="; ".join(notes), examined=tuple(checks.examined))
 

@@ -183,6 +183,9 @@ class _Attempt:
                 for source, copy in zip(self.sources, self.copies, strict=True)
                 if source.mysql is not None and (await copy.summarize()).has_crash_unsafe_tables
             ]
+            for copy in self.copies:
+                if isinstance(copy, FileCopy):
+                    copy.prefer_clones()
             writers, began, self.unlocked = await self.writers(self.sources), trio.current_time(), []
             for open_exec, copy in needs_lock:
                 if not await locks.enter_async_context(mysql_tables_locked(open_exec)):

@@ -55,6 +55,7 @@ class FileCopy:
         self._listing: Listing = {}
         self._copied: dict[str, _Copied] = {}
         self._settled_before_ns = 0
+        self._prefers_clones = False
         self._idle_files_until = time.monotonic() + IDLE_FILES_S
         self.problem = ""
 
@@ -74,6 +75,10 @@ class FileCopy:
     async def refresh(self) -> bool:
         """Bring the copy up to date, and return whether anything had changed."""
         return await trio.to_thread.run_sync(self._refresh)
+
+    def prefer_clones(self) -> None:
+        """Let the next refresh clone the files that it would compare. That is faster, but counts as a change."""
+        self._prefers_clones = True
 
     async def is_current(self) -> bool:
         """Return whether every status is as the last refresh found it."""
@@ -103,6 +108,7 @@ class FileCopy:
                 copied.is_settled = is_settled
             elif not is_settled:
                 self.problem = f"the node's data directory has no room for a copy of {shown_path(name)}"
+        self._prefers_clones = False
         return has_changed
 
     def _make_room(self, name: str, size: int, *, is_urgent: bool) -> _Copied | None:
@@ -121,8 +127,8 @@ class FileCopy:
         return copied
 
     def _copy(self, name: str, state: FileState, copied: _Copied) -> bool:
-        """Return whether the file differed from its copy. A clone cannot tell, so it is used only for a new status."""
-        is_new, copied.state = copied.state != state, None
+        """Return whether the file differed from its copy. A clone cannot tell, so it counts as a difference."""
+        is_new, copied.state = copied.state != state or self._prefers_clones, None
         with opened(self._root, name) as descriptor:
             if descriptor is None:
                 return True
