@@ -21,17 +21,17 @@ CampaignsInSameTerm            1  raft       promises
 TruncatesWithoutConflict      42  raft       promises
 SkipsLogMatching               1  elections  log matching
 BelievesCommitIndex            1  reads      state machine safety
-TellsCommitTooFar              1  raft       state machine safety
+TellsCommitTooFar             30  raft       progress
 CountsUnsavedEntries           8  raft       state machine safety
 CountsLearners                 1  reads      leader completeness
 ReadsWithoutQuorum            30  reads      linearizability
-ReadsBeforeOwnCommit           1  elections  linearizability
+ReadsBeforeOwnCommit          18  elections  linearizability
 ChangesTwiceAtOnce            12  changes    leader completeness
 ReusesIndexes                  1  raft       invariants
 RefusesSnapshotTail            1  raft       promises
 DecidesAlone                   3  raft       leader completeness
 TrustsRestoredDisk             1  restores   invariants
-KeepsProgressOfRestoredPeer   16  restores   progress
+KeepsStaleProgress            16  restores   progress
 SkipsSync                      1  raft       promises
 SavesNoHardState               1  raft       promises
 AnswersBeforeSaving            1  raft       promises

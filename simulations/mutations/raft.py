@@ -222,7 +222,7 @@ class TrustsRestoredDisk(RaftMachine):
             super()._on_restarted(nodes)
 
 
-class KeepsProgressOfRestoredPeer(RaftMachine):
+class KeepsStaleProgress(RaftMachine):
     """Relies on what a follower acknowledged before its disk was rolled back."""
 
     def _forget_progress(self, peer: NodeId) -> None:
@@ -250,5 +250,5 @@ MACHINES: tuple[type[RaftMachine], ...] = (
     RefusesSnapshotTail,
     DecidesAlone,
     TrustsRestoredDisk,
-    KeepsProgressOfRestoredPeer,
+    KeepsStaleProgress,
 )

@@ -142,6 +142,11 @@ class VoterController:
         facts = self._facts().get(node)
         return "" if facts is None else facts.store_problem
 
+    def _dial_obstacle(self, node: NodeId) -> str:
+        """Return the problem that keeps an undialable node from becoming a voter. One that is a voter stays one."""
+        facts = self._facts().get(node)
+        return "" if facts is None or node in self._replica.raft.membership.voters else facts.dial_problem
+
     def _working_voters(self) -> int:
         seen = self._seen()
         return sum(
@@ -165,6 +170,7 @@ class VoterController:
         """Return the group as seen by this node. Only the leader knows the progress of the others."""
         raft, seen, progress = self._replica.raft, self._seen(), self._progress()
         nodes = self._replica.state.nodes
+        eligible = [node for node, record in nodes.items() if may_vote(record) and not self._dial_obstacle(node)]
         alive = self._working_voters()
         members = tuple(self._member(node, seen, progress) for node in sorted({*raft.membership.members, *nodes}))
         return QuorumReply(
@@ -174,7 +180,7 @@ class VoterController:
             leader=raft.leader,
             commit_index=raft.commit_index,
             applied_index=self._replica.applied_index,
-            wanted=target_size(sum(map(may_vote, nodes.values())), self._config.wanted),
+            wanted=target_size(len(eligible), self._config.wanted),
             voters_alive=alive,
             has_quorum=bool(raft.membership.voters) and alive * 2 > len(raft.membership.voters),
             members=members,
@@ -187,9 +193,7 @@ class VoterController:
         raft = self._replica.raft
         one, sight = progress.get(node), seen.get(node)
         contact_s = None if one is None else self._clock.now() - one.contact_at
-        is_own, problem, facts = node == self._node, self._store_problem(node), self._facts().get(node)
-        if not problem and facts is not None and node not in raft.membership.voters:
-            problem = facts.dial_problem
+        is_own, problem = node == self._node, self._store_problem(node) or self._dial_obstacle(node)
         return QuorumMember(
             id=node,
             name=self.name_of(node),

@@ -62,10 +62,13 @@ def refusal(node: Peer) -> str:
 
 
 def has_alert(asked: Peer, about: Peer) -> bool:
-    """Return whether `asked` reports that the store of `about` rejects writes."""
+    """Return whether `asked` reports that the store of `about` rejects writes.
+
+    If the node samples its free space first, the alert about the disk stands for the one about the store.
+    """
     alerts = asked.get("/v1/alerts").json()["alerts"]
     alerts = [alert for alert in alerts if alert["state"] == "firing"]
-    return any(one["rule"] == AlertRule.STORE_FULL.value and one["node"] == about.id for one in alerts)
+    return any(f"{AlertRule.STORE_FULL.value}:{about.id}" in {one["id"], *one.get("stands_for", ())} for one in alerts)
 
 
 def test_leader_with_full_or_failed_disk_steps_down_and_recovers_without_data_loss() -> None:
