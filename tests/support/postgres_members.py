@@ -90,12 +90,22 @@ class Server:
             "mount -t tmpfs tmp /tmp; mount -t tmpfs shm /dev/shm; cd /"
         )
         options = ("-c", f"listen_addresses={self.address}", "-c", "shared_buffers=8MB", "-c", "max_connections=20")
-        supervisor = self._as_user(NOBODY, "bash", "-c", script(SUPERVISOR_FILES), "orca-postgres", *options)
+        supervisor = self._as_user(self.site.user, "bash", "-c", script(SUPERVISOR_FILES), "orca-postgres", *options)
         isolated = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
         with (self.directory / "log").open("ab") as log:
             command = [*isolated, "sh", "-ec", f"{mounts}; {shlex.join(supervisor)}; exit"]
             self._process = await trio.lowlevel.open_process(command, stdout=log, stderr=log)
         self.start_daemon()
+
+    async def create_plain_database(self):
+        """Leave a database as a plain server would, and give it to the site's user."""
+        self.site.database = "postgres"
+        self.data.mkdir()
+        shutil.chown(self.data, NOBODY)
+        initdb = ["setpriv", "--reuid", str(NOBODY), PROGRAMS / "initdb", "--no-sync", "-U", "app", "-A", "trust", "."]
+        mount = f"mount -t tmpfs run /run; mkdir {HOME}; mount --bind {self.data} {HOME}; cd {HOME}"
+        await trio.run_process(["unshare", "--mount", "sh", "-ec", f'{mount}; "$@" >/dev/null', "sh", *initdb])
+        await trio.run_process(["chown", "-R", f"{self.site.user}:{self.site.user}", self.data])
 
     def start_daemon(self):
         self.loop, self._scope = MemberLoop(self.name, self._exec, self._orders, self._publish), trio.CancelScope()
@@ -126,12 +136,12 @@ class Server:
             return Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text().strip()
         return ""
 
-    def inside(self, *words, user=NOBODY):
-        return ["nsenter", "-t", self._init() or "0", "-m", "-p", *self._as_user(user, *words)]
+    def inside(self, *words, user=None):
+        return ["nsenter", "-t", self._init() or "0", "-m", "-p", *self._as_user(user or self.site.user, *words)]
 
     @contextlib.asynccontextmanager
     async def _exec(self, request):
-        command = self.inside(*request.command, user=int(request.user or NOBODY))
+        command = self.inside(*request.command, user=request.user)
         pipe = subprocess.PIPE
         process = await trio.lowlevel.open_process(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL)
         try:
@@ -160,9 +170,9 @@ class Server:
     def log(self):
         return (self.directory / "log").read_text(errors="replace")
 
-    async def sql(self, *statements, database="app"):
+    async def sql(self, *statements):
         """Run statements as the database's owner, and return the output."""
-        login = f"host={self.address} port={self.site.port} user=app password=secret dbname={database}"
+        login = f"host={self.address} port={self.site.port} user=app password=secret dbname={self.site.database}"
         words = [word for statement in statements for word in ("-c", statement)]
         command = [PROGRAMS / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", login, *words]
         with trio.fail_after(PATIENCE_S):
@@ -183,6 +193,7 @@ class Site:
         self.group = PostgresGroup(id="g1", password="Pw1", volumes=("data",), members=members, primary="n1")
         self.servers = [Server(self, name, f"127.0.0.{slot + 2}", directory / name) for name, slot in members.items()]
         self.has_leader = True
+        self.user, self.database = NOBODY, "app"
         self._announced = None
 
     @property

@@ -58,7 +58,11 @@ initialize() {
   return 1
 }
 
+# Single-user mode refuses a user who is not in /etc/passwd.
+has_user_name() { id -un >/dev/null 2>&1; }
+
 # Initialize the data or take over what is there. Single-user mode needs no name or password of a superuser.
+# Without it, the daemon creates the role, as in a repair.
 adopt() {
   if [[ -f $PGDATA/standby.signal ]]; then
     compgen -G "$PGDATA/orca-*-*" >/dev/null || fail 'the data is that of a standby of another server' || return
@@ -66,9 +70,9 @@ adopt() {
   fi
   rm -f "$PGDATA/postmaster.pid"
   initialize || return
-  postgres --single "${options[@]}" -c exit_on_error=on -c password_encryption=scram-sha-256 -c log_statement=none \
-    -c log_min_duration_statement=-1 -c log_min_error_statement=panic -c default_transaction_read_only=off \
-    template0 >/dev/null <<SQL || return
+  ! has_user_name || postgres --single "${options[@]}" -c exit_on_error=on -c password_encryption=scram-sha-256 \
+    -c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic \
+    -c default_transaction_read_only=off template0 >/dev/null <<SQL || return
 drop role if exists $role
 create role $role superuser replication login password '$password'
 alter role $role set statement_timeout = 0
@@ -130,8 +134,10 @@ rewind() {
     :
   elif [[ -f $PGDATA/standby.signal ]]; then
     start_and_stop 120 postgres "${arguments[@]}"
-  else
+  elif has_user_name; then
     postgres --single "${arguments[@]}" template0 </dev/null >/dev/null
+  else
+    start_and_stop 864000 postgres "${arguments[@]}" -c archive_mode=off -c autovacuum=off
   fi
   # pg_rewind 15 reads the source's timeline from its last checkpoint. Without a database, the data is copied again.
   if find_database; then primary_sql checkpoint || return; else check_upstream || return; fi

@@ -398,7 +398,7 @@ def unseen(group: PostgresGroup, last: Decision | None, error: str) -> Decision:
     report = replace(last.report, primary=PrimaryState.UNKNOWN)
     if report.fault in {MemberFault.NONE, MemberFault.UNSEEN}:
         report = replace(report, problem=problem, fault=MemberFault.UNSEEN)
-    return Decision(report=report, is_blind=True)
+    return Decision(report=report, waiting=last.waiting and problem, is_blind=not last.waiting)
 
 
 def _is_fenced(seen: Observation) -> bool:

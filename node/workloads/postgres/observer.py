@@ -170,6 +170,8 @@ class Observer:
     async def _probe_primary(self, upstream: str, epoch: int, started_at: float) -> None:
         attempt = self._chores[Chore.PROBE_PRIMARY] - 1
         contact, _ = await self._client.ask_primary(upstream, epoch, statements.COMMIT, attempt)
+        if contact is Contact.REJECTS and self._chores[Chore.PROBE_PRIMARY] > 1:
+            return  # another probe got in, and may be waiting for its commit
         if self._primary_probe is None or self._primary_probe.started_at < started_at:
             self._primary_probe = PrimaryProbe(started_at, contact)
 
@@ -235,7 +237,10 @@ class _Inspector:
         except ValueError as error:
             result = Inspection(Contact.REJECTS, str(error))
         self._running -= 1
-        if generation == self._generation and result.contact is not Contact.PENDING:
+        # The clients that wait for a hung server use up its connections, so that later attempts are rejected.
+        is_conclusive = result.contact in {Contact.RESPONDS, Contact.DOWN}
+        is_last_word = result.contact is Contact.REJECTS and not self._running
+        if generation == self._generation and (is_conclusive or is_last_word):
             self._committed_at = started_at if commits else self._committed_at
             self._result = result
             self._ended.set()

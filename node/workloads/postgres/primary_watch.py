@@ -12,6 +12,7 @@ from orca.model.postgres import PrimaryState, WalPosition
 
 QUIET_S: Final = 3.0
 STUCK_S: Final = 18.0
+OVERDUE_S: Final = 6.0
 PROBE_S_MIN: Final = 0.3
 PROBE_S_MAX: Final = 2.0
 
@@ -48,7 +49,7 @@ class PrimaryWatch:
             return False
         if self._doubted_since is None:
             self._doubted_since = now
-        if now - self._probed_at < self.interval_s(now):
+        if now - self._probed_at < (self.interval_s(now) if self._waiting_since is None else OVERDUE_S):
             return False
         self._probed_at = now
         if self._waiting_since is None and self.state is not PrimaryState.UNREACHABLE:
@@ -69,6 +70,8 @@ class PrimaryWatch:
 
     def _note_probe(self, probe: PrimaryProbe, *, is_streaming: bool) -> None:
         self._probe, self.accepts_commits = probe, probe.contact is Contact.RESPONDS
+        if probe.contact is Contact.REJECTS and self.state is PrimaryState.STUCK:
+            return  # the clients that wait have used up its connections
         # A server that rejects the probe is only known to be the primary while it streams.
         if self.accepts_commits or (probe.contact is Contact.REJECTS and is_streaming):
             self._alive_at, self._waiting_since = max(self._alive_at, probe.started_at), None

@@ -53,9 +53,9 @@ class ServerHealth:
         if seen.contact is not Contact.PENDING or seen.idle_rounds != self._round[0] or self._silent_since == now:
             self._round = (seen.idle_rounds, now)
         silent_s = 0.0 if self._silent_since is None else now - self._silent_since
-        if is_running:
-            self.is_hung = seen.contact is Contact.PENDING and silent_s >= HANG_S and seen.idle_rounds >= IDLE_ROUNDS
-        elif seen.running is None:
+        if seen.contact is Contact.PENDING:
+            self.is_hung |= silent_s >= HANG_S and seen.idle_rounds >= IDLE_ROUNDS
+        elif seen.running is None or (is_running and seen.contact is not Contact.REJECTS):
             self.is_hung = False
         disk = self._judge_disk(seen, now)
         if self.is_hung:

@@ -163,7 +163,7 @@ reap() {
   elif [[ $running == start ]]; then
     exit $((code ? code : 1))
   elif ((code)); then
-    failure="$running failed: $({ grep -E 'ERROR:|FATAL:|error:' "$run/output" || cat "$run/output"; } | tail -n 3)"
+    failure="$running failed: $({ grep -E 'ERROR:|FATAL:|error:' "$run/output" || grep -v LOG: "$run/output"; } | tail -n 3)"
   else
     failure=''
   fi

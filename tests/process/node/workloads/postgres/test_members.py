@@ -13,6 +13,7 @@ from orca.model.postgres import MemberFault, PrimaryState
 from tests.support.postgres_members import PGDATA, members, why_no_members
 
 needs_members = pytest.mark.skipif(bool(why_no_members()), reason=why_no_members())
+UNNAMED_USER = 4321
 AWAIT_THIRD_ROW = "do $$ begin while (select count(*) from rows) < 3 loop perform pg_sleep(0.1); end loop; end $$"
 
 
@@ -25,8 +26,12 @@ def test_script_passes_shellcheck(names):
 
 
 @contextlib.asynccontextmanager
-async def running():
+async def running(user=None):
+    """With `user`, the data exists already and belongs to that user."""
     async with members() as site:
+        if user is not None:
+            site.user = user
+            await site.primary.create_plain_database()
         for server in site.servers:
             await server.start()
         await site.settle()
@@ -125,7 +130,7 @@ async def test_full_disk_neither_keeps_the_primary_nor_blocks_a_failover():
 
 @needs_members
 async def test_primary_resumes_after_a_crash_but_not_from_an_earlier_snapshot():
-    async with running() as site:
+    async with running(user=UNNAMED_USER) as site:
         first, snapshot = site.primary, site.primary.directory / "snapshot"
         site.has_leader = False  # so that no failover overtakes the restarts
         await first.kill()

@@ -29,6 +29,11 @@ def test_commit_that_waits_while_other_programs_run_is_a_hang():
     assert found == [MemberFault.NONE] * 13 + [MemberFault.FAILED] * 2 + [MemberFault.NONE]
 
 
+def test_hung_server_has_not_recovered_when_waiting_clients_use_up_its_connections():
+    hang = [seen(Contact.PENDING, idle_rounds=second) for second in range(14)]
+    assert faults([seen(), *hang, *[seen(Contact.REJECTS)] * 60])[-1] is MemberFault.FAILED
+
+
 def test_commit_that_is_as_slow_as_other_programs_is_no_fault():
     slow = [seen(Contact.PENDING, idle_rounds=second // 8) for second in range(70)]
     assert set(faults([seen(), *slow] * 3)) == {MemberFault.NONE}
