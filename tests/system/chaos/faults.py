@@ -3,34 +3,43 @@
 import contextlib
 import os
 import signal
-import subprocess
+import time
+from pathlib import Path
 
-from tests.support.waiting import until
+from tests.support.waiting import pause
+from tests.system.chaos.disk import Disk
 
-DISK_SIZE = "3g"
 GOSSIP_PORT = "7946"
 
 
-@contextlib.contextmanager
-def own_disk(host):
-    """Give a host a file system that can fill up without affecting anything else."""
-    host.directory.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE}", "disk", host.directory], check=True)
-    try:
-        yield
-    finally:
-        subprocess.run(["umount", "--lazy", host.directory], check=True)
+def _postgres_processes(host):
+    """Return the processes named postgres below the host's init."""
+    parents, found = {}, []
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            head, _, tail = stat.read_text().rpartition(") ")
+            parents[pid := int(stat.parent.name)] = int(tail.split()[1])
+            found += [pid] if head.endswith("(postgres") else []
+
+    def is_on_host(pid):
+        return pid == host.init or (pid in parents and is_on_host(parents[pid]))
+
+    return list(filter(is_on_host, found))
 
 
-def _resize(host, size):
-    command = ["mount", "-o", f"remount,size={size}", host.directory]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+def _signal(processes, number):
+    for pid in processes:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
 
 
 class Faults:
     """`affected` are the hosts that have had a fault since the last `heal`."""
 
-    def __init__(self, cluster, history):
+    def __init__(self, cluster, history, announce_rollback):
+        """`announce_rollback` is called with a host and the period that its disk has forgotten."""
+        self._announce_rollback = announce_rollback
+        self._snapshot_at = 0
         self.affected = set()
         self._cluster = cluster
         self._history = history
@@ -44,8 +53,8 @@ class Faults:
 
     def power(self, host, variant):
         self._may_have_ended.add(host)
-        host.cut_power()
-        if variant == "reboot":
+        (host.shut_down if variant == "clean reboot" else host.cut_power)()
+        if variant != "off":
             self._boot(host)
         else:
             self._undo.append(lambda: self._boot(host))
@@ -80,12 +89,35 @@ class Faults:
                 other.network.block("-s", host.address, *match)
 
     def full_disk(self, host, _):
-        def shrink():
-            disk = os.statvfs(host.directory)
-            return _resize(host, (disk.f_blocks - disk.f_bfree) * disk.f_frsize)
+        Disk(host).fill()
+        self._undo.append(Disk(host).free)
 
-        until(shrink, f"the disk of {host.name} is full")
-        self._undo.append(lambda: until(lambda: _resize(host, DISK_SIZE), f"the disk of {host.name} has space"))
+    def hung_disk(self, host, _):
+        Disk(host).freeze()
+        self._undo.append(Disk(host).thaw)
+
+    def hung_databases(self, host, _):
+        processes = _postgres_processes(host)
+        _signal(processes, signal.SIGSTOP)
+        self._undo.append(lambda: _signal(_postgres_processes(host), signal.SIGCONT))
+
+    def blip(self, host, seconds):
+        host.network.unplug()
+        pause(float(seconds))
+        host.network.plug()
+
+    def snapshot(self, host, _):
+        self._snapshot_at = time.time()
+        Disk(host).take_snapshot()
+        pause(5)
+
+    def restored_disk(self, host, _):
+        """Follows a snapshot of that host."""
+        self._may_have_ended.add(host)
+        host.cut_power()
+        self._announce_rollback(host, self._snapshot_at, time.time())
+        Disk(host).restore_snapshot()
+        self._boot(host)
 
     def heal(self):
         """Undo every fault, and wait for the members. A daemon that exited without being killed fails the run."""

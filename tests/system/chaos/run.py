@@ -16,9 +16,10 @@ from tests.support.paths import ROOT
 from tests.support.waiting import pause
 from tests.system.chaos.actions import Operator
 from tests.system.chaos.checks import Health, JobRuns, Responses, Rows, check_one_server_per_volume, is_healthy
-from tests.system.chaos.faults import Faults, own_disk
+from tests.system.chaos.disk import Disk
+from tests.system.chaos.faults import Faults
 from tests.system.chaos.history import History
-from tests.system.chaos.schedule import EXPECTATIONS, FAULTS, episodes
+from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, episodes
 from tests.system.chaos.traffic import REPORT_PORT, Traffic
 from tests.system.chaos.workload import CLIENT, DATABASES, REPLICATED, SEED_JOB, Workload, protocols_of
 
@@ -28,8 +29,9 @@ def chaos_cluster(commit=""):
     """Yield three hosts, each with a disk of its own, that run `commit` or else the working tree."""
     with powered_off_cluster([current_docker()] * 3, has_registry=True) as cluster, contextlib.ExitStack() as stack:
         for host in cluster.hosts:
-            stack.enter_context(own_disk(host))
+            disk = stack.enter_context(Disk(host).mounted())
             stack.callback(host.cut_power)
+            stack.callback(disk.thaw)
         cluster.provision(cluster.hosts, export_commit(commit) if commit else None)
         cluster.form()
         cluster.create_recovery_key()
@@ -59,7 +61,7 @@ class Run:
         self._responses, self._rows, self._health = Responses(self._workload, history), Rows(history), Health(history)
         self._job_runs = JobRuns(history)
         self._traffic = Traffic(cluster, self._judge)
-        self._faults = Faults(cluster, history)
+        self._faults = Faults(cluster, history, self._announce_rollback)
         self._operator = Operator(cluster, self._workload, self._rows, self._job_runs, history)
         self._unsettled = ""
         self._stopping = threading.Event()
@@ -103,7 +105,7 @@ class Run:
 
     def _play(self, steps):
         operator = self._operator
-        targets = {operator.host_of(one) for one in steps if one.kind in FAULTS}
+        targets = {operator.host_of(one) for one in steps if one.kind in FAULT_KINDS}
         hosts = [one for one in self._cluster.hosts if one not in targets]
         operator.host = hosts[self.played % len(hosts)]
         for step in steps:
@@ -116,13 +118,19 @@ class Run:
                     self._faults.inject(operator.host_of(step), step)
                     action.result()
                 return
-            if step.kind in FAULTS:
+            if step.kind in FAULT_KINDS:
                 self._faults.inject(operator.host_of(step), step)
             elif step.kind in EXPECTATIONS:
                 self._history.note(f"expect: {step}")
                 getattr(self, f"_{step.kind}")(self._workload.services[step.subject])
             else:
                 operator.perform(step)
+
+    def _announce_rollback(self, host, since, until):
+        """A database without standbys loses what its disk does. The replicated one is not excused."""
+        for role in DATABASES:
+            if self._operator.homes[role] is host:
+                self._rows.announce_loss(role, since, until)
 
     def _fails_over(self, service):
         hosts = [one for one in self._cluster.hosts if one not in self._faults.affected]
@@ -156,6 +164,15 @@ class Run:
         (name,) = (one["node_name"] for one in group["members"] if one["node"] == group["primary"])
         self._operator.homes[service.role] = next(one for one in self._cluster.hosts if one.name == name)
         self._history.note(f"{service.name} accepts writes on {name}")
+
+    def _replaces_primary(self, service):
+        former = self._operator.homes[service.role]
+
+        def is_replaced():
+            group = self._cluster.others(former)[0].get(f"/v1/services/{service.id}")["service"]["postgres"]
+            return any(one["node"] == group["primary"] and one["node_name"] != former.name for one in group["members"])
+
+        self._wait(is_replaced, f"a standby of {service.name} takes over from {former.name}")
 
     def _rejoins(self, service):
         self._faults.heal()

@@ -8,15 +8,20 @@ from tests.system.chaos.workload import DATABASES, DOMAINS, NAMED, REPLICATED, S
 
 SERVICES = (*SERVERS, *DATABASES)
 FAULTS = {
-    "power": ("off", "reboot"),
+    "power": ("off", "reboot", "clean reboot"),
     "daemon": ("killed",),
     "hung_daemon": ("stopped",),
     "dockerd": ("stopped", "frozen"),
     "partition": ("both ways", "one way"),
     "late_gossip": ("dropped",),
     "full_disk": ("full",),
+    "hung_disk": ("frozen",),
+    "hung_databases": ("stopped",),
+    "blip": ("2", "5", "8"),
 }
 """The variants of each fault."""
+FAULT_KINDS = (*FAULTS, "snapshot", "restored_disk")
+"""The last two occur only together."""
 ACTIONS = {
     "deploy": (SERVICES, ("env", "image", "recompressed image", "secret")),
     "failed_deploy": (SERVERS, ("env", "secret")),
@@ -44,7 +49,7 @@ REPLICATED_ACTIONS = {
     "restore": "",
 }
 """The actions on the replicated database, with their variants. Its host is that of its primary."""
-EXPECTATIONS = ("fails_over", "keeps_routing", "spreads_again", "accepts_writes", "rejoins")
+EXPECTATIONS = ("fails_over", "keeps_routing", "spreads_again", "accepts_writes", "replaces_primary", "rejoins")
 """Steps that wait for Orca to do something by itself."""
 HOLDS_S = (2, 2, 2, 5, 5, 10, 25, 45)
 """How long faults outlast the actions. The longer ones exceed the delay before replicas are replaced."""
@@ -201,8 +206,22 @@ def _replicated_action(rng):
 
 def _member_fails(rng, hosts=(0, 0, 0, 1)):
     fault = _fault(rng, REPLICATED, hosts=hosts)
-    # Postgres rejects writes on a full disk, but goes on running.
-    return [fault] if (fault.kind, fault.host) == ("full_disk", 0) else [fault, _WRITES]
+    # Small writes succeed for a while on a full disk.
+    is_replaced = (fault.kind, fault.host) == ("full_disk", 0)
+    return [fault, Step("replaces_primary", REPLICATED), _WRITES] if is_replaced else [fault, _WRITES]
+
+
+def _member_is_restored(rng):
+    """The host forgets commits and perhaps a change of primary."""
+    host = rng.choice((0, 0, 1))
+    between = rng.choice(([], [], [Step("switch_over", REPLICATED, host=1)]))
+    return [Step("snapshot", REPLICATED, host=host), *between, Step("restored_disk", REPLICATED, host=host), _WRITES]
+
+
+def _host_is_restored(rng):
+    """The host forgets a release."""
+    deploy, host = _action(rng, ("deploy",), rng.choice(SERVERS)), rng.choice((0, 1, 2))
+    return [Step("snapshot", deploy.subject, host=host), deploy, Step("restored_disk", deploy.subject, host=host)]
 
 
 def _primary_fails_twice(rng):
@@ -234,7 +253,8 @@ def _member_loses_its_volume(rng):
 
 _WRITES = Step("accepts_writes", REPLICATED)
 _REPLICATED_PATTERNS = {
-    _member_fails: 2,
+    _member_fails: 4,
+    _member_is_restored: 2,
     _primary_fails_twice: 2,
     _successor_fails_too: 1,
     _primary_fails_after_standby: 1,
@@ -258,4 +278,5 @@ _PATTERNS = {
     _crash_after_action: 2,
     _two_faults: 2,
     _failover: 1,
+    _host_is_restored: 1,
 }

@@ -7,7 +7,7 @@ import pytest
 from tests.system.chaos.run import Run, chaos_cluster
 
 pytestmark = pytest.mark.steps
-SEED = 256
+SEED = 1116
 EPISODES = int(os.environ.get("ORCA_CHAOS_EPISODES", "6"))
 
 
