@@ -22,13 +22,15 @@ from node.core.listen_addresses import join_host_port
 from node.runtime.docker.build_directory import BuildDirectory, unpack
 from node.runtime.docker.create_request import normalised_image
 from node.runtime.docker.engine_connection import EngineAddress, deadline
+from orca.buildx_install import DEBIAN_12_COMMAND
 from orca.errors import InvalidRequestError, RuntimeFailedError
 from orca.model.core_api_view import ImageBuild
 from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
 
 INSTALL_HINT: Final = (
     "For RUN --mount, COPY --chmod, heredocs, $BUILDPLATFORM, $TARGETARCH and build secrets, install the docker CLI "
-    "and its buildx plugin (package docker-buildx-plugin or docker-buildx) on the node."
+    "and its buildx plugin (package docker-buildx-plugin or docker-buildx) on the node. "
+    f"Debian 12 has neither package; run there as root: {DEBIAN_12_COMMAND}"
 )
 BUILD_SILENCE_MAX_S: Final = 3600.0
 """A build step may compile for a long time without output."""

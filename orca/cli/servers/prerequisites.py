@@ -2,6 +2,7 @@
 
 from typing import Final, NamedTuple
 
+from orca.buildx_install import DEBIAN_12_COMMAND
 from orca.errors import InvalidRequestError
 
 _DOCKER_PACKAGES: Final = {
@@ -28,10 +29,6 @@ _DESCRIPTIONS: Final = {
     "wg": "wireguard-tools",
     "wireguard": "the WireGuard kernel module or wireguard-go",
 }
-_BUILDX_URL: Final = "https://github.com/docker/buildx/releases/download/v0.29.1/buildx-v0.29.1.linux-"
-"""This version works with Debian 12's Docker 20.10. Docker's own package would need its repository, and
-recommends a CLI that replaces Debian's."""
-_BUILDX_PATH: Final = "/usr/local/lib/docker/cli-plugins/docker-buildx"
 
 
 class Survey(NamedTuple):
@@ -91,6 +88,5 @@ def buildkit_hint(survey: Survey) -> str:
         return ""
     return (
         "Debian 12 has no buildx package, so builds use Docker's classic builder. For BuildKit, run there as root: "
-        f"curl -fL --create-dirs -o {_BUILDX_PATH} {_BUILDX_URL}$(dpkg --print-architecture) "
-        f"&& chmod +x {_BUILDX_PATH}"
+        f"{DEBIAN_12_COMMAND}"
     )

@@ -273,6 +273,7 @@ def test_without_buildx_the_classic_builder_is_used_and_says_what_to_install(pro
             failed = project.deploy(node)
             assert failed.code == 1
             assert "docker-buildx-plugin" in failed.err.partition("error:")[2]
+            assert "https://github.com/docker/buildx/releases/" in failed.err.partition("error:")[2]
     docker("rmi", "-f", image)
 
 
