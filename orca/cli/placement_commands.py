@@ -9,6 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from orca.cli.console import Console
+    from orca.client import NodeClient
     from orca.model.placement_and_drain_view import NodeCareReply, WhyReply
     from orca.model.spec import ScheduleSpec
 
@@ -205,6 +206,7 @@ async def drain_command(
     deadline_s = None if deadline is None else _seconds(deadline, "--deadline")
     timeout_s = _seconds(timeout, "--timeout")
     async with session.client() as client:
+        await _warn_of_unreplicated_data(client, name, session.console)
         request = DrainRequest(reason=reason, deadline_s=deadline_s, with_volumes=with_volumes or msgspec.UNSET)
         reply = await client.care_for(name, "drain", request)
         if not is_detached:
@@ -221,6 +223,18 @@ async def drain_command(
         rest += f", {len(reply.volumes_left) or 'no'} volumes left"
     _print_result(reply, session.console, f"{reply.name} is drained: {rest}")
     return 1 if (reply.left or reply.volumes_left) and not is_detached else 0
+
+
+async def _warn_of_unreplicated_data(client: "NodeClient", name: str, console: "Console") -> None:
+    from orca.cli.postgres_output import unreplicated_warnings
+    from orca.errors import NotFoundError
+
+    try:
+        node = (await client.node_care(name)).node
+    except NotFoundError:
+        return  # the leader decides: it may know a node that has only just joined
+    for warning in unreplicated_warnings((await client.services()).services, [node]):
+        console.warning(warning)
 
 
 def _seconds(text: str, option_name: str) -> float:

@@ -22,12 +22,17 @@ class Cluster:
         self.hosts = {name: Host(self, name) for name in "abc"}
         self.rebooted, self.notes = [], []
         self.keeps_quorum = True
+        self.services, self.warnings = [], []
+
+    def warn(self, text):
+        assert not self.rebooted, "a warning comes before the first reboot"
+        self.warnings.append(text)
 
     def sleep(self, seconds):
         self.now_s += seconds
 
     def reboot(self, *, is_forced=False):
-        console = SimpleNamespace(note=self.notes.append)
+        console = SimpleNamespace(note=self.notes.append, warning=self.warn)
         states = {name: host.state for name, host in self.hosts.items()}
         reboot = RollingReboot(console, list(self.hosts.values()), states, TIMEOUT_S, is_forced=is_forced)
         return reboot.run(is_confirmed=True)
@@ -79,9 +84,10 @@ class Host:
         facts = names | {"version": "", "architecture": "", "cpu_milli": 1, "memory_bytes": 1}
         loss = {"node": self.label, "name": self.label, "is_alive": True, "severity": "info", "summary": ""}
         loss |= {"keeps_quorum": self.cluster.keeps_quorum, "has_room": True, "down_s": 0, "impacts": []}
+        status = {"observation": OBSERVATION, "cluster": "c", "leader": "a", "nodes": []}
         return {
             "/v1/quorum": self.cluster.quorum(),
-            "/v1/status": {"observation": OBSERVATION, "cluster": "c", "leader": "a", "nodes": [], "services": []},
+            "/v1/status": status | {"services": self.cluster.services},
             "/v1/node": {"facts": facts, "is_leader": False, "allocations": 0},
             "/v1/doctor/if-lost": {"observation": OBSERVATION, "nodes": [loss]},
         }[path]
@@ -123,3 +129,20 @@ def test_loss_of_the_quorum_needs_force(cluster):
         cluster.reboot()
     assert not cluster.rebooted
     assert cluster.reboot(is_forced=True) == ["b", "c", "a"]
+
+
+def database(name, primary, *unreplicated):
+    view = {"primary": primary, "epoch": 1, "members": [], "accepts_writes": True, "can_fail_over": True}
+    names = {"id": f"shop/{name}", "project": "shop", "name": name, "runtime": "docker", "workload": "postgres"}
+    numbers = dict.fromkeys(("revision", "replicas", "ready", "restarts", "updated_at_ms"), 1)
+    rollout = {"state": "completed", "revision": 1, "started_at_ms": 0}
+    rest = {"is_stopped": False, "is_job": False, "routes": [], "rollout": rollout}
+    return names | numbers | rest | {"postgres": view | {"unreplicated": unreplicated}}
+
+
+def test_unreplicated_data_of_a_primary_on_a_rebooted_host_is_warned_of(cluster):
+    cluster.services = [database("db", "b", "slots"), database("safe", "b"), database("far", "d", "slots")]
+    cluster.reboot()
+    (warning,) = cluster.warnings
+    assert warning.startswith("shop/db: ")
+    assert warning.endswith("slots")
