@@ -38,6 +38,7 @@ class EventDraft(msgspec.Struct, frozen=True, kw_only=True):
     subject: str = ""
     actor: str = ""
     is_out_of_memory: bool = False
+    cut_off_observer: str = ""
 
 
 class Record(Protocol):
@@ -52,6 +53,7 @@ class Record(Protocol):
         /,
         *,
         subject: str = "",
+        cut_off_observer: str = "",
     ) -> None:
         """Never fails."""
 

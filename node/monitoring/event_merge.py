@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from node.core.cut_off import without_false_reports
 from node.core.event_identity import fingerprint_of
 from orca.errors import InvalidRequestError
 from orca.model.event import CLUSTER_KINDS, NodeEvent
@@ -93,7 +94,7 @@ def merge_pages(pages: Iterable[NodePage], cursor: Cursor, limit: int) -> Merged
     known = tuple(pages)
     every = sorted((event for page in known for event in page.events), key=_order)
     repetitions = Deduplicator(cursor.told)
-    events = [event for event in every if repetitions.is_new(event)]
+    events = [event for event in without_false_reports(every) if repetitions.is_new(event)]
     chosen = events[-limit:]
     cut = _order(chosen[0]) if len(events) > limit else None
     earlier = dict(cursor.places)
@@ -115,9 +116,9 @@ def merge_pages(pages: Iterable[NodePage], cursor: Cursor, limit: int) -> Merged
 
 
 def merge_events(events: Iterable[NodeEvent]) -> tuple[NodeEvent, ...]:
-    """Merge overlapping event lists in time order, without duplicates."""
+    """Merge overlapping event lists in time order, without duplicates or the false reports of a cut-off node."""
     known, repetitions = {_order(one): one for one in events}, Deduplicator()
-    return tuple(known[key] for key in sorted(known) if repetitions.is_new(known[key]))
+    return tuple(filter(repetitions.is_new, without_false_reports([known[key] for key in sorted(known)])))
 
 
 def _still_relevant(told: Iterable[ShownEvent | None], lowest: float, oldest_ms: float) -> tuple[ShownEvent, ...]:

@@ -33,9 +33,19 @@ class EventRecorder:
         service: ServiceId | None = None,
         *,
         subject: str = "",
+        cut_off_observer: str = "",
     ) -> None:
         """Record an event about a node, a member or a whole service."""
-        self.add(EventDraft(kind=kind, message=message, severity=severity, service=service, subject=subject))
+        self.add(
+            EventDraft(
+                kind=kind,
+                message=message,
+                severity=severity,
+                service=service,
+                subject=subject,
+                cut_off_observer=cut_off_observer,
+            )
+        )
 
     def add(self, draft: EventDraft) -> None:
         """Record any event. Never blocks or fails."""
@@ -55,6 +65,7 @@ class EventRecorder:
             subject=draft.subject,
             actor=draft.actor,
             is_out_of_memory=draft.is_out_of_memory,
+            cut_off_observer=draft.cut_off_observer,
             fingerprint=shared_fingerprint(draft, text.identity),
         )
         log = {Severity.INFO: _log.info, Severity.WARNING: _log.warning, Severity.ERROR: _log.error}

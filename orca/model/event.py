@@ -126,6 +126,7 @@ class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `sequence` increases by one per event on its node and survives restarts. `message` is for humans and may change
     between releases. `log_index` is the Raft entry that caused the event, `figure` the metric that crossed a threshold,
     `subject` the member, runtime, domain, webhook or scheduled service concerned, and `actor` who requested the change.
+    `cut_off_observer` names the recording node if it reported a member while it may itself have been cut off.
     `fingerprint` is equal on all nodes that record the same event.
     """
 
@@ -144,4 +145,5 @@ class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     subject: str = ""
     actor: str = ""
     is_out_of_memory: bool = False
+    cut_off_observer: str = ""
     fingerprint: int | None = None

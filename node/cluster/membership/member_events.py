@@ -1,11 +1,13 @@
 """Record membership changes and user events as node events."""
 
+from collections.abc import Callable
 from typing import Final
 
 from gossip.membership_interface import EventReceived, Member, StatusChange
 from gossip.swim_and_serf_messages import Address
 from node.cluster.membership.sidecar_failure_detector import SILENT_S
 from node.cluster.membership.tags import name_of
+from node.core.cut_off import cut_off_wording
 from node.core.event_identity import Record, Wording
 from orca.model.event import EventKind, Severity
 
@@ -22,10 +24,14 @@ _PAYLOAD_MAX: Final = 200
 
 
 class MemberEventRecorder:
-    """Several nodes record each of these events, so a new text needs a `Wording` that keeps the old one."""
+    """Several nodes record each of these events, so a new text needs a `Wording` that keeps the old one.
 
-    def __init__(self, record: Record) -> None:
+    `cut_off_observer` returns this node's name while it may be cut off, and is empty otherwise.
+    """
+
+    def __init__(self, record: Record, cut_off_observer: Callable[[], str]) -> None:
         self._record = record
+        self._cut_off_observer = cut_off_observer
 
     def changed(self, change: StatusChange, member: Member) -> None:
         """Record that a member joined, failed or left; ignore other changes."""
@@ -74,4 +80,8 @@ class MemberEventRecorder:
 
     def _about(self, member: Member, kind: EventKind, severity: Severity, message: str, identity: str) -> None:
         who = f"{name_of(member)} ({member.address})"
-        self._record(kind, Wording(who + message, who + identity), severity, subject=name_of(member))
+        if kind is EventKind.MEMBER_FAILED and (observer := self._cut_off_observer()):
+            text = cut_off_wording(who, observer)
+            self._record(kind, text, severity, subject=name_of(member), cut_off_observer=observer)
+        else:
+            self._record(kind, Wording(who + message, who + identity), severity, subject=name_of(member))

@@ -56,6 +56,7 @@ from node.cluster.membership.peer_facts import (
 from node.cluster.membership.sidecar_failure_detector import HEARTBEAT_S, HeartbeatTracker
 from node.cluster.membership.tags import CLUSTER_TAG, is_sidecar, mesh_of, node_of
 from node.cluster.membership.views import key_report, removed_view, silent_view
+from node.core.cut_off import may_be_cut_off
 from node.core.event_identity import Record
 from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
@@ -68,7 +69,7 @@ from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.member_view import GossipReply, KeyReport, MemberState, MemberView
 from orca.model.node import NodeFacts
-from orca.model.units import WallMs
+from orca.model.units import Instant, WallMs
 
 _log = structlog.get_logger("orca.gossip")
 # Not `_log`'s methods: looking one up at import would bind it to structlog's default configuration.
@@ -125,7 +126,9 @@ class Membership:
         self._clock = clock
         self._known = known
         known.on_unreadable.subscribe(_log_unreadable)
-        self._events = MemberEventRecorder(record)
+        self._events = MemberEventRecorder(record, self.cut_off_observer)
+        self.peer_returned_at: Instant | None = None
+        """When a node that had failed was last seen to return."""
         self._heartbeats = HeartbeatTracker(clock.now())
         self._is_beside = trio.Event()
         self._members: dict[NodeId, Member] = {}
@@ -221,6 +224,8 @@ class Membership:
             self._forget(before)
             del self._members[before], self._ids[member.node]
         if node is not None and is_ours and change is not Change.REAPED:
+            if change is Change.JOINED and before == node:
+                self.peer_returned_at = self._clock.now()
             self._members[node], self._ids[member.node] = member, node
             if member.status in _LIVE_STATUSES:
                 self._on_alive(node, member, is_new=before != node or change is Change.JOINED)
@@ -361,6 +366,11 @@ class Membership:
     def is_delegated(self) -> bool:
         """Whether a sidecar agent runs gossip, in which case this node cannot send gossip pings."""
         return self._backend.is_beside
+
+    def cut_off_observer(self) -> str:
+        """Return this node's name while it may be cut off from the cluster; empty otherwise."""
+        health_score = 0 if self._backend.is_beside else self.health_score  # an agent does not tell whom it hears
+        return self._identity.name if may_be_cut_off(self.members(), health_score) else ""
 
     def mesh_address(self, node: NodeId) -> MeshAddress | None:
         """Return the mesh address of `node` from gossip, else the last known one, else None."""

@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
+from node.core.cut_off import cut_off_wording
 from node.core.event_identity import EventDraft, Wording
 from orca.model.event import EventKind, Severity
 from orca.model.member_view import MemberState, MemberView
@@ -12,6 +13,8 @@ from orca.model.units import Instant
 LASTING_MS: Final = 10_000
 """Most suspicions end sooner; reporting those would announce every failure twice."""
 REFUTES_WINDOW_S: Final = 600.0
+RETURN_S: Final = 15.0
+"""For this long after its return, a peer may spread the suspicions that it formed while it was away."""
 
 
 class SuspicionFilter:
@@ -20,8 +23,9 @@ class SuspicionFilter:
     def __init__(self) -> None:
         self._reported: set[str] = set()
         self._refutes: deque[tuple[Instant, int]] = deque()
+        self._total = self._excused = 0
 
-    def new_events(self, members: Iterable[MemberView]) -> list[EventDraft]:
+    def new_events(self, members: Iterable[MemberView], cut_off_observer: str = "") -> list[EventDraft]:
         """Return events for members that have been suspect for long, and for those that recovered."""
         found = []
         before, self._reported = self._reported, set()
@@ -30,16 +34,32 @@ class SuspicionFilter:
             if one.state is MemberState.SUSPECT and (who in before or one.state_age_ms >= LASTING_MS):
                 self._reported.add(who)
                 if who not in before:
-                    kind, text = EventKind.MEMBER_SUSPECTED, f"{who} is suspected to have failed"
-                    found.append(EventDraft(kind=kind, message=text, severity=Severity.WARNING, subject=one.name))
+                    found.append(_suspected(one.name, who, cut_off_observer))
             elif one.state is MemberState.ALIVE and who in before:
                 cleared = Wording(f"{who} is no longer suspected", f"{who} is suspected no more")
                 found.append(EventDraft(kind=EventKind.MEMBER_REFUTED, message=cleared, subject=one.name))
         return found
 
-    def recent_refutes(self, total: int, now: Instant) -> int:
-        """Return how many suspicions this node refuted within `REFUTES_WINDOW_S`; `total` counts from its start."""
-        self._refutes.append((now, total))
+    def recent_refutes(self, total: int, now: Instant, peer_returned_at: Instant | None = None) -> int:
+        """Return how many suspicions this node refuted within `REFUTES_WINDOW_S`; `total` counts from its start.
+
+        Those that came with the return of a failed peer do not count.
+        """
+        if peer_returned_at is not None and now - peer_returned_at <= RETURN_S:
+            self._excused += total - self._total
+        self._total = total
+        counted = total - self._excused
+        self._refutes.append((now, counted))
         while now - self._refutes[0][0] > REFUTES_WINDOW_S:
             self._refutes.popleft()
-        return total - self._refutes[0][1]
+        return counted - self._refutes[0][1]
+
+
+def _suspected(name: str, who: str, cut_off_observer: str) -> EventDraft:
+    return EventDraft(
+        kind=EventKind.MEMBER_SUSPECTED,
+        message=cut_off_wording(who, cut_off_observer) if cut_off_observer else f"{who} is suspected to have failed",
+        severity=Severity.WARNING,
+        subject=name,
+        cut_off_observer=cut_off_observer,
+    )

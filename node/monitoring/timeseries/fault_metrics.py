@@ -46,7 +46,9 @@ class FaultMetrics:
         return {} if ends_at_ms is None else {NODE: max(0.0, (ends_at_ms - self._clock.wall()) / 1000)}
 
     def _alive(self, peers: Collection[NodeId]) -> dict[str, float]:
-        members = self._cluster.membership.members() if peers else ()
+        """A node that is cut off loses all its tunnels before it suspects all its peers."""
+        membership = self._cluster.membership
+        members = membership.members() if peers and not membership.cut_off_observer() else ()
         return {peer_subject(one.name): 1.0 for one in members if one.id in peers and one.state is MemberState.ALIVE}
 
     def _blocked(self) -> Iterator[tuple[str, float]]:

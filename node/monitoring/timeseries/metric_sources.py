@@ -117,10 +117,12 @@ class NodeMetrics:
 
     def _gossip_metrics(self) -> dict[str, float]:
         membership = self._cluster.membership
-        for draft in self._doubts.new_events(membership.members()):
+        for draft in self._doubts.new_events(membership.members(), membership.cut_off_observer()):
             self._recorder.add(draft)
         gossip = membership.describe(partial(GossipReply, observation=self._cluster.reader.observation()))
-        refutes = self._doubts.recent_refutes(gossip.counts.get("refutes", 0), self._clock.now())
+        refutes = self._doubts.recent_refutes(
+            gossip.counts.get("refutes", 0), self._clock.now(), membership.peer_returned_at
+        )
         return {"gossip_score": float(gossip.health_score), "gossip_refutes": float(refutes)}
 
     def slow(self) -> Mapping[str, float]:

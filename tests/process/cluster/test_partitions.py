@@ -37,10 +37,20 @@ def test_partitioned_leader_acknowledges_nothing_and_follows_after_healing() -> 
             assert reply.status not in CHANGED, "a leader without a quorum acknowledged a write"
         quorum = old.quorum()
         assert quorum is not None, "it still responds to reads"
+        until(lambda: len(reported_failed(old)) == 2, "it alerts about both peers", SETTLE_S)
+        until(lambda: old.name in reported_failed(new), "the majority alerts about it", SETTLE_S)
         wall.heal()
         cluster.wait_settled()
         for node in cluster.nodes:
             until(lambda node=node: node.values("kept")[:2] == ["before", "after"], "both writes are there", SETTLE_S)  # type: ignore[misc]
+            until(lambda node=node: reported_failed(node) == {old.name}, "only the absent node is blamed", SETTLE_S)  # type: ignore[misc]
+
+
+def reported_failed(node):
+    """Return the subjects of the firing and resolved `node-failed` alerts, also of merged ones."""
+    alerts = node.get("/v1/alerts?resolved=true").json()["alerts"]
+    names = [name for alert in alerts for name in (alert["id"], *alert.get("stands_for", ()))]
+    return {name.removeprefix("node-failed:") for name in names if name.startswith("node-failed:")}
 
 
 def cut(wall, victims, direction):

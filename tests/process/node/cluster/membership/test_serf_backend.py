@@ -57,7 +57,7 @@ class Beside:
             send_frame=lambda node, frame: self.sent.append((node, frame)),
         )
 
-    def _record(self, kind: EventKind, message: str, severity: Severity, subject="") -> None:
+    def _record(self, kind: EventKind, message: str, severity: Severity, **_fields) -> None:
         del severity
         self.events.append((kind, getattr(message, "message", message)))
 
@@ -157,7 +157,8 @@ async def test_node_with_a_failed_agent_is_gone_and_its_facts_return_with_it(
         assert made.membership.sightings()[B].is_alive
         view = next(one for one in made.membership.members() if one.id == B)
         assert view.heard_age_ms is not None
-        assert (EventKind.MEMBER_FAILED, "bee (10.0.0.2:7946) stopped responding") in made.events
+        only_peer_lost = "bee (10.0.0.2:7946) is out of reach of one, which may itself be cut off"
+        assert (EventKind.MEMBER_FAILED, only_peer_lost) in made.events
 
 
 async def test_node_alive_as_another_member_survives_failure_of_the_old_member(tmp_path: Path) -> None:
