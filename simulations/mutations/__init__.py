@@ -91,5 +91,6 @@ DropsWitnessesEarly            1  postgres   durability
 StaysProtectedAlone           38  postgres   durability
 SkipsRewind                    1  postgres   durability
 KeepsTheFirstSlot              1  postgres   durability
+TrustsItsDisk                  1  postgres   durability
 =========================  =====  =========  =====================
 """
