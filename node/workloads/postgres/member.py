@@ -186,7 +186,9 @@ class Member:
             return chores
         report = around.peers.get(group.primary)
         is_away = report is None or report.role is not PostgresRole.PRIMARY
-        return [*chores, Chore.PROBE_PRIMARY] if self._watch.update(seen, now, is_away=is_away) else chores
+        if self._watch.update(seen, now, is_away=is_away):
+            chores.append(Chore.PROBE_PRIMARY)
+        return [*chores, Chore.RECONNECT] if self._watch.is_stream_stalled else chores
 
     def _choose(
         self, group: PostgresGroup, seen: Observation, settings: Settings, around: Surroundings, now: float

@@ -55,7 +55,7 @@ class Observer:
         self._files: Files | None = None
         self._files_due_at = -math.inf
         self._files_asked_at: float | None = None
-        self._checkpoints = 0
+        self._checkpoints = self._receiver_pid = 0
         self._chores = Counter[Chore]()
         self._primary_probe: PrimaryProbe | None = None
         self._verified_wal: tuple[WalPosition, bool] | None = None
@@ -80,6 +80,7 @@ class Observer:
         is_running = seen.running is Action.START and not seen.is_stopping
         self._watch_files(seen, may_write=is_running)
         found = await self._inspector.inspect() if is_running else Inspection(Contact.DOWN)
+        self._receiver_pid = 0 if found.server is None else found.server.receiver_pid
         asked_at = self._files_asked_at
         return replace(
             seen,
@@ -143,6 +144,8 @@ class Observer:
         match chore:
             case Chore.PROBE_PRIMARY:
                 await self._probe_primary(decision.upstream, group.epoch, started_at)
+            case Chore.RECONNECT if self._receiver_pid > 0:
+                await self._shell.run("kill", str(self._receiver_pid))
             case Chore.VERIFY_WAL if (position := decision.required_wal) is not None:
                 lsn = f"{position.lsn >> 32:X}/{position.lsn & 0xFFFFFFFF:X}"
                 result = await self._shell.run("wal_reaches", str(position.timeline), lsn)
@@ -158,8 +161,7 @@ class Observer:
             case Chore.RELEASE_SPACE:
                 await self._shell.run("release")
             case Chore.OWN_DIRECTORY:
-                if owner := (await self._shell.run("foreign_directory")).output:
-                    await self._own_directory(owner)
+                await self._own_directory((await self._shell.run("foreign_directory")).output)
         if chore in {Chore.REPAIR_ROLE, Chore.DROP_SLOTS, Chore.COPY_CONFIGURATION}:
             _log.info("maintained a database", volume=group.volumes[0], chore=chore.value, error=error)
         if chore in {Chore.COPY_CONFIGURATION, Chore.RESERVE_SPACE, Chore.RELEASE_SPACE}:

@@ -11,9 +11,10 @@ from node.workloads.postgres.protocol import Contact, Observation, PrimaryProbe
 from orca.model.postgres import PrimaryState, WalPosition
 
 QUIET_S: Final = 3.0
+STALLED_S: Final = 1.5
 STUCK_S: Final = 18.0
 OVERDUE_S: Final = 6.0
-PROBE_S_MIN: Final = 0.3
+PROBE_S_MIN: Final = 0.25
 PROBE_S_MAX: Final = 2.0
 
 
@@ -24,7 +25,9 @@ class PrimaryWatch:
         self.state = PrimaryState.UNKNOWN
         self.accepts_commits = False
         """The latest probe succeeded."""
-        self._created_at = self._alive_at = self._observed_at = now
+        self.is_stream_stalled = False
+        """A probe has just committed, but no WAL arrives. After an outage, TCP takes seconds to resend."""
+        self._created_at = self._alive_at = self._observed_at = self._received_at = now
         self._position: WalPosition | None = None
         self._probe: PrimaryProbe | None = None
         self._probed_at = -math.inf
@@ -37,9 +40,14 @@ class PrimaryWatch:
         if seen.position is not None:
             if is_streaming and seen.position != self._position:
                 self._note_life(self._observed_at)
+                self._received_at = now
             self._position, self._observed_at = seen.position, now
+        self.is_stream_stalled = False
         if (probe := seen.primary_probe) is not None and probe != self._probe and probe.started_at >= self._created_at:
             self._note_probe(probe, is_streaming=is_streaming)
+            is_silent = seen.contact is Contact.RESPONDS and now - self._received_at >= STALLED_S
+            if self.accepts_commits and is_streaming and is_silent:
+                self.is_stream_stalled, self._received_at = True, now + STUCK_S  # a slow disk must not repeat this
         if self._waiting_since is not None and now - self._waiting_since >= STUCK_S:
             self.state = PrimaryState.STUCK
         is_quiet = self._observed_at - self._alive_at >= QUIET_S

@@ -32,6 +32,7 @@ class Chore(enum.Enum):
     """Work that the daemon does in the background, beside the supervisor."""
 
     PROBE_PRIMARY = "probe-primary"
+    RECONNECT = "reconnect"
     VERIFY_WAL = "verify-wal"
     REPAIR_ROLE = "repair-role"
     DROP_SLOTS = "drop-slots"
@@ -87,6 +88,7 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
     has_upstream: bool = False
     names: str = ""
     senders: tuple[Sender, ...] = ()
+    receiver_pid: int = 0
     slots: int = 0
     is_role_broken: bool = False
     """Only another superuser could log in."""

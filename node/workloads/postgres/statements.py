@@ -37,6 +37,7 @@ _STATE: Final = r"""select jsonb_build_object(
   'names', current_setting('synchronous_standby_names'),
   'senders', array(select jsonb_build_array(application_name, state = 'streaming', sync_priority > 0, flush_lsn - '0/0')
     from pg_stat_replication where starts_with(application_name, 'orca_') and flush_lsn is not null),
+  'receiver_pid', coalesce((select pid from pg_stat_wal_receiver), 0),
   'slots', (select count(*) from pg_replication_slots where not temporary),
   'databases', array(select datname from pg_database where datallowconn and not datistemplate order by oid limit 3),
   'superusers', array(select rolname from pg_authid

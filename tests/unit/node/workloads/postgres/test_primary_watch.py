@@ -38,3 +38,12 @@ def test_standby_that_gets_wal_does_not_probe():
 )
 def test_standby_without_wal_goes_by_its_own_commits(seconds, response, is_streaming, expected):
     assert watch(seconds, bytes_per_s=0, response=response, is_streaming=is_streaming)[0] is expected
+
+
+@pytest.mark.parametrize(("lsn_afterwards", "is_stalled"), [(100, True), (200, False)])
+def test_standby_reconnects_if_its_own_commit_does_not_arrive(lsn_afterwards, is_stalled):
+    watcher, server = PrimaryWatch(0), Server(in_recovery=True, is_streaming=True)
+    for now, lsn, probe in ((0, 100, None), (3, 100, None), (4, lsn_afterwards, PrimaryProbe(3, Contact.RESPONDS))):
+        seen = Observation(contact=Contact.RESPONDS, server=server, position=WalPosition(1, lsn), primary_probe=probe)
+        watcher.update(seen, now, is_away=False)
+    assert watcher.is_stream_stalled is is_stalled
