@@ -38,7 +38,7 @@ class Patroni:
         peers = ",".join(f"{peer.name}=http://{peer.address}:2380" for peer in self._hosts)
         peer_url, client_url = f"http://{host.address}:2380", f"http://{host.address}:2379"
         etcd = (
-            "etcd", "--name", host.name, "--data-dir", "/var/tmp/etcd", "--initial-cluster", peers,
+            "etcd", "--enable-v2", "--name", host.name, "--data-dir", "/var/tmp/etcd", "--initial-cluster", peers,
             "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
             "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
         )  # fmt: skip
@@ -97,7 +97,8 @@ class Patroni:
             "scope": "bench",
             "name": host.name,
             "restapi": {"listen": f"{host.address}:8008", "connect_address": f"{host.address}:8008"},
-            "etcd3": {"hosts": [f"{peer.address}:2379" for peer in self._hosts]},
+            # With the v3 API, Patroni 3.0 can fail for good to record its synchronous standby.
+            "etcd": {"hosts": [f"{peer.address}:2379" for peer in self._hosts]},
             "bootstrap": {"dcs": DYNAMIC_SETTINGS},
             "watchdog": {"mode": "off"},
             "postgresql": {
