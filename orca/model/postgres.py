@@ -79,6 +79,8 @@ class PostgresReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     is_refused: bool = False
     """The problem is one that only another revision solves."""
     fault: MemberFault = MemberFault.NONE
+    has_reserve: bool = False
+    """From a member whose disk is full: it holds enough space to follow a new primary."""
     primary: PrimaryState = PrimaryState.UNKNOWN
     position: WalPosition | None = None
     """From a standby that gets no WAL: a primary that starts with less has been rolled back."""

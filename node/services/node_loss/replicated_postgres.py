@@ -42,11 +42,15 @@ def write_outage(scenario: Scenario, spec: ServiceSpec, group: PostgresGroup) ->
         return WriteOutage(math.inf, "no standby is promoted without a quorum")
     if not can_fail_over(group, reports):
         return WriteOutage(math.inf, describe_problem(scenario.state, spec.id, reports), REPAIR_FIX)
-    if len(standbys := set(group.witnesses.values())) < 2:
+    standbys = set(group.witnesses.values())
+    full = {node for node, report in reports.items() if report.has_reserve} - standbys
+    if len(standbys | full) < 2:
         return _without_standby(scenario, spec, group)
     reason = f"the standby on {_either(scenario, standbys)} takes over"
     if lost := unreplicated(group, reports_of(group, placed, statuses.get, scenario.facts.observed.nodes)):
         reason += f", without the {' and '.join(lost)}"
+    if len(standbys) < 2:
+        reason += f"; writes stop again when the full disk of {_either(scenario, full)} has used up its reserve"
     return WriteOutage(_failover_s(scenario, spec), reason)
 
 

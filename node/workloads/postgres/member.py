@@ -385,6 +385,7 @@ class Member:
             is_confirmed=self._confirmed == seen.version != 0,
             problem=problem or health.verdict.reason,
             fault=fault,
+            has_reserve=fault is MemberFault.DISK_FULL and seen.files is not None and seen.files.has_reserve,
             primary=self._watch.state,
             position=position if is_cut_off else None,
             configuration=seen.files.configuration if seen.files is not None and seen.copy else "",

@@ -13,7 +13,7 @@ from node.services.node_loss.report import predict_losses
 from node.services.node_loss.scenario import ClusterFacts
 from orca.model.allocation import Phase
 from orca.model.event import Severity
-from orca.model.postgres import PostgresReport, PostgresRole, PostgresSpec, Priority
+from orca.model.postgres import MemberFault, PostgresReport, PostgresRole, PostgresSpec, Priority
 from orca.model.spec import (
     DependencySpec,
     DisconnectSpec,
@@ -194,6 +194,19 @@ def test_replicated_database_loses_no_data_with_any_member(settings, down_s):
     assert [one.down_s for one in losses] == down_s
     assert all(one.has_room and one.severity is not Severity.ERROR for one in losses)
     assert not any(volumes_on(cluster.state, node) for node in members)
+
+
+@pytest.mark.parametrize("has_reserve", [True, False])
+def test_full_standby_follows_a_new_primary_only_with_its_reserve(has_reserve):
+    cluster, (primary, healthy, full) = replicated()
+    group = cluster.state.postgres[DATABASE.id]
+    cluster.state.postgres[DATABASE.id] = replace(group, synchronous={healthy: healthy}, witnesses={healthy: healthy})
+    (replica,) = (allocation for allocation in cluster.live("db") if allocation.node == full)
+    report = PostgresReport(
+        group=group.id, role=PostgresRole.STANDBY, copy=full, fault=MemberFault.DISK_FULL, has_reserve=has_reserve
+    )
+    cluster.report(replica.id, Phase.RUNNING, is_ready=True, postgres=report)
+    assert about(predict(cluster, primary))["db"].stays_down is not has_reserve
 
 
 def test_primary_whose_standbys_may_lack_commits_stays_down_and_loses_data():
