@@ -29,7 +29,7 @@ class MemberEventRecorder:
     `cut_off_observer` returns this node's name while it may be cut off, and is empty otherwise.
     """
 
-    def __init__(self, record: Record, cut_off_observer: Callable[[], str]) -> None:
+    def __init__(self, record: Record, cut_off_observer: Callable[[], str] = lambda: "") -> None:
         self._record = record
         self._cut_off_observer = cut_off_observer
 

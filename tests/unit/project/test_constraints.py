@@ -99,9 +99,8 @@ def test_every_package_that_is_imported_is_declared() -> None:
         for text in [*DEV, *PROJECT["project"]["optional-dependencies"]["bench"]]
     }
     for module in tidy.read_modules(ROOT):
-        if module.path.startswith(
-            ("orca/examples/", "tests/support/apps/docs/", "tests/system/chaos/client_program.py")
-        ):
+        clients = ("tests/system/chaos/client_program.py", "simulations/bench/system/postgres/writer_program.py")
+        if module.path.startswith(("orca/examples/", "tests/support/apps/docs/", *clients)):
             continue  # these run in containers, with their own packages
         is_measuring = module.is_test or module.path.startswith(("simulations/subjects/", "simulations/bench/"))
         allowed = run | dev if is_measuring else run
