@@ -12,7 +12,6 @@ from consensus.raft.events import Restarted
 from consensus.raft.messages import Heartbeat, PreVote, PreVoteReply, RequestVote, VoteReply
 from tests.unit.consensus.driver_group import group, until
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 LONG_S = 60
 
 
@@ -30,7 +29,7 @@ def leaders(*peers):
 
 @pytest.mark.parametrize("entries_kept", [2000, 2])
 @pytest.mark.parametrize("is_leader", [False, True])
-async def test_restored_voter_catches_up_before_it_starts_workloads(is_leader, entries_kept):
+async def test_restored_voter_catches_up_before_it_starts_workloads(autojump_clock, is_leader, entries_kept):
     async with group(log_entries_kept=entries_kept) as (made, peers):
         leader, follower, _ = await roles(made, peers)
         victim = leader if is_leader else follower
@@ -51,7 +50,7 @@ async def test_restored_voter_catches_up_before_it_starts_workloads(is_leader, e
         assert not (await victim.admit("d")).error
 
 
-async def test_restored_voter_does_not_elect_a_node_that_lacks_what_it_acknowledged():
+async def test_restored_voter_does_not_elect_a_node_that_lacks_what_it_acknowledged(autojump_clock):
     async with group() as (made, peers):
         leader, victim, lagging = await roles(made, peers)
         disk = victim.store.load()
@@ -66,7 +65,7 @@ async def test_restored_voter_does_not_elect_a_node_that_lacks_what_it_acknowled
         await until(lambda: all("acknowledged" in peer.names for peer in peers), "all have the write")
 
 
-async def test_restored_voter_waits_for_the_only_voter_that_may_have_its_entries():
+async def test_restored_voter_waits_for_the_only_voter_that_may_have_its_entries(autojump_clock):
     async with group() as (made, peers):
         leader, victim, witness = await roles(made, peers)
         disk = victim.store.load()
@@ -82,7 +81,7 @@ async def test_restored_voter_waits_for_the_only_voter_that_may_have_its_entries
         await until(lambda: "later" in victim.names, "it catches up")
 
 
-async def test_two_restored_voters_follow_the_third():
+async def test_two_restored_voters_follow_the_third(autojump_clock):
     async with group() as (made, peers):
         leader, second, third = await roles(made, peers)
         disks = leader.store.load(), second.store.load()
@@ -94,7 +93,7 @@ async def test_two_restored_voters_follow_the_third():
         await until(lambda: all("later" in peer.names for peer in peers), "all have the write")
 
 
-async def test_majority_restarts_while_a_voter_is_dead():
+async def test_majority_restarts_while_a_voter_is_dead(autojump_clock):
     async with group() as (made, peers):
         _, second, third = await roles(made, peers)
         for peer in peers:
@@ -105,7 +104,7 @@ async def test_majority_restarts_while_a_voter_is_dead():
         assert not (await second.admit("later")).error
 
 
-async def test_node_without_peers_starts_from_its_disk_but_asks_before_it_votes():
+async def test_node_without_peers_starts_from_its_disk_but_asks_before_it_votes(autojump_clock):
     async with group() as (made, peers):
         _, victim, _ = await roles(made, peers)
         made.isolate(victim)
@@ -116,7 +115,7 @@ async def test_node_without_peers_starts_from_its_disk_but_asks_before_it_votes(
         assert victim.driver.raft.is_recovering
 
 
-async def test_founder_restored_to_before_the_group_grew_discards_what_it_decided_alone():
+async def test_founder_restored_to_before_the_group_grew_discards_what_it_decided_alone(autojump_clock):
     async with group(1) as (made, (founder,)):
         await trio.sleep(1)
         disk = founder.store.load()
@@ -147,7 +146,7 @@ def sent(machine, sender, message):
     return [effect.message for effect in effects if isinstance(effect, SendMessage)]
 
 
-async def test_restarted_voter_abstains_in_the_terms_that_its_peers_have_reached():
+async def test_restarted_voter_abstains_in_the_terms_that_its_peers_have_reached(autojump_clock):
     """The replies are those of a release that does not know the query."""
     machine = machine_of_three()
     machine.step(Restarted(), 0.0)
@@ -159,7 +158,7 @@ async def test_restarted_voter_abstains_in_the_terms_that_its_peers_have_reached
     assert sent(machine, "b", replace(request, term=6)) == [VoteReply(term=6, epoch=0, is_granted=True)]
 
 
-async def test_node_that_resumes_from_a_memory_snapshot_notices_it_at_the_next_heartbeat():
+async def test_node_that_resumes_from_a_memory_snapshot_notices_it_at_the_next_heartbeat(autojump_clock):
     machine = machine_of_three()
     machine.step(Tick(), 0.0)
     messages = sent(machine, "b", Heartbeat(term=2, epoch=0, commit_index=9, round=1))
