@@ -22,7 +22,6 @@ ENGINE_TIMEOUTS = (
     "event_watch.PING_TIMEOUT_S",
     "runtime.CONNECT_TIMEOUT_S",
     "runtime.INSPECT_TIMEOUT_S",
-    "runtime.PING_TIMEOUT_S",
 )
 
 
