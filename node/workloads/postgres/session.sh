@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Runs the daemon's commands side by side in a member's container (see shell.py). Comment lines are removed.
-# The daemon sends it anew with each session, so it must also work beside the supervisor of an earlier release.
+# The daemon sends it with each session, so it must also work beside the supervisor of an earlier release.
 
 run=/dev/shm/orca
 role=orca_$ORCA_POSTGRES_GROUP
