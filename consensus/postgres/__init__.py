@@ -1,7 +1,7 @@
 """Decide which server of a replicated Postgres database is the primary. No I/O.
 
 Postgres replicates; the scheduler only changes the group's record, and each node makes its server follow that
-(`node.workloads.postgres`). Safety depends on no clock:
+(`node.app_data.postgres`). Safety depends on no clock:
 
 1. The primary acknowledges a commit only when one of the `synchronous` copies has flushed it.
 2. A copy becomes a *witness* in the same Raft entry that makes it synchronous. It stays one until the primary confirms

@@ -24,7 +24,8 @@ from node.api.local_access.policy import LoopbackTrust, loopback_trust
 from node.api.local_access.processes import marked_as_node
 from node.api.routing import routes_of
 from node.api.server import Api, ApiAddresses, ApiListen
-from node.cluster.backup_setup import Backups
+from node.app_data.backup_setup import Backups
+from node.app_data.repository_setup import repository_feature
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
 from node.core.clock_and_ids import SystemClock, SystemIds
@@ -46,11 +47,11 @@ from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
 from node.store.raft_log_store import FileLogStore
-from node.workloads.backups.setup import repository_feature
 from node.workloads.decommission import Decommission
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.setup import Workloads
+from node.workloads.trials.trial import Trials
 from orca.client.node_discovery import SOCKET_NAME
 from orca.config import NodeConfig
 from orca.model.core_api_view import NodeView
@@ -67,8 +68,7 @@ class Agent:
         self._stop = stop
         context = self._context = self._build_context(config, directory, log.environment, started.identity)
         clock = context.clock
-        self._started_at_ms = clock.wall()
-        self._api_url = ""
+        self._started_at_ms, self._api_url = clock.wall(), ""
         cluster = ClusterServices(context, log, started, own_facts(context.identity, config), stop.set)
         self._cluster: ClusterServices = cluster
         egress = self._egress = Egress(config, lambda: cluster.replica.state)
@@ -76,7 +76,8 @@ class Agent:
         runtimes = Runtimes(context, proxy, lambda: cluster.replica.state)
         local = LocalAllocations(context.identity.node, clock, cluster.replica, context.observed, runtimes.by_kind)
         backups = Backups(context, cluster, runtimes.volumes, runtimes.binds, local.exec, runtimes.snapshots)
-        repository, backup_checks = repository_feature(context, cluster, runtimes, backups)
+        trials = Trials(context, cluster, runtimes.bind_sources)
+        repository, backup_checks = repository_feature(context, cluster, runtimes.docker, backups, trials)
         network = self._network = self._build_network(runtimes)
         ingress = self._ingress = Ingress(context, cluster, proxy, network)
         workloads = self._workloads = Workloads(

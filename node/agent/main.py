@@ -89,7 +89,7 @@ async def join_node(config: NodeConfig, join: JoinOptions) -> None:
 
 async def restore_node(config: NodeConfig, restore: RestoreOptions) -> None:
     """Initialize the data directory of `config` from a backup, without starting the node."""
-    from node.cluster.backup.restore import restore_cluster
+    from node.app_data.backups.restore import restore_cluster
 
     configure_logging(config.log_format)
     with (
@@ -172,7 +172,7 @@ async def serve_node(
 
             await join_cluster(config, join, environment, clock, ids, name)
         if restore is not None:
-            from node.cluster.backup.restore import restore_cluster
+            from node.app_data.backups.restore import restore_cluster
 
             await restore_cluster(config, restore, directory, environment, clock, ids, name)
         check_not_half_restored(environment)

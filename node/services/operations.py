@@ -36,8 +36,12 @@ from consensus.state.releases import RELEASES_SCHEMA, restored_revisions
 from consensus.state.schema import schema_of_spec
 from consensus.state.secret_pins import PINS_SCHEMA
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
+from node.app_data.volumes.api_operations import StorageService
+from node.app_data.volumes.bind_planner import StoragePlan
+from node.app_data.volumes.rename_warnings import rename_warnings
 from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.replication.blob_sharing import BlobSharing
+from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.cluster.secrets import SecretControl
 from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.core import request_to_command
@@ -64,10 +68,6 @@ from node.services.settings_files import choose_mounts
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
-from node.workloads.images.wait_for_schema import wait_for_schema
-from node.workloads.storage.api_operations import StorageService
-from node.workloads.storage.bind_planner import StoragePlan
-from node.workloads.storage.rename_warnings import rename_warnings
 from orca.errors import (
     ConflictError,
     ForbiddenError,

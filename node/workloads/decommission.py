@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.transfer_records import VolumeRef
+from node.app_data.volumes.transfer.local_volumes import LocalVolume, LocalVolumes, on_disk
+from node.app_data.volumes.transfer.messages import Storage
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.runtime.interface import InstanceState, Runtime
 from node.workloads.runtime_factory import Runtimes
-from node.workloads.storage.transfer.local_volumes import LocalVolume, LocalVolumes, on_disk
-from node.workloads.storage.transfer.messages import Storage
 from orca.errors import ConflictError, OrcaError, RuntimeUnavailableError
 from orca.model.ids import NodeId
 from orca.model.spec import RuntimeKind

@@ -3,11 +3,12 @@
 import operator
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Final, assert_never
+from typing import assert_never
 
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from node.core.permit import NO_PERMIT, Permit
 from node.workloads.health.machine import (
     BecameReady,
     BecameUnready,
@@ -16,18 +17,10 @@ from node.workloads.health.machine import (
     StartupFailed,
     StillStarting,
 )
-from node.workloads.reconciler.events_and_effects import (
-    Assignment,
-    AssignmentsChanged,
-    HealthChanged,
-    HealthVerdict,
-    Permit,
-)
+from node.workloads.reconciler.events_and_effects import Assignment, AssignmentsChanged, HealthChanged, HealthVerdict
 from orca.model.allocation import Allocation, AllocationStatus, Phase
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RestartSpec, ServiceSpec
-
-NO_PERMIT: Final = Permit()
 
 
 class AssignmentTracker:

@@ -9,11 +9,15 @@ import msgspec
 from consensus.scheduler.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
+from node.app_data.postgres.driver import MemberDriver
+from node.app_data.postgres.member import Decision
+from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.cluster.setup import ClusterServices
 from node.core.alert_rules.services import OOM_KILL
 from node.core.callback_hooks import Hook
 from node.core.credential_masking import ciphertexts_in
 from node.core.event_identity import EventDraft
+from node.core.permit import Permit
 from node.feature import NodeContext
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ProcessKilled, Runtime, RuntimeEvent, RuntimeStateChanged, Workload
@@ -28,15 +32,12 @@ from node.workloads.health.probation import Probation
 from node.workloads.health.probe_runner import HealthDriver, exec_through
 from node.workloads.health.probe_selection import ProbeSet, probes_of, with_port_gate
 from node.workloads.log_archive.recorder import LogRecorder
-from node.workloads.postgres.driver import MemberDriver
-from node.workloads.postgres.member import Decision
-from node.workloads.postgres.readiness import ReadinessGate
+from node.workloads.member_readiness import ReadinessGate
 from node.workloads.reconciler.driver import ReconcilerDriver
 from node.workloads.reconciler.events_and_effects import (
     Assignment,
     HealthChanged,
     HealthVerdict,
-    Permit,
     RecordEvent,
     RuntimeReported,
     StartProbes,
@@ -48,7 +49,6 @@ from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler_adapter import AssignmentTracker, affects_routes, is_final, verdict_of
 from node.workloads.singletons.setup import make_singletons
 from node.workloads.start_preparation import WorkloadBuilder
-from node.workloads.storage.transfer.ownership_check import OwnershipCheck
 from orca.model.allocation import Allocation, AllocationStatus, Endpoint, Phase
 from orca.model.event import EventKind, Severity
 from orca.model.healthcheck import Healthcheck

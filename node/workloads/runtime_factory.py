@@ -5,15 +5,15 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from consensus.state.cluster import ClusterState
-from node.cluster.backup.snapshots.driver import Containers, Snapshots
-from node.cluster.backup.volumes import VolumeData
+from node.app_data.backups.snapshots.driver import Containers, Snapshots
+from node.app_data.backups.volumes import VolumeData
+from node.app_data.volumes.transfer.writer_pause import WriterPause
 from node.feature import NodeContext
 from node.proxy.server import ProxyServer
 from node.runtime.bind_sources import BindSources, writable_paths
 from node.runtime.interface import Runtime
 from node.runtime.wasm.driver import WasmRuntime
 from node.runtime.wasm.volume_backup import WasmVolumeData
-from node.workloads.storage.transfer.writer_pause import WriterPause
 from orca.errors import OrcaError, RuntimeUnavailableError
 from orca.model.ids import ProjectName
 from orca.model.spec import RuntimeKind

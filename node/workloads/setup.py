@@ -6,7 +6,15 @@ from functools import partial
 import trio
 
 from node.api.routing import routes_of
-from node.cluster.backup.restore_locks import RestoreLocks
+from node.app_data.backups.restore_locks import RestoreLocks
+from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
+from node.app_data.volume_setup import volume_feature
+from node.app_data.volumes.api_operations import StorageService
+from node.app_data.volumes.bind_path_inspection import PathSurvey
+from node.app_data.volumes.compose_adoption import ComposeAdoption
+from node.app_data.volumes.mounts import Mounts
+from node.app_data.volumes.previous_writers import PreviousWriters
+from node.app_data.volumes.volume_monitor import VolumeMonitor
 from node.cluster.replication.legacy_image_sharing import share_images
 from node.cluster.setup import ClusterServices
 from node.core.egress import Egress
@@ -16,7 +24,6 @@ from node.mesh.stream_purpose import Purpose
 from node.runtime.gpu.driver import GpuWatch, find_nvml
 from node.runtime.workload_files import WorkloadFiles, memory_places
 from node.workloads.cluster_logs_exec import ClusterReplicas
-from node.workloads.endpoints.compose_projects import ComposeProjectEndpoints
 from node.workloads.endpoints.exec import ExecEndpoints
 from node.workloads.endpoints.files import FileEndpoints
 from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
@@ -30,13 +37,6 @@ from node.workloads.log_archive.store import LogStore
 from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.start_preparation import WorkloadBuilder
-from node.workloads.storage.api_operations import StorageService
-from node.workloads.storage.bind_path_inspection import PathSurvey
-from node.workloads.storage.compose_adoption import ComposeAdoption
-from node.workloads.storage.mounts import Mounts
-from node.workloads.storage.previous_writers import PreviousWriters
-from node.workloads.storage.volume_monitor import VolumeMonitor
-from node.workloads.volume_setup import volume_feature
 
 
 def _workload_builder(
@@ -142,7 +142,14 @@ class Workloads:
 
     def features(self) -> tuple[Feature, Feature]:
         """Return the routes, mesh handlers, tasks and counters: those of replicas, and those of volumes."""
-        volumes = volume_feature(self._context, self._cluster, self._runtimes, self._runner.ownership, self._restores)
+        volumes = volume_feature(
+            self._context,
+            self._cluster,
+            self._runtimes.docker,
+            self._runtimes.volumes,
+            self._runner.ownership,
+            self._restores,
+        )
         return self._replica_feature(), volumes
 
     def _replica_feature(self) -> Feature:

@@ -6,17 +6,17 @@ from dataclasses import dataclass
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.cluster.backup.restore_locks import RestoreLocks
+from node.app_data.backups.restore_locks import RestoreLocks
+from node.app_data.postgres.container import supervised
+from node.app_data.volumes.mounts import Mounts
+from node.app_data.volumes.previous_writers import PreviousWriters
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretValues
 from node.runtime.docker.image_inventory import ImageInventory
 from node.runtime.interface import Workload
 from node.runtime.workload_files import WorkloadFiles
 from node.store.node_identity import Identity
-from node.workloads.postgres.container import supervised
 from node.workloads.reconciler.events_and_effects import Assignment
-from node.workloads.storage.mounts import Mounts
-from node.workloads.storage.previous_writers import PreviousWriters
 from orca.model.ids import AllocationId
 from orca.model.image_pin import image_of, pin_of
 from orca.model.spec import ServiceSpec, blobs_of

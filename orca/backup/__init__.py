@@ -15,7 +15,7 @@ backup, so protect that location like a node's data directory.
 **The recovery key** is an age identity, `AGE-SECRET-KEY-1…`. It is generated on the client, shown once and kept by the
 operator. The cluster stores only the public key, which cannot decrypt.
 
-`node.cluster.backup` creates and restores the backups.
+`node.app_data.backups` creates and restores the backups.
 """
 
 from orca.backup.archive import Backup, read_backup, write_backup

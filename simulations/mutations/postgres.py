@@ -10,9 +10,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers import plans
 from consensus.state.handlers.postgres import dissolve_group
 from consensus.state.postgres_records import PostgresGroup
-from node.workloads.postgres import member
-from node.workloads.postgres.protocol import Observation
-from node.workloads.postgres.startup_check import StartupCheck
+from node.app_data.postgres import member
+from node.app_data.postgres.protocol import Observation
+from node.app_data.postgres.startup_check import StartupCheck
 from orca.model.ids import NodeId, ServiceId
 from orca.model.postgres import WalPosition
 from orca.model.units import WallMs

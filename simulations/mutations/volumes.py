@@ -9,7 +9,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers import volume_moves as move_handlers
 from consensus.state.handlers.volume_cleanup import add_leftovers
 from consensus.state.transfer_records import Cleanup, MoveRecord, StandbyRecord, VolumeRef
-from node.workloads.storage.transfer.ownership_fence import OwnershipFence
+from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.ids import NodeId, StateRevision
 from orca.model.units import WallMs
 from simulations.fault_selection import only_faults

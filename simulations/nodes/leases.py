@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus.state.cluster import ClusterState, Outcome
+from node.core.permit import Permit
 from node.mesh.stream_purpose import Purpose
-from node.workloads.reconciler.events_and_effects import Permit
 from node.workloads.singletons.lease_claims_and_commands import claims_of, command_of, response_of
 from node.workloads.singletons.lease_machine import (
     KILL_MARGIN_S,

@@ -16,12 +16,12 @@ from gossip.swim_and_serf_messages import Address
 from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.membership.peer_facts import NODE_KEY, PeerFacts, fact_of, status_key
 from node.core.observed_state import ObservedTable
+from node.core.permit import Permit
 from node.mesh.stream_purpose import Purpose
 from node.runtime.interface import RuntimeEvent, RuntimeStateChanged
 from node.workloads.health.machine import HealthTransition
 from node.workloads.reconciler.events_and_effects import (
     Assignment,
-    Permit,
     RecordEvent,
     RuntimeReported,
     StartProbes,

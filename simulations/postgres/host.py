@@ -6,8 +6,8 @@ from typing import Final
 
 from consensus.postgres.failover import Reports
 from consensus.state.cluster import ClusterState
-from node.workloads.postgres.member import Member, Surroundings
-from node.workloads.postgres.protocol import Action
+from node.app_data.postgres.member import Member, Surroundings
+from node.app_data.postgres.protocol import Action
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.units import WallMs

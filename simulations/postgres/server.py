@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.workloads.postgres.member import Decision
-from node.workloads.postgres.protocol import (
+from node.app_data.postgres.member import Decision
+from node.app_data.postgres.protocol import (
     Action,
     Chore,
     Contact,

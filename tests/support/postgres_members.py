@@ -18,10 +18,10 @@ import trio
 from consensus.postgres import failover
 from consensus.postgres.health import accepts_writes
 from consensus.state.postgres_records import PostgresGroup
+from node.app_data.postgres.container import SUPERVISOR_FILES, script
+from node.app_data.postgres.member import Surroundings
+from node.app_data.postgres.member_loop import MemberLoop
 from node.runtime.interface import LogStream
-from node.workloads.postgres.container import SUPERVISOR_FILES, script
-from node.workloads.postgres.member import Surroundings
-from node.workloads.postgres.member_loop import MemberLoop
 from tests.support.scratch import scratch_directory
 from tests.support.waiting import PATIENCE_S
 

@@ -9,7 +9,7 @@ LONGEST_FIRST = (
     "tests/unit/simulations/test_services_chaos.py",
     "tests/unit/simulations/test_volumes_chaos.py",
     "tests/process/daemon/test_backup_repository.py",
-    "tests/process/node/workloads/postgres/test_members.py",
+    "tests/process/node/app_data/postgres/test_members.py",
     "tests/process/daemon/test_image_pinning.py",
     "tests/process/cluster/test_quorum.py",
     "tests/process/daemon/test_builds.py",

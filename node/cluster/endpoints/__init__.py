@@ -1,1 +1,1 @@
-"""API endpoints for nodes, gossip, the Raft group, PKI, API tokens, secrets and backups."""
+"""API endpoints for nodes, gossip, the Raft group, PKI, API tokens and secrets."""

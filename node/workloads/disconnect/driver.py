@@ -6,8 +6,8 @@ from typing import Final, Protocol
 import trio
 
 from consensus.state.cluster import ClusterState
+from node.core.permit import Permit
 from node.workloads.disconnect.policy import DisconnectPolicy
-from node.workloads.reconciler.events_and_effects import Permit
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId
 

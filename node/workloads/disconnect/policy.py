@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from node.workloads.reconciler.events_and_effects import Permit
+from node.core.permit import Permit
 from orca.model.ids import AllocationId
 from orca.model.units import format_duration
 

@@ -9,13 +9,13 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
+from node.cluster.replication.wait_for_schema import POLL_S, wait_for_schema
 from node.core.request_to_command import template_hash
 from node.workloads.images import pin_policy
 from node.workloads.images.locate_in_cluster import ImageSearch
 from node.workloads.images.peer_rpc import FindImage, ImagePeers, InspectReplica
 from node.workloads.images.pin_policy import Candidate, Evidence, Previous, Verdict
 from node.workloads.images.tag_resolution import ImageLookup, ImageQuery, query_of
-from node.workloads.images.wait_for_schema import POLL_S, wait_for_schema
 from orca.errors import ForbiddenError, ImageNotFoundError, OrcaError
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import DeployRequest

@@ -8,11 +8,11 @@ import structlog
 
 from consensus.driver import ReplicaDriver
 from consensus.state.approvals import is_unlimited
+from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.cluster.secrets import Secrets
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.egress_connector import Guard
 from node.workloads.images.registry_manifest_client import check_login
-from node.workloads.images.wait_for_schema import wait_for_schema
 from orca.errors import ForbiddenError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.ids import ProjectName, RequestId
 from orca.model.registry_credentials import RegistryCredentials, login_secret, split_login_secret

@@ -7,9 +7,10 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
+from node.core.retained_revisions import retained_specs
 from node.core.wakeup import Wakeup
 from node.workloads.images.peer_rpc import FindImage, ImagePeers
-from node.workloads.images.retention import holders, retained_specs
+from node.workloads.images.retention import holders
 from orca.errors import OrcaError
 from orca.model.ids import NodeId, display_name
 from orca.model.image_pin import image_of, pin_of

@@ -1,10 +1,11 @@
 """Decide which images must stay, and on which nodes. No I/O."""
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from consensus.state.cluster import ClusterState
+from node.core.retained_revisions import retained_specs
 from node.runtime.image_identity import LocalImage
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ProjectName
@@ -12,17 +13,10 @@ from orca.model.image_pin import ImagePin, image_of, pin_of
 from orca.model.image_reference import parse_reference
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.spec import RuntimeKind
 
 HOLDERS: Final = 2
 """Nodes that keep a project's local images, besides those that built or ran them."""
-
-
-def retained_specs(state: ClusterState) -> Iterator[ServiceSpec]:
-    """Yield the container spec of every retained revision, each service's newest first."""
-    for records in (state.services.values(), state.removed.values()):
-        for record in records:
-            yield from (one.spec for one in reversed(record.revisions) if image_of(one.spec))
 
 
 def needed_images(state: ClusterState, images: Iterable[LocalImage]) -> list[LocalImage]:

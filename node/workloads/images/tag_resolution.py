@@ -9,6 +9,7 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
+from node.cluster.replication.wait_for_schema import POLL_S
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.egress_connector import Guard
 from node.runtime.image_identity import LocalImage
@@ -17,7 +18,6 @@ from node.workloads.images.pin_policy import Candidate, Evidence
 from node.workloads.images.registry_logins import RegistryLogins
 from node.workloads.images.registry_manifest_client import check_access, fetch_pin, is_denial
 from node.workloads.images.registry_preflight import pull_problem
-from node.workloads.images.wait_for_schema import POLL_S
 from orca.client.docker_credentials import docker_credentials
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
 from orca.model.ids import AllocationId, NodeId, ProjectName

@@ -5,29 +5,16 @@ from typing import TypeAlias
 
 import msgspec
 
+from node.core.permit import Permit
 from node.runtime.interface import Instance, RuntimeEvent
 from orca.model.allocation import Allocation, AllocationStatus, Endpoint, PrepareProgress
 from orca.model.event import EventKind, Severity
-from orca.model.ids import AllocationId, LeaseEpoch
+from orca.model.ids import AllocationId
 from orca.model.spec import RuntimeKind, ServiceSpec
 
 
 class _Value(msgspec.Struct, frozen=True, kw_only=True):
     """An event or an effect."""
-
-
-class Permit(_Value, frozen=True):
-    """Permission to run a restricted allocation. A singleton may run only with a `fence`, its fencing token.
-
-    Without one it must not start, but an instance from an earlier agent is left running while `may_stay`. `must_wait`:
-    do not start yet. `is_over`: stop permanently. `why` is the reason shown to users.
-    """
-
-    fence: LeaseEpoch | None = None
-    may_stay: bool = False
-    must_wait: bool = False
-    is_over: bool = False
-    why: str = ""
 
 
 class Assignment(_Value, frozen=True):

@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.workloads.reconciler.events_and_effects import Permit
+from node.core.permit import Permit
 from node.workloads.singletons.lease_claims_and_commands import claims_of
 from node.workloads.singletons.lease_machine import (
     KILL_MARGIN_S,

@@ -1,4 +1,4 @@
-"""Volumes on complete nodes: the simulated counterpart of `node.workloads.storage.transfer`.
+"""Volumes on complete nodes: the simulated counterpart of `node.app_data.volumes.transfer`.
 
 - `disk` holds a host's volumes, staged copies and set-aside data. Their contents are lists of writes.
 - `databases` makes the containers write. `host` adds them and the disk to a host, and the real ownership fence to its

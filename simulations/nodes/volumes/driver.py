@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from node.workloads.storage.transfer.job_policy import Job, JobKind, wanted_jobs
+from node.app_data.volumes.transfer.job_policy import Job, JobKind, wanted_jobs
 from orca.errors import OrcaError
 from simulations.nodes.volumes.cleanup import clean_up
 from simulations.nodes.volumes.context import POLL_S, RETRY_S, Steps, Task, TransferContext

@@ -5,9 +5,9 @@ from functools import partial
 from typing import Any
 
 from consensus.replica import AppliedCommand
+from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
+from node.core.permit import Permit
 from node.mesh.stream_purpose import Purpose
-from node.workloads.reconciler.events_and_effects import Permit
-from node.workloads.storage.transfer.ownership_fence import OwnershipFence
 from orca.errors import OrcaError
 from orca.model.ids import AllocationId, NodeId
 from orca.model.units import WallMs
@@ -64,7 +64,7 @@ class VolumeHost(Host):
 
 
 class VolumeDaemon(Daemon):
-    """Connected as in `node.workloads.volume_setup` and `node.workloads.storage.transfer.ownership_check`."""
+    """Connected as in `node.app_data.volume_setup` and `node.app_data.volumes.transfer.ownership_check`."""
 
     def __init__(self, host: VolumeHost) -> None:
         super().__init__(host)

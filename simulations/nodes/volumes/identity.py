@@ -4,8 +4,8 @@ from typing import Final
 
 from consensus.state.commands import ConfirmVolume, ReportMissingVolume
 from consensus.state.volume_queries import has_moved_away
+from node.app_data.volumes.start_check import has_own_data
 from node.workloads.reconciler.events_and_effects import Assignment
-from node.workloads.storage.start_check import has_own_data
 from orca.errors import OrcaError
 from orca.model.allocation import DesiredStatus
 from orca.model.storage import pinned_volumes

@@ -7,7 +7,7 @@ from consensus.scheduler.volume_moves import start_progress, switch_delay, targe
 from consensus.state.commands.volume_transfers import BeginSwitch, FailMove, FinishMove, MoveVolume, SwitchOwner
 from consensus.state.transfer_records import MoveRecord
 from consensus.state.volume_groups import group_of
-from node.workloads.storage.transfer.job_policy import SILENCE_MAX_S, pending_cleanups
+from node.app_data.volumes.transfer.job_policy import SILENCE_MAX_S, pending_cleanups
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.model.ids import RequestId
 from orca.model.volume_view import MovePhase

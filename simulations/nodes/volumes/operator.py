@@ -1,4 +1,4 @@
-"""A simulated operator of databases. It checks what `node.workloads.storage.volume_operations` checks."""
+"""A simulated operator of databases. It checks what `node.app_data.volumes.volume_operations` checks."""
 
 from collections.abc import Callable
 from functools import partial

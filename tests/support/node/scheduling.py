@@ -9,9 +9,10 @@ from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode, Command
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
-from node.cluster.backup.api_operations import BackupManager
-from node.cluster.backup.archive_contents import PreparedBackup, SnapshotInfo
-from node.cluster.backup.volumes import VolumeBackups, VolumeData
+from node.app_data.backups.api_operations import BackupManager
+from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo
+from node.app_data.backups.volumes import VolumeBackups, VolumeData
+from node.app_data.volumes.volume_operations import VolumeOperations
 from node.cluster.node_admin_and_placement import NodeAdmin
 from node.core.proposer import Proposer
 from node.ingress.certificates.acme_api_operations import CertificateService
@@ -20,7 +21,6 @@ from node.services.deploy_locks import Locks
 from node.services.git.webhook_management import WebhookService
 from node.services.quotas import Quotas
 from node.store.node_identity import Identity
-from node.workloads.storage.volume_operations import VolumeOperations
 from orca.errors import InstanceNotFoundError
 from orca.model.core_api_view import Observation
 from orca.model.ids import AllocationId, ClusterId, LogIndex, NodeId, StateRevision

@@ -16,7 +16,7 @@ from consensus.state.volume_groups import group_of, owners
 from orca.model.spec import MountSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
-from tests.unit.node.workloads.storage.cluster import Cluster
+from tests.unit.node.app_data.volumes.cluster import Cluster
 
 A, B, C, D = "n-a", "n-b", "n-c", "n-d"
 DATA, WAL = "default/data", "default/wal"

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import trio
 
-from node.cluster.backup.repository.api_operations import RepositoryOperations
-from node.cluster.backup.repository.runner import RepositoryRunner
+from node.app_data.backups.repository.api_operations import RepositoryOperations
+from node.app_data.backups.repository.runner import RepositoryRunner
 
 
 def no_repository(fake):

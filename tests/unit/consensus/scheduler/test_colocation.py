@@ -5,15 +5,15 @@ from msgspec.structs import replace
 
 from consensus.scheduler.placement_explanation import node_verdicts
 from consensus.state.commands import CordonNode, DrainNode, Reservation, ReserveVolumes
+from node.app_data.volumes.bind_planner import plan_storage
 from node.runtime.bind_source_inspection import PathInfo, PathKind
-from node.workloads.storage.bind_planner import plan_storage
 from orca.model.connectivity import following, with_network, with_options
 from orca.model.job_derivation import DEPLOY_JOB, job_of
 from orca.model.spec import PlacementSpec, PortSpec, Resources
 from orca.model.storage import local_volumes
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import GROUPS, ThreeNodes, volumes
-from tests.unit.node.workloads.storage.cluster import bind
+from tests.unit.node.app_data.volumes.cluster import bind
 
 
 def published(address="0.0.0.0", name="web"):

@@ -5,7 +5,7 @@ from orca.model.connectivity import following, with_network, with_options
 from orca.model.container_options import DeviceRequest
 from orca.model.spec import PlacementSpec
 from tests.support.consensus.desired_state import make_spec
-from tests.unit.node.workloads.storage.cluster import Cluster
+from tests.unit.node.app_data.volumes.cluster import Cluster
 
 GUEST = following(with_network(make_spec("guest", replicas=1, networks=()), mode="service:vpn"))
 

@@ -6,14 +6,14 @@ from msgspec.structs import replace
 from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.schema import schema_of
+from node.app_data.volumes.scaling_checks import review_scaling
 from node.monitoring.doctor.volume_checks import volume_findings
-from node.workloads.storage.scaling_checks import review_scaling
 from orca.errors import ConflictError
 from orca.model.healthcheck import Healthcheck
 from orca.model.spec import MountSpec, PlacementSpec, PortSpec
 from orca.specs.file_loader import load_path
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database, mount
-from tests.unit.node.workloads.storage.cluster import bind
+from tests.unit.node.app_data.volumes.cluster import bind
 
 ONE_PER_NODE = PlacementSpec(copies_per_node_max=1)
 

@@ -9,7 +9,7 @@ from orca.model.job_derivation import SCHEDULED, job_of
 from orca.model.spec import DependencySpec, MountSpec, ServiceMode
 from orca.model.storage import volumes_of
 from tests.support.consensus.desired_state import make_spec
-from tests.unit.node.workloads.storage.cluster import KINDS, Cluster, bind, stateful
+from tests.unit.node.app_data.volumes.cluster import KINDS, Cluster, bind, stateful
 
 each_kind = pytest.mark.parametrize("kind", KINDS)
 

@@ -11,7 +11,7 @@ from orca.model.node import RuntimeState
 from orca.model.spec import MountSpec, RuntimeKind
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
-from tests.unit.node.workloads.storage.cluster import Cluster, bind
+from tests.unit.node.app_data.volumes.cluster import Cluster, bind
 
 
 def volumes(*names):

@@ -5,7 +5,7 @@ import pytest
 from consensus.state.commands.volume_transfers import FinishMove, RemoveVolume, ReportCleanup
 from consensus.state.commands.volumes import RecordVolumeBackup
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database, mount
-from tests.unit.node.workloads.storage.cluster import stateful
+from tests.unit.node.app_data.volumes.cluster import stateful
 
 REMOVE = {"volume": DATA, "removal": "r1"}
 

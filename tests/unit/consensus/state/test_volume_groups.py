@@ -6,7 +6,7 @@ from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import groups_on, is_inside, outermost
 from orca.model.spec import PlacementSpec, ServiceMode
 from tests.unit.consensus.volume_cluster import DATA, WAL, A, B, VolumeCluster, database, mount
-from tests.unit.node.workloads.storage.cluster import bind, stateful
+from tests.unit.node.app_data.volumes.cluster import bind, stateful
 
 ON_A = PlacementSpec(node="a")
 

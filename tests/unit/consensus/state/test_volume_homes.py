@@ -19,7 +19,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, MoveVolume, RemoveVolume
 from consensus.state.handlers.image_pins import check_keeps_homes
-from node.workloads.storage.volume_views import volume_views
+from node.app_data.volumes.volume_views import volume_views
 from orca.errors import NotAvailableError
 from orca.model.image_pin import ImagePin
 from tests.unit.consensus.volume_cluster import DATA, A, B, C, VolumeCluster, database

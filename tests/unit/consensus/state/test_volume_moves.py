@@ -24,7 +24,7 @@ from consensus.state.handlers import volume_moves
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca.model.allocation import Allocation
 from tests.unit.consensus.volume_cluster import DATA, PHASES, WAL, A, B, C, VolumeCluster, database
-from tests.unit.node.workloads.storage.cluster import KINDS, stateful
+from tests.unit.node.app_data.volumes.cluster import KINDS, stateful
 
 REPORTS = {
     ReportMoveProgress: ({"copied_bytes": 1, "total_bytes": 2}, {"copying": "copying"}),

@@ -14,7 +14,7 @@ from orca.model.roles_and_ca_states import Author
 from orca.model.spec import DependencySpec, PlacementSpec, PortSpec, Resources, ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.scheduler.three_nodes import GROUPS, ThreeNodes
-from tests.unit.node.workloads.storage.cluster import bind
+from tests.unit.node.app_data.volumes.cluster import bind
 
 PORT = (PortSpec(port=80, host_port=8080),)
 BIG = Resources(cpu_milli=3000)

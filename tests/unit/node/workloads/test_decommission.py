@@ -11,7 +11,7 @@ from orca.model.roles_and_ca_states import NodeRole
 from orca.model.spec import ServiceMode
 from tests.support.consensus.desired_state import make_spec
 from tests.support.node.store_fixtures import directory, environment  # noqa: F401
-from tests.unit.node.workloads.storage.cluster import KINDS, Cluster, bind, stateful
+from tests.unit.node.app_data.volumes.cluster import KINDS, Cluster, bind, stateful
 
 
 @pytest.mark.parametrize("kind", KINDS)

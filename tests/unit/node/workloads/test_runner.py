@@ -14,7 +14,7 @@ from consensus.replica import AppliedCommand
 from consensus.state.apply import apply
 from consensus.state.commands import AdmitNode
 from node.alerts.event_retention import RetainedEvents
-from node.cluster.backup.restore_locks import RestoreLocks
+from node.app_data.backups.restore_locks import RestoreLocks
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
+from node.app_data.volumes.config_bundles import unpack_bundle
 from node.services.settings_files import choose_mounts
-from node.workloads.storage.config_bundles import unpack_bundle
 from orca.cli.service_files import FileOptions, load_files
 from orca.errors import InvalidRequestError
 from orca.model.config_bundle import BUNDLE_BYTES_MAX, BundleEntry, EntryKind, decode_bundle, encode_bundle

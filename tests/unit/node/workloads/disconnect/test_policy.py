@@ -1,7 +1,7 @@
 """Disconnect policy: the replicas that a partitioned node must stop or may start."""
 
+from node.core.permit import Permit
 from node.workloads.disconnect.policy import DisconnectPolicy, merge_permits
-from node.workloads.reconciler.events_and_effects import Permit
 from orca.model.ids import AllocationId, LeaseEpoch
 
 A, B = AllocationId("a"), AllocationId("b")

@@ -2,8 +2,9 @@
 
 import msgspec
 
+from node.core.permit import Permit
 from node.runtime.interface import InstanceState
-from node.workloads.reconciler.events_and_effects import Action, Assignment, HealthVerdict, Permit
+from node.workloads.reconciler.events_and_effects import Action, Assignment, HealthVerdict
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import AllocationId, LeaseEpoch
 from orca.model.spec import SingletonSpec

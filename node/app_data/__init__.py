@@ -1,0 +1,8 @@
+"""Keep the data of applications.
+
+- `volumes` records where each volume is, checks it before a start, moves it and keeps its file standbys.
+- `postgres` runs the members of replicated databases.
+- `backups` copies the cluster's state and the volumes to a destination, and restores them.
+
+`node.workloads` starts and stops the containers, and asks this package whether their data is ready.
+"""

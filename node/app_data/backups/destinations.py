@@ -1,0 +1,134 @@
+"""Destinations of scheduled backups: a directory or an upload command."""
+
+import os
+import re
+import signal
+import subprocess
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+
+from node.app_data.backups.thread_streams import unwrap_single_exception
+from orca.client.backups import write_atomically
+from orca.errors import NotAvailableError
+from orca.model.backup import BackupSection
+
+_log = structlog.get_logger("orca.backup")
+_STDERR_BYTES: Final = 2_000
+_STDERR_DRAIN_S: Final = 1.0
+_TIME: Final = r"\d{8}T\d{6}Z"
+
+
+class StoredBackup(msgspec.Struct, frozen=True, kw_only=True):
+    """A stored backup: its location, its size and the older backups that were pruned."""
+
+    place: str
+    size_bytes: int
+    removed: tuple[str, ...] = ()
+
+
+class BackupDestination:
+    """The configured destination. It may hang (a network mount, for example) and is still retried."""
+
+    def __init__(self, section: BackupSection) -> None:
+        self._section = section
+        # Hung threads must not exhaust the node's shared thread pool.
+        self._limiter = trio.CapacityLimiter(2)
+
+    async def take(self, prefix: str, time: str, pieces: AsyncIterator[bytes]) -> StoredBackup:
+        """Store a backup and prune old ones with the same `prefix`. Raises OrcaError."""
+        name = f"{prefix}-{time}.age"
+        if self._section.command:
+            size = await pipe_to_command(self._section.command, name, pieces)
+            return StoredBackup(place=f"{self._section.command[0]}: {name}", size_bytes=size)
+        path = Path(self._section.directory) / name
+        size = await write_atomically(path, pieces, self._limiter)
+        removed: tuple[str, ...] = ()
+        try:
+            removed = await trio.to_thread.run_sync(
+                prune, path.parent, prefix, self._section.keep, abandon_on_cancel=True, limiter=self._limiter
+            )
+        except OSError as error:
+            _log.warning("failed to prune old backups", reason=str(error))
+        return StoredBackup(place=str(path), size_bytes=size, removed=removed)
+
+
+def prune(directory: Path, prefix: str, keep: int) -> tuple[str, ...]:
+    """Delete all but the newest `keep` scheduled backups and return the deleted paths. Blocks.
+
+    The whole file name must match, so a file that a user copied or renamed is kept.
+    """
+    pattern = re.compile(re.escape(prefix) + "-" + _TIME + r"\.age")
+    made = sorted(one for one in directory.iterdir() if pattern.fullmatch(one.name))
+    for old in made[:-keep]:
+        old.unlink(missing_ok=True)
+    return tuple(map(str, made[:-keep]))
+
+
+async def pipe_to_command(command: tuple[str, ...], name: str, pieces: AsyncIterator[bytes]) -> int:
+    """Pipe the backup into `command` and return the number of bytes written. Raises NotAvailableError."""
+    try:
+        process = await trio.lowlevel.open_process(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            env={**os.environ, "ORCA_BACKUP_NAME": name},
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise NotAvailableError(f"cannot run {command[0]}: {error.strerror or error}") from error
+    assert process.stdin is not None, "stdin is a pipe"
+    assert process.stderr is not None, "stderr is a pipe"
+    said = bytearray()
+
+    async def listen(stream: trio.abc.ReceiveStream) -> None:
+        async for piece in stream:
+            said.extend(piece)
+            del said[:-_STDERR_BYTES]
+
+    try:
+        with unwrap_single_exception():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(listen, process.stderr)
+                size, is_whole = await _feed(process.stdin, pieces)
+                code = await process.wait()
+                # A leftover child process may keep stderr open forever.
+                nursery.cancel_scope.deadline = trio.current_time() + _STDERR_DRAIN_S
+    finally:
+        with trio.CancelScope(shield=True):
+            await _kill(process)
+    if code or not is_whole:
+        last = said.decode(errors="replace").strip().rpartition("\n")[2]
+        early = "" if is_whole else " before reading all input"
+        raise NotAvailableError(f"{command[0]} exited with code {code}{early}: {last or 'no output'}")
+    return size
+
+
+async def _feed(stdin: trio.abc.SendStream, pieces: AsyncIterator[bytes]) -> tuple[int, bool]:
+    """Return the bytes written and whether that was all. Stdin is closed only after a complete file."""
+    size = 0
+    async for piece in pieces:
+        try:
+            await stdin.send_all(piece)
+        except trio.BrokenResourceError:
+            return size, False
+        size += len(piece)
+    await stdin.aclose()
+    return size, True
+
+
+async def _kill(process: trio.Process) -> None:
+    """Kill the process group if the process is still running, and close its pipes."""
+    if process.returncode is None:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        await process.wait()
+    for stream in (process.stdin, process.stderr):
+        if stream is not None:
+            await stream.aclose()

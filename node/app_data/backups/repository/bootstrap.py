@@ -1,0 +1,99 @@
+"""Fetch the state from a repository for the first node of a restored cluster."""
+
+import shutil
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from dataclasses import dataclass
+from pathlib import Path
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.repository_records import CopyStatus, RepositoryRecord, RepositoryStatus, RestoreProgress
+from node.app_data.backups.destination_checks import is_off_hosts
+from node.app_data.backups.repository.catalog import STATE_FILE, VOLUME, Catalog, Manifest
+from node.app_data.backups.repository.restic import Restic
+from node.app_data.backups.repository.restore_plan import restore_items
+from node.app_data.backups.thread_streams import CHUNK_BYTES
+from node.store.blobs import BlobStore
+from orca.backup import Backup, read_backup
+from orca.backup.recovery_key import repository_access
+from orca.backup_times import format_time
+from orca.errors import ForbiddenError
+from orca.model.backup import RestoreOptions
+from orca.model.backup_repository import RepositoryAccess
+from orca.model.ids import BlobDigest
+
+_log = structlog.get_logger("orca.backup")
+
+
+@dataclass(frozen=True)
+class RepositorySource:
+    """Where a state came from. The repository may have moved, or have new credentials, since it was backed up."""
+
+    access: RepositoryAccess
+    is_off_hosts: bool
+    catalog: Catalog
+    manifest: Manifest
+    nodes: int
+
+    def plan(self, state: ClusterState, record: RepositoryRecord) -> RepositoryRecord:
+        """Return `record` with the restore of all that `state` needs."""
+        pending = tuple(restore_items(state, self.manifest, self.catalog))
+        at_ms, volumes = record.since_ms, (one for one in self.manifest.parts if one.kind == VOLUME)
+        copies = tuple(
+            CopyStatus(volume=one.name, copy=one.copy, at_ms=one.at_ms, method=one.method) for one in volumes
+        )
+        return replace(
+            record,
+            settings=replace(record.settings, url=self.access.url, is_off_hosts=self.is_off_hosts),
+            status=RepositoryStatus(
+                backup=self.manifest.id,
+                made_at_ms=self.manifest.at_ms,
+                tried_at_ms=at_ms,
+                verified_at_ms=at_ms,
+                copies=copies,
+            ),
+            restore=RestoreProgress(pending=pending, nodes=self.nodes),
+        )
+
+
+async def fetch_state(
+    options: RestoreOptions, key: str, blobs: BlobStore, scratch: Path
+) -> tuple[Backup, RepositorySource]:
+    """Read the selected backup's state, and store its blobs. Raises OrcaError."""
+    access = repository_access(options.file, key, options.read_environment())
+    restic = Restic(access, None)
+    catalog = await restic.catalog()
+    manifest = catalog.select(options.at)
+    if manifest.recipient != access.recipient:
+        usable = next((one for one in catalog.backups if one.recipient == access.recipient), None)
+        raise ForbiddenError(
+            f"backup {manifest.id} of {format_time(manifest.at_ms)} needs the recovery key of {manifest.recipient}",
+            hint=f"this key restores the one of {format_time(usable.at_ms)}: --at {usable.id}" if usable else "",
+        )
+    _log.info("restoring from the repository", backup=manifest.id, made_at=format_time(manifest.at_ms))
+    for part in (one for one in manifest.parts if one.kind == VOLUME and one.at_ms < manifest.at_ms):
+        _log.warning("a volume's data is older than the backup", volume=part.name, made_at=format_time(part.at_ms))
+    for part in (one for one in manifest.parts if one.omissions):
+        _log.warning("a volume's backup leaves data out", volume=part.name, omissions=part.omissions)
+    shutil.rmtree(scratch, ignore_errors=True)
+    try:
+        await restic.extract(catalog.snapshots[manifest.id], scratch)
+        backup = await trio.to_thread.run_sync(read_backup, scratch / STATE_FILE, key)
+        for path in await trio.Path(scratch).glob("sha256-*"):
+            async with aclosing(_chunks(path)) as pieces:
+                await blobs.put(pieces, BlobDigest(path.name.replace("-", ":")))
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+    return backup, RepositorySource(
+        access, await is_off_hosts(access.url, ClusterState()), catalog, manifest, options.nodes
+    )
+
+
+async def _chunks(path: trio.Path) -> AsyncGenerator[bytes, None]:
+    async with await path.open("rb") as file:
+        while piece := await file.read(CHUNK_BYTES):
+            yield piece

@@ -1,0 +1,130 @@
+"""Perform the requests of the repository's runner on this node's volumes and images."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol, assert_never
+
+from consensus.state.cluster import ClusterState
+from node.app_data.backups.repository.coverage import mounts_by_volume
+from node.app_data.backups.repository.peer_rpc import (
+    CheckDestinations,
+    LoadImage,
+    PrepareVolume,
+    ReadImage,
+    ReadVolume,
+    Request,
+    Result,
+    RunTrial,
+    WriteVolume,
+)
+from node.app_data.backups.repository.restic import Send
+from node.app_data.backups.repository.volume_reads import VolumeReads
+from node.app_data.backups.tar_streams import checked_tar
+from node.app_data.backups.thread_streams import gzipped
+from node.app_data.backups.volumes import VolumeBackups
+from node.core.retained_revisions import retained_specs
+from orca.errors import NotFoundError, RuntimeUnavailableError
+from orca.model.doctor import Finding
+from orca.model.ids import ProjectName
+from orca.model.image_pin import ImagePin, image_of, pin_of
+from orca.model.spec import RuntimeKind
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+
+class TrialRunner(Protocol):
+    """Runs a service on restored data, to verify a backup."""
+
+    async def run(self, docker: "DockerRuntime", request: RunTrial, chunks: AsyncIterator[bytes], /) -> Result:
+        """Run one trial on the archives in `chunks`."""
+
+    async def remove_leftovers(self, docker: "DockerRuntime", /) -> None:
+        """Remove what the trials of an earlier daemon left."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class LocalData:
+    """`check` returns the doctor's findings about this node's destinations."""
+
+    state: Callable[[], ClusterState]
+    volumes: VolumeBackups
+    docker: "DockerRuntime | None"
+    reads: VolumeReads
+    trials: TrialRunner
+    check: Callable[[], Awaitable[list[Finding]]]
+
+    async def handle(self, request: Request, pieces: AsyncIterator[bytes], send: Send) -> Result:
+        """Perform one request. Raises OrcaError."""
+        match request:
+            case ReadVolume():
+                return await self.reads.read(request, send)
+            case PrepareVolume():
+                await self._create_with_driver(request.volume)
+                await self.volumes.create_empty(*_split(request.volume), request.storage)
+            case WriteVolume():
+                await self._create_with_driver(request.volume)
+                async with aclosing(gzipped(pieces)) as packed:
+                    await self.volumes.restore(
+                        *_split(request.volume),
+                        packed,
+                        overwrite=request.overwrite,
+                        create=request.storage,
+                        old_node=request.source,
+                    )
+            case ReadImage():
+                await self._read_image(*self._image(request.digest), send)
+            case LoadImage():
+                await self._load_image(*self._image(request.digest), pieces)
+            case RunTrial():
+                return await self.trials.run(self._engine, request, pieces)
+            case CheckDestinations():
+                return Result(findings=tuple(await self.check()))
+            case _:
+                assert_never(request)
+        return Result()
+
+    @property
+    def _engine(self) -> "DockerRuntime":
+        if self.docker is None:
+            raise RuntimeUnavailableError("Docker is disabled on the node")
+        return self.docker
+
+    async def _create_with_driver(self, volume: str) -> None:
+        """Docker cannot add a driver's options later, and the replica would not start without them."""
+        for user in mounts_by_volume(self.state()).get(volume, ()):
+            options = user.volume.mount.options
+            if (
+                user.service.spec.runtime is RuntimeKind.DOCKER
+                and options
+                and (options.driver or options.driver_options)
+            ):
+                await self._engine.volume_data.create_with(*_split(volume), options)
+                return
+
+    def _image(self, digest: str) -> tuple[str, ImagePin]:
+        for spec in retained_specs(self.state()):
+            if pin_of(spec).digest == digest:
+                return image_of(spec), pin_of(spec)
+        raise NotFoundError("no revision uses the image any more")
+
+    async def _read_image(self, image: str, pin: ImagePin, send: Send) -> None:
+        if (found := await self._engine.inventory.find(image, pin)) is None:
+            raise NotFoundError("it does not have the image")
+        async with self._engine.movable_images.save(found.id) as pieces, checked_tar(pieces) as checked:
+            async for piece in checked:
+                await send(piece)
+
+    async def _load_image(self, image: str, pin: ImagePin, pieces: AsyncIterator[bytes]) -> None:
+        inventory = self._engine.inventory
+        before = await inventory.ids()
+        await self._engine.movable_images.load_unnamed(image, pieces)
+        if (found := await inventory.find(image, pin)) is None:
+            raise NotFoundError("the backup holds an image with different content")
+        await inventory.adopt(found, found.id, before)
+
+
+def _split(volume: str) -> tuple[ProjectName, str]:
+    project, _, name = volume.partition("/")
+    return ProjectName(project), name

@@ -1,0 +1,33 @@
+"""Decide which snapshots to delete from the repository. No I/O."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from consensus.state.repository_records import RepositorySettings
+from node.app_data.backups.repository.catalog import Catalog, Manifest
+
+_DAY_MS: Final = 86_400_000
+_MONDAY_MS: Final = 4 * _DAY_MS
+
+
+def expired(catalog: Catalog, latest: Manifest, settings: RepositorySettings, verified: str) -> list[str]:
+    """Return the snapshots that the writer of `latest` made and no kept backup, of any writer, needs."""
+    own = [one for one in catalog.backups if one.writer == latest.writer]
+    complete = [one for one in own if one.is_complete]
+    # Complete backups are also counted by themselves, so that failing ones cannot push them out.
+    kept = {latest.id, verified, *_by_age(own, settings), *_by_age(complete, settings)}
+    last_with_files = {(part.name, part.copy): one.id for one in reversed(own) for part in one.parts if part.files}
+    kept.update(last_with_files.values())
+    gone = {one.id for one in own} - kept
+    needed = {part.id for one in catalog.backups if one.id not in gone for part in one.parts}
+    parts = [one.id for one in catalog.uploads if one.writer == latest.writer and one.at_ms <= latest.at_ms]
+    return [catalog.snapshots[one] for one in (*sorted(gone), *parts) if one not in needed]
+
+
+def _by_age(backups: Sequence[Manifest], settings: RepositorySettings) -> list[str]:
+    """Days and weeks without a backup do not count, as in restic."""
+    kept = [one.id for one in backups[: settings.keep]]
+    for count, period_ms in ((settings.keep_daily, _DAY_MS), (settings.keep_weekly, 7 * _DAY_MS)):
+        last = {(one.at_ms - _MONDAY_MS) // period_ms: one.id for one in reversed(backups)}
+        kept += [last[period] for period in sorted(last, reverse=True)[:count]]
+    return kept

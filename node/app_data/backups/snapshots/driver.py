@@ -1,0 +1,208 @@
+"""Take snapshots: run the passes, and pause the writers for the last one."""
+
+import secrets
+import shutil
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+
+import trio
+
+from consensus.state.volume_groups import is_inside
+from node.app_data.backups.postgres_backup import OpenExec
+from node.app_data.backups.server_scripts import mysql_tables_locked
+from node.app_data.backups.snapshots.archive_copy import ArchiveCopy, ReadArchive
+from node.app_data.backups.snapshots.disk_budget import DiskBudget
+from node.app_data.backups.snapshots.file_copy import FileCopy
+from node.app_data.backups.snapshots.pass_policy import EXPECTED_PAUSE_S_MAX, PAUSE_S_MAX, Step, next_step
+from node.app_data.backups.tar_summary import TarSummary
+from node.runtime.volume_place import VolumePlace
+from orca.clock_rng_ids import Clock
+from orca.errors import ConflictError, RuntimeFailedError
+from orca.model.ids import AllocationId
+from orca.model.units import WallMs
+
+if TYPE_CHECKING:
+    from node.runtime.docker.volume_paths import ContainerMount
+
+Copy: TypeAlias = FileCopy | ArchiveCopy
+_GUARD_S: Final = PAUSE_S_MAX + 5
+_BETWEEN_PASSES_S: Final = 0.01
+
+
+class Containers(NamedTuple):
+    """The engine's running containers. `paused` takes a name, the containers and a limit, like `WriterPause.paused`."""
+
+    mounts: Callable[[], Awaitable[list["ContainerMount"]]]
+    paused: Callable[[str, Sequence["ContainerMount"], float], AbstractAsyncContextManager[None]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Source:
+    """A volume to copy. `mysql` runs commands beside a MariaDB or MySQL that uses it."""
+
+    place: VolumePlace
+    read: ReadArchive
+    mysql: OpenExec | None = None
+
+
+@dataclass(kw_only=True)
+class Snapshot:
+    """The copy of one volume, with nothing that was written after `at_ms`, which was `at` on trio's clock."""
+
+    copy: Copy
+    summary: TarSummary
+    at: float
+    at_ms: WallMs
+    pause_ms: int
+    obstacle: str
+    """Why no instant was found at which the files held still."""
+    has_unlocked_tables: bool
+
+    @property
+    def problem(self) -> str:
+        """Why the files may not be of one instant; empty if they are. It is final once they have been read."""
+        return self.obstacle or self.copy.problem
+
+    def open(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Stream the files as a tar."""
+        return self.copy.open()
+
+
+@dataclass
+class Snapshots:
+    """Keeps copies in `directory`. `containers` is None without Docker."""
+
+    clock: Clock
+    directory: Path | None = None
+    containers: Containers | None = None
+    _turn: trio.Lock = field(default_factory=trio.Lock)
+
+    async def take(self, sources: Sequence[Source], unpausable: Collection[AllocationId]) -> list[Snapshot]:
+        """Copy the volumes at one instant. The caller closes each copy. Raises OrcaError."""
+        try:
+            async with self._turn:  # one at a time, so that each budget counts the others' copies
+                with ExitStack() as on_failure:
+                    snapshots = await self._take(_Attempt(self.containers, sources, unpausable), on_failure)
+                    on_failure.pop_all()
+                    return snapshots
+        except OSError as error:
+            raise RuntimeFailedError(f"cannot copy the volume: {error}") from error
+
+    async def _take(self, attempt: "_Attempt", on_failure: ExitStack) -> list[Snapshot]:
+        usage = await trio.to_thread.run_sync(shutil.disk_usage, self.directory or tempfile.gettempdir())
+        budget = DiskBudget(usage.free // 2, reserved_bytes=usage.free // 8)
+        for source in attempt.sources:
+            copy: Copy
+            if (root := source.place.directory) is None:
+                copy = ArchiveCopy(source.read, self.directory, budget)
+            else:
+                copy = FileCopy(root, self.directory, budget, is_mappable=bool(await attempt.writers([source])))
+            on_failure.callback(copy.close)
+            attempt.copies.append(copy)
+        obstacle = await attempt.run()
+        at, at_ms = trio.current_time(), self.clock.wall()
+        return [
+            Snapshot(
+                copy=copy,
+                summary=await copy.summarize(),
+                at=at,
+                at_ms=at_ms,
+                pause_ms=round(sum(attempt.pauses_s) * 1000),
+                obstacle=obstacle,
+                has_unlocked_tables=copy in attempt.unlocked,
+            )
+            for copy in attempt.copies
+        ]
+
+
+@dataclass
+class _Attempt:
+    containers: Containers | None
+    sources: Sequence[Source]
+    unpausable: Collection[AllocationId]
+    copies: list[Copy] = field(default_factory=list)
+    pauses_s: list[float] = field(default_factory=list)
+    unlocked: list[Copy] = field(default_factory=list)
+
+    async def run(self) -> str:
+        """Refresh the copies until they are of one instant. Return why that failed, if it did."""
+        passes_s, failure = list[float](), ""
+        while True:
+            writers = await self.writers(self.sources)
+            pausable = self._pausable(writers)
+            # Passes that wait for a quiet moment must follow each other closely.
+            if pausable or not passes_s or not self._has_room:
+                for copy in self.copies:
+                    await copy.flush()
+            began = trio.current_time()
+            if not await self._refresh() and self._has_room:
+                return ""
+            await trio.sleep(_BETWEEN_PASSES_S)
+            passes_s.append(trio.current_time() - began)
+            step = next_step(passes_s, self.pauses_s, can_pause=bool(pausable) and self._has_room)
+            if step is Step.PAUSE and not (failure := await self._paused_pass()):
+                return ""
+            if step is Step.GIVE_UP:
+                return failure or self._why_not_paused(passes_s[-1], has_pausable=bool(pausable))
+
+    @property
+    def _has_room(self) -> bool:
+        return not any(copy.problem for copy in self.copies)
+
+    async def writers(self, sources: Sequence[Source]) -> list["ContainerMount"]:
+        """Return the writable mounts of the volumes, and of directories in them."""
+        places = [source.place for source in sources if source.place.mount_sources]
+        mounts = await self.containers.mounts() if self.containers is not None and places else []
+        names = [name for place in places for name in place.mount_sources]
+        return [mount for mount in mounts if mount.is_writable and any(is_inside(mount.source, name) for name in names)]
+
+    def _pausable(self, writers: Sequence["ContainerMount"]) -> list["ContainerMount"]:
+        return [mount for mount in writers if mount.allocation is not None and mount.allocation not in self.unpausable]
+
+    def _why_not_paused(self, pass_s: float, *, has_pausable: bool) -> str:
+        if not self._has_room:
+            return next(copy.problem for copy in self.copies if copy.problem)
+        if not has_pausable:
+            return "the files keep changing, and their writer is not a container that Orca may pause"
+        return f"the files keep changing, and would need a pause of {pass_s:.0f} s (limit: {EXPECTED_PAUSE_S_MAX:g} s)"
+
+    async def _refresh(self) -> bool:
+        return any([await copy.refresh() for copy in self.copies])
+
+    async def _paused_pass(self) -> str:
+        """Return why the files did not hold still; empty if they did."""
+        assert self.containers is not None, "there are containers to pause"
+        failure = f"the last changes were not copied within the pause limit of {PAUSE_S_MAX:g} s"
+        async with AsyncExitStack() as locks:
+            needs_lock = [
+                (source.mysql, copy)
+                for source, copy in zip(self.sources, self.copies, strict=True)
+                if source.mysql is not None and (await copy.summarize()).has_crash_unsafe_tables
+            ]
+            for copy in self.copies:
+                if isinstance(copy, FileCopy):
+                    copy.prefer_clones()
+            writers, began, self.unlocked = await self.writers(self.sources), trio.current_time(), []
+            for open_exec, copy in needs_lock:
+                if not await locks.enter_async_context(mysql_tables_locked(open_exec)):
+                    self.unlocked.append(copy)
+            try:
+                async with self.containers.paused(f"backup-{secrets.token_hex(4)}", self._pausable(writers), _GUARD_S):
+                    with trio.move_on_after(PAUSE_S_MAX):
+                        await self._refresh()
+                        is_still = await self._is_still(self._pausable(writers))
+                        failure = "" if is_still else "something that Orca cannot pause keeps writing to the files"
+            except ConflictError as error:
+                failure = error.message
+        self.pauses_s.append(trio.current_time() - began)
+        return failure
+
+    async def _is_still(self, paused: Sequence["ContainerMount"]) -> bool:
+        """A container that still runs may write to mapped pages, which only another comparison shows."""
+        if any(mount not in paused for mount in await self.writers(self.sources)):
+            return not await self._refresh()
+        return all([await copy.is_current() for copy in self.copies])

@@ -1,0 +1,1 @@
+"""API endpoints for volumes, switchovers, Compose adoption and backups."""

@@ -1,0 +1,98 @@
+"""Assemble the components that move volumes and keep standbys."""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING
+
+from node.api.routing import routes_of
+from node.app_data.backups.restore_locks import RestoreLocks
+from node.app_data.backups.volumes import VolumeData
+from node.app_data.endpoints.switchover import SwitchoverEndpoints
+from node.app_data.endpoints.volumes import VolumeAdminEndpoints
+from node.app_data.postgres.monitor import monitor_databases
+from node.app_data.volumes.standby_reconciler import StandbyReconciler
+from node.app_data.volumes.transfer.cleanup import clean_up
+from node.app_data.volumes.transfer.context import TransferContext
+from node.app_data.volumes.transfer.driver import TransferDriver
+from node.app_data.volumes.transfer.events import TransferEvents
+from node.app_data.volumes.transfer.job_policy import JobKind
+from node.app_data.volumes.transfer.local_volumes import LocalVolumes
+from node.app_data.volumes.transfer.move_jobs import MoveJobs
+from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
+from node.app_data.volumes.transfer.sender import Sender
+from node.app_data.volumes.transfer.standby_jobs import StandbyJobs
+from node.app_data.volumes.transfer.writer_pause import WriterPause
+from node.app_data.volumes.volume_inventory import VolumeInventory
+from node.app_data.volumes.volume_operations import VolumeOperations
+from node.cluster.setup import ClusterServices
+from node.feature import Feature, NodeContext
+from node.mesh.stream_purpose import Purpose
+from node.runtime.pause_gate import PauseGate
+from orca.model.spec import RuntimeKind, ServiceSpec, blobs_of
+
+if TYPE_CHECKING:
+    from node.runtime.docker import DockerRuntime
+
+
+def volume_feature(
+    node: NodeContext,
+    cluster: ClusterServices,
+    docker: "DockerRuntime | None",
+    volumes: Mapping[RuntimeKind, VolumeData],
+    ownership: OwnershipCheck,
+    restores: RestoreLocks,
+) -> Feature:
+    """Return the routes, mesh handlers and tasks."""
+    context = TransferContext(
+        node=node.identity.node,
+        name=node.identity.name,
+        clock=node.clock,
+        ids=node.ids,
+        replica=cluster.replica,
+        observed=node.observed,
+        mesh=cluster.mesh,
+        volumes=LocalVolumes(
+            docker.volume_paths if docker else None,
+            node.data_path / "volumes",
+            volumes,
+            lambda: cluster.replica.state,
+        ),
+        record=node.record,
+        directory=ownership.directory,
+    )
+
+    async def fetch(spec: ServiceSpec) -> None:
+        await cluster.blob_sharing.ensure(blobs_of(spec))
+        if docker is not None and spec.runtime is RuntimeKind.DOCKER:
+            await docker.fetch_image(spec, lambda _progress: None)
+
+    pause = WriterPause(docker.url if docker else "", context.directory, docker.pause_gate if docker else PauseGate())
+    sender = Sender(context, ownership, pause, restores)
+    moves, standbys = MoveJobs(context, sender, fetch), StandbyJobs(context)
+    driver = TransferDriver(
+        context,
+        {
+            JobKind.RECEIVE: moves.receive,
+            JobKind.AWAIT_HEALTH: moves.await_health,
+            JobKind.WATCH_TARGET: moves.watch_target,
+            JobKind.DRAIN: moves.drain,
+            JobKind.REFRESH: standbys.refresh,
+            JobKind.PROMOTE: standbys.promote,
+            JobKind.CLEAN_UP: partial(clean_up, context),
+        },
+    )
+    cluster.changes.on_state.subscribe(driver.on_state)
+    inventory = VolumeInventory(context, cluster.other_nodes)
+    operations = VolumeOperations(context, cluster.proposer, cluster.reader, inventory)
+    declared = StandbyReconciler(cluster.replica, operations)
+    return Feature(
+        routes=routes_of(VolumeAdminEndpoints(operations), SwitchoverEndpoints(cluster.proposer, node.observed)),
+        mesh_handlers={Purpose.VOLUME: sender.serve, Purpose.VOLUME_LIST: inventory.serve},
+        early_tasks={"paused writers": pause.recover},
+        tasks={
+            "volume transfers": driver.run,
+            "volume events": TransferEvents(context, node.events, lambda: declared.failures).run,
+            "database monitor": partial(monitor_databases, cluster.replica, node.observed, node.events, node.record),
+            "declared standbys": declared.run,
+        },
+    )

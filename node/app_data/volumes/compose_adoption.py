@@ -1,0 +1,135 @@
+"""Take over the volumes of a project that Docker Compose runs on this host, and give them back."""
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.state.commands import Reservation, ReserveVolumes
+from consensus.state.schema import explain_lag
+from consensus.state.volume_queries import STORAGE_SCHEMA
+from node.cluster.replication.wait_for_schema import wait_for_schema
+from node.core.request_to_command import raise_if_rejected
+from orca.clock_rng_ids import Clock
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError, UpgradePendingError
+from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeProjectReply, VolumeLink
+from orca.model.ids import NodeId, ProjectName
+from orca.model.storage import is_system_path, volumes_of
+
+if TYPE_CHECKING:
+    from node.runtime.docker.compose_projects import ComposeProjects
+
+
+class ComposeAdoption:
+    """`engine` is None on a node without Docker. No data is copied, and no container or volume is deleted."""
+
+    def __init__(
+        self, node: NodeId, name: str, clock: Clock, replica: ReplicaDriver, engine: "ComposeProjects | None"
+    ) -> None:
+        self._node = node
+        self._name = name
+        self._clock = clock
+        self._replica = replica
+        self._engine = engine
+        self._changing = trio.Lock()
+
+    async def describe(self, name: str, project: ProjectName) -> ComposeProjectReply:
+        """Describe Compose project `name`, and the volumes that Orca has for `project`."""
+        records = (one for one in self._replica.state.volumes.values() if one.id.startswith(f"{project}/"))
+        known = {one.id.partition("/")[2]: one.engine_name for one in records}
+        if self._engine is None:
+            return ComposeProjectReply(node=self._name, known=known)
+        volumes = await self._engine.volumes()
+        return ComposeProjectReply(
+            node=self._name,
+            containers=await self._engine.containers(name),
+            volumes=volumes.get(name, {}),
+            others=tuple(sorted({*volumes, *await self._engine.names()} - {name})),
+            known=known,
+        )
+
+    async def adopt(self, name: str, request: AdoptRequest) -> Adoption:
+        """Link the volumes and stop the containers; on any failure, undo both."""
+        engine = self._require_engine()
+        await wait_for_schema(self._replica)
+        if self._replica.state.schema < STORAGE_SCHEMA:
+            lag = explain_lag(self._replica.state, STORAGE_SCHEMA) or "try again in a moment"
+            raise UpgradePendingError(f"volumes can be adopted only once every node is upgraded; {lag}")
+        async with self._changing:
+            found = await self.describe(name, request.project)
+            self._check(found, request)
+            links = tuple(self._link_of(request.project, volume) for volume in request.volumes)
+            before = Adoption(project=request.project, containers=found.containers, links=links)
+            wanted = (
+                VolumeLink(volume=volume, engine_name=exact, nodes=(self._node,))
+                for volume, exact in request.volumes.items()
+            )
+            with trio.CancelScope(shield=True):  # a client that disconnects must not leave half a project running
+                await self._record(request.project, *wanted)
+                try:
+                    await engine.stop(found.containers)
+                except OrcaError:
+                    await self._restore(engine, before)
+                    raise
+            return before
+
+    async def revert(self, name: str, adoption: Adoption) -> ComposeProjectReply:
+        """Undo `adopt`. Raises ConflictError while a replica writes to the data of the containers."""
+        engine = self._require_engine()
+        async with self._changing:
+            present = {one.id: one for one in await engine.containers(name)}
+            containers = tuple(one for one in adoption.containers if one.id in present)
+            written = {source for one in containers for source in present[one.id].writes if not is_system_path(source)}
+            if shared := sorted(written & await engine.written_by_orca(adoption.project)):
+                raise ConflictError(f"a replica of project {adoption.project} still writes to {shared[0]}")
+            with trio.CancelScope(shield=True):
+                await self._restore(
+                    engine, Adoption(project=adoption.project, containers=containers, links=adoption.links)
+                )
+            return await self.describe(name, adoption.project)
+
+    async def _restore(self, engine: "ComposeProjects", before: Adoption) -> None:
+        try:
+            await engine.restore(before.containers)
+        finally:
+            await self._record(before.project, *before.links)
+
+    def _require_engine(self) -> "ComposeProjects":
+        if self._engine is None:
+            raise NotAvailableError("cannot adopt a Compose project: Docker is disabled on this node")
+        return self._engine
+
+    def _check(self, found: ComposeProjectReply, request: AdoptRequest) -> None:
+        state = self._replica.state
+        owned = {*found.volumes.values(), *(name for one in found.containers for name in one.volumes.values())}
+        specs = (record.spec for record in state.services.values() if record.spec.project == request.project)
+        mounted = {
+            one.name for spec in specs for slot in range(max(1, spec.replicas)) for one in volumes_of(spec, slot)
+        }
+        for volume, exact in request.volumes.items():
+            record = state.volumes.get(f"{request.project}/{volume}")
+            if exact not in owned or not 0 < len(volume) <= 128 or "/" in volume:
+                raise InvalidRequestError(f"cannot adopt {exact[:80]!r} as {volume[:80]!r}: no such Compose volume")
+            if volume in mounted:
+                raise ConflictError(
+                    f"volume {request.project}/{volume} is in use",
+                    hint="adopting would replace its present data; only if that is intended, remove its services first",
+                )
+            if record is not None and record.lost:
+                raise ConflictError(f"volume {record.id} is recorded as lost", hint="restore it or give it up first")
+
+    def _link_of(self, project: ProjectName, volume: str) -> VolumeLink:
+        record = self._replica.state.volumes.get(f"{project}/{volume}")
+        if record is None:
+            return VolumeLink(volume=volume, engine_name="")
+        nodes = dict.fromkeys(one.node for one in record.homes or record.locations)
+        return VolumeLink(volume=volume, engine_name=record.engine_name, nodes=tuple(nodes))
+
+    async def _record(self, project: ProjectName, *links: VolumeLink) -> None:
+        reservations = tuple(
+            Reservation(volume=f"{project}/{one.volume}", path="", nodes=one.nodes, engine_name=one.engine_name)
+            for one in links
+        )
+        if reservations:
+            command = ReserveVolumes(at_ms=self._clock.wall(), reservations=reservations)
+            raise_if_rejected(await self._replica.propose(command))

@@ -1,0 +1,35 @@
+"""On the leader, set up the standbys that services declare."""
+
+from typing import Final
+
+import trio
+
+from consensus.driver import ReplicaDriver
+from consensus.state.declared_standbys import standby_changes
+from node.app_data.volumes.volume_operations import VolumeOperations
+from orca.errors import OrcaError
+from orca.model.roles_and_ca_states import Author
+
+_CHECK_S: Final = 2.0
+_AUTHOR: Final = Author(actor="standby")
+
+
+class StandbyReconciler:
+    """`failures` says by volume why its standby cannot be set up."""
+
+    def __init__(self, replica: ReplicaDriver, volumes: VolumeOperations) -> None:
+        self._replica = replica
+        self._volumes = volumes
+        self.failures: dict[str, str] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            failures = {}
+            for volume, request in list(standby_changes(self._replica.state)) if self._replica.is_leader else ():
+                try:
+                    await self._volumes.apply_standby(volume, request, _AUTHOR)
+                except OrcaError as error:
+                    failures[volume] = f"cannot set up the standby: {error.message}"
+            self.failures = failures
+            await trio.sleep(_CHECK_S)

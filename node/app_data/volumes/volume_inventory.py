@@ -1,0 +1,109 @@
+"""Ask every live node which volumes it has and how large they are."""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+import msgspec
+import trio
+
+from consensus.state.transfer_records import VolumeRef
+from consensus.state.volume_groups import owners, reference
+from node.app_data.volumes.transfer.context import TransferContext
+from node.app_data.volumes.transfer.local_volumes import disk_usage
+from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.message_decoder import reader
+from node.mesh.stream_purpose import Purpose
+from orca.errors import ConflictError, OrcaError, RuntimeUnavailableError
+from orca.model.ids import NodeId
+
+SIZES_S: Final = 4.0
+"""A volume that is not measured by then is listed without a size."""
+TIMEOUT_S: Final = 8.0
+
+
+class InventoryRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """Asks about one `volume`, or about all volumes of `projects`; empty means all."""
+
+    volume: str = ""
+    projects: tuple[str, ...] = ()
+
+
+class FoundVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume on one node. `containers` use it without belonging to Orca.
+
+    It `is_lost` if it no longer has its recorded fingerprint. Both are known only if the request names the volume.
+    """
+
+    size_bytes: int | None = None
+    containers: tuple[str, ...] = ()
+    is_lost: bool = False
+
+
+Inventory: TypeAlias = dict[NodeId, dict[str, FoundVolume]]
+"""By node, then by volume. A node that did not respond is absent."""
+
+_read_request: Final = reader(msgspec.msgpack.Decoder(InventoryRequest), "volume inventory request")
+_read_response: Final = reader(msgspec.msgpack.Decoder(dict[str, FoundVolume]), "volume inventory")
+
+
+class VolumeInventory:
+    """Inventory server and client. `others` returns the other live nodes."""
+
+    def __init__(self, context: TransferContext, others: Callable[[], Iterable[NodeId]]) -> None:
+        self._context = context
+        self._others = others
+
+    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
+        """Respond to one request."""
+        with trio.move_on_after(TIMEOUT_S):
+            request = _read_request(await frames.receive(), peer)
+            await frames.send((msgspec.msgpack.encode(await self._list(request)),))
+
+    async def collect(self, request: InventoryRequest) -> Inventory:
+        """Return the volumes of every node that responds in time."""
+        found: Inventory = {}
+
+        async def ask(node: NodeId) -> None:
+            with suppress(OrcaError):  # the caller reports which nodes are absent
+                if node == self._context.node:
+                    found[node] = await self._list(request)
+                    return
+                async with self._context.mesh.connect(node, Purpose.VOLUME_LIST) as frames:
+                    await frames.send((msgspec.msgpack.encode(request),))
+                    found[node] = _read_response(await frames.receive(), node)
+
+        with trio.move_on_after(TIMEOUT_S):
+            async with trio.open_nursery() as nursery:
+                for node in (self._context.node, *self._others()):
+                    nursery.start_soon(ask, node)
+        return found
+
+    async def _list(self, request: InventoryRequest) -> dict[str, FoundVolume]:
+        context, state = self._context, self._context.state
+        deadline = trio.current_time() + SIZES_S
+        exact = {one.engine_name for one in state.volumes.values() if one.engine_name}
+        own = await context.volumes.own_volumes()
+        refs = {name: VolumeRef(id=name) for name, docker_name in own.items() if docker_name not in exact}
+        for record in state.volumes.values():
+            if context.node in owners(record) or record.location(context.node) is not None:
+                refs[record.id] = reference(record)
+            elif record.engine_name:
+                refs.pop(record.id, None)  # not the volume that the name stands for
+        found = {}
+        for name, ref in sorted(refs.items()):
+            if request.volume in {"", name} and (not request.projects or name.partition("/")[0] in request.projects):
+                found[name] = FoundVolume()
+                with trio.move_on_at(deadline), suppress(RuntimeUnavailableError, ConflictError):
+                    if request.volume and name in state.volumes:
+                        found[name] = FoundVolume(
+                            is_lost=not await context.volumes.is_recorded_data(ref, state, context.node)
+                        )
+                    volumes = await context.volumes.find(ref)
+                    users = await context.volumes.users(volumes) if request.volume else ()
+                    foreign = tuple(one.name for one in users if one.allocation is None)
+                    found[name] = msgspec.structs.replace(found[name], containers=foreign)
+                    paths = [one.directory.path for one in volumes if one.docker is None or one.docker.is_plain]
+                    sizes = [size for path in paths if (size := await disk_usage(path)) is not None]
+                    found[name] = msgspec.structs.replace(found[name], size_bytes=sum(sizes) if sizes else None)
+        return found

@@ -1,0 +1,1 @@
+"""Verify a backup by running its services, without a network, on restored copies of their data."""

@@ -1,0 +1,130 @@
+"""What a backup covers, and how a restored cluster gets it back before anything starts."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.scheduler.node_snapshot import snapshot_node
+from consensus.state.backup_queries import copy_name
+from consensus.state.commands import AdmitNode, ConfirmVolume, RaiseSchema, RemoveNode
+from consensus.state.commands.backups import (
+    ClaimRepository,
+    RecordRestoreProgress,
+    SetBackupRepository,
+)
+from consensus.state.postgres_records import PostgresGroup
+from consensus.state.records import BackupsRecord
+from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
+from consensus.state.volume_records import VolumeHome, VolumeRecord
+from node.app_data.backups.repository.catalog import Catalog, Manifest, Part
+from node.app_data.backups.repository.coverage import coverage
+from node.app_data.backups.repository.restore_plan import choose_target, is_wanted, restore_items
+from node.app_data.backups.repository.verification_plan import trials
+from node.runtime.bind_source_inspection import PathKind
+from orca.errors import NotAvailableError
+from orca.model.postgres import PostgresSpec
+from orca.model.spec import MountKind, MountSpec
+from orca.model.storage import pinned_volumes
+from tests.support.consensus.desired_state import make_spec
+from tests.support.consensus.scheduler.fake_world import World, make_node
+
+DATA = MountSpec(target="/data", source="data")
+STAMP = {"at_ms": 1, "actor": "ann"}
+
+
+def running(*specs):
+    world = World(nodes=[make_node("a"), make_node("b")])
+    for node in world.nodes:
+        world.apply(AdmitNode(node=node.id, name=node.name, schema=3, at_ms=1))
+    assert not world.apply(RaiseSchema(to=3, request_id="schema", **STAMP)).error
+    world.put(*specs)
+    world.settle()
+    for one in list(world.state.allocations.values()):
+        for volume in pinned_volumes(world.state.spec_of(one), one.slot):
+            mark = f"{PathKind.FILE.value}:1" if volume.path else "docker:1"
+            world.apply(ConfirmVolume(at_ms=1, volume=volume.id, node=one.node, fingerprint=mark, path=volume.path))
+    return world
+
+
+def backup_of(copies):
+    parts = tuple(Part(id=one, kind="volume", name="default/data", copy=one, at_ms=1) for one in copies)
+    return Manifest(id="b", cluster="c", since_ms=0, at_ms=1, recipient="", is_complete=True, parts=parts)
+
+
+def items_of(world, copies):
+    catalog = Catalog([])
+    catalog.snapshots = {one: f"snapshot {one}" for one in copies}
+    return tuple(restore_items(world.state, backup_of(copies), catalog))
+
+
+def test_every_volume_with_data_is_either_backed_up_or_named():
+    mounts = (
+        DATA,
+        MountSpec(target="/cache", source="cache", is_data=False),
+        MountSpec(target="/nfs", source="nfs", shared=True),
+        MountSpec(target="/media", source="media"),
+        MountSpec(target="/app.db", source="/srv/app.db", kind=MountKind.BIND),
+    )
+    world = running(make_spec(mounts=mounts), make_spec("old", mounts=(MountSpec(target="/old", source="old"),)))
+    world.remove("default/old")
+    world.stop("default/web")
+    copies, left_out = coverage(world.state, ["med*"])
+    assert [one.volume for one in copies] == ["default/data"]
+    assert [one.split()[-1] for one in left_out] == ["default/media", "default/nfs", "default/old", "(/srv/app.db)"]
+
+
+def test_copies_with_the_same_replica_number_get_different_names():
+    world = running(make_spec())
+    homes = tuple(VolumeHome(service=f"default/{one.name}", slot=0, node=one.id) for one in world.nodes)
+    assert [copy_name(world.state, VolumeRecord(id="v", homes=homes), one.id) for one in world.nodes] == ["1@a", "1@b"]
+
+
+def test_only_the_primary_is_backed_up_and_verified_whatever_its_slot():
+    world = running(make_spec(mounts=(DATA,), replicas=2))
+    record, (standby, primary) = world.record(), (one.node for one in world.copies())
+    revision = replace(record.current, spec=replace(record.spec, replicas=1, postgres=PostgresSpec(standbys=1)))
+    world.state.services[record.id] = replace(record, revisions=(revision,))
+    world.state.postgres[record.id] = PostgresGroup(
+        id="g", password="", volumes=("default/data",), members={standby: 0, primary: 1}, primary=primary
+    )
+    assert [(one.name, one.node) for one in coverage(world.state, ())[0]] == [("1", primary)]
+    assert [(one.home, one.missing) for one in trials(world.state, backup_of(["1"]))] == [(primary, ())]
+
+
+def test_each_replica_gets_its_own_data_on_a_node_of_its_own():
+    world = running(make_spec(mounts=(DATA,), replicas=2))
+    items = items_of(world, ["2"])
+    by_slot = [next(item for item in items if item.source == one.node) for one in world.copies()]
+    assert [one.snapshot for one in by_slot] == ["", "snapshot 2"]
+    assert not any(is_wanted(world.state, one) for one in items)
+    world.apply(AdmitNode(node="n-new", name="new", schema=3, at_ms=1))
+    for node in world.nodes:
+        world.apply(RemoveNode(node=node.id, is_forced=True, request_id=node.id, **STAMP))
+    assert all(is_wanted(world.state, one) for one in items)
+
+    other, namesake = (snapshot_node(replace(make_node(name), id=f"new-{name}"), None) for name in ("x", "a"))
+    assert choose_target(world.state, RestoreProgress(pending=items), items[0], [other, namesake]) == "new-a"
+    progress = RestoreProgress(pending=(replace(items[0], target="new-a"), items[1]))
+    assert choose_target(world.state, progress, items[1], [namesake, other]) == "new-x"
+    with pytest.raises(NotAvailableError):
+        choose_target(world.state, progress, items[1], [namesake])
+
+
+def test_nothing_is_placed_during_a_restore_and_only_its_runner_ends_it():
+    world = running(make_spec("other"))
+    first, second = (one.id for one in world.nodes)
+    record = RepositoryRecord(
+        settings=RepositorySettings(url="/r"), since_ms=1, runner=first, restore=RestoreProgress()
+    )
+    world.state.backups = BackupsRecord(repository=record)
+    world.put(make_spec())
+    world.at_ms += 86_400_000
+    world.settle()
+    assert not world.copies()
+    assert world.apply(SetBackupRepository(runner=first, request_id="off", **STAMP)).error == "conflict"
+    world.apply(ClaimRepository(at_ms=1, since_ms=1, runner=second, previous=first))
+    assert world.apply(RecordRestoreProgress(at_ms=1, since_ms=1, runner=first)).error == "conflict"
+
+    world.apply(RecordRestoreProgress(at_ms=world.at_ms, since_ms=1, runner=second))
+
+    world.settle()
+    assert world.record().rollout.state.value == "completed"

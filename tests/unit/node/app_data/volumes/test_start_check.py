@@ -1,0 +1,83 @@
+"""A replica starts only on the directory that its node recorded."""
+
+import shutil
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, Reservation, ReserveVolumes
+from node.app_data.volumes.mounts import Mounts
+from node.runtime.bind_source_inspection import inspect_path
+from node.runtime.wasm.volume_backup import WasmVolumeData
+from orca.errors import NotAvailableError
+from orca.model.spec import MountSpec, RuntimeKind
+from orca.model.storage import volumes_of
+from tests.support.consensus.desired_state import make_spec
+from tests.unit.node.app_data.volumes.cluster import Cluster, bind
+
+
+class Database:
+    """Has started once on `directory`, which has a file."""
+
+    @classmethod
+    async def started(cls, root, kind, **fields):
+        self = cls()
+        self.directory = root / "default/data"
+        self.directory.mkdir(parents=True)
+        (self.directory / "rows").write_text("100")
+        mount = bind(str(self.directory)) if kind == "bind" else MountSpec(target="/data", source="data")
+        self.spec = make_spec(mounts=(replace(mount, **fields),))
+        cluster = self.cluster = Cluster.running(self.spec)
+        (volume,), node = volumes_of(self.spec), cluster.where()[0]
+        wanted = Reservation(volume=volume.id, path=volume.path, nodes=(node,))
+        cluster.apply(ReserveVolumes(at_ms=cluster.at_ms, reservations=(wanted,)))
+        found = (await inspect_path(str(self.directory))).fingerprint
+        cluster.apply(ConfirmVolume(at_ms=cluster.at_ms, volume=volume.id, node=node, fingerprint=found))
+        self.mounts = Mounts(cluster, cluster, {RuntimeKind.DOCKER: WasmVolumeData(root)}, None, root, None)
+        return self
+
+    async def start(self):
+        await self.mounts.prepare(self.cluster.copies("default/web")[-1], self.spec)
+
+    def recreate(self, *files):
+        """ext4 gives the new directory the old inode number."""
+        shutil.rmtree(self.directory)
+        self.directory.mkdir()
+        for name in files:
+            (self.directory / name).write_text("fresh")
+
+
+@pytest.mark.parametrize("kind", ["bind", "named"])
+@pytest.mark.parametrize("files", [(), ("PG_VERSION",)])
+async def test_recreated_directory_blocks_its_service_until_the_user_accepts_it(tmp_path, kind, files):
+    database = await Database.started(tmp_path, kind)
+    await database.start()
+    database.recreate(*files)
+    with pytest.raises(NotAvailableError):
+        await database.start()
+    database.cluster.settle()
+    assert database.cluster.where() == []
+
+    database.cluster.order(AcceptEmptyVolumes, service="default/web")
+    await database.start()
+    assert database.cluster.where()
+    assert [one.name for one in database.directory.iterdir()] == list(files)
+
+
+@pytest.mark.parametrize("kind", ["bind", "named"])
+async def test_directory_stays_the_same_when_its_files_owner_and_mode_change(tmp_path, kind):
+    database = await Database.started(tmp_path, kind)
+    (database.directory / "rows").unlink()
+    database.directory.chmod(0o700)
+    database.directory.rename(tmp_path / "away").rename(database.directory)
+    await database.start()
+    assert not any(record.lost for record in database.cluster.state.volumes.values())
+
+
+async def test_directory_that_no_service_writes_may_be_replaced_but_not_by_an_empty_one(tmp_path):
+    database = await Database.started(tmp_path, "bind", read_only=True)
+    database.recreate("index.html")
+    await database.start()
+    database.recreate()
+    with pytest.raises(NotAvailableError):
+        await database.start()
