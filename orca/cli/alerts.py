@@ -7,7 +7,7 @@ import asyncclick as click
 from orca.cli.alert_channels import notify
 from orca.cli.name_completion import complete_service
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
-from orca.cli.service_lifecycle import Duration
+from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -2,10 +2,13 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.command_group import CommandGroup
+from orca.cli.name_completion import complete_member, complete_service
+from orca.cli.parser_and_dispatch import Session, argument, option
+from orca.cli.time_option import HOURS, BackupSelector
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
     from contextlib import AbstractAsyncContextManager
 
     from orca.cli.console import Console
@@ -15,147 +18,189 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 300.0
 """Timeout for the first byte. The node may have to fetch modules from its peers."""
-_ACTIONS: Final = (
-    *("ls [VOLUME]", "repository [URL|off]", "now", "verify [SERVICE]", "restore --volume NAME [INTO]"),
-    *("create [FILE]", "inspect FILE", "key [AGE1...]"),
-    *("volume [PROJECT/]NAME [FILE]", "restore FILE [[PROJECT/]NAME]"),
+_KEY_FILE: Final = option(
+    "--recovery-key-file", metavar="FILE", help="File with the recovery key (default: $ORCA_RECOVERY_KEY, or prompt)."
 )
-_FLAG_ACTIONS: Final = {
-    "is_new": ("--new", ("key",)),
-    "recovery_key_file": ("--recovery-key-file", ("inspect", "restore", "repository", "key")),
-    "on_node": ("--on", ("volume", "restore")),
-    "is_live": ("--live", ("volume",)),
-    "before": ("--before", ("volume",)),
-    "overwrite": ("--overwrite", ("restore",)),
-    "volume": ("--volume", ("restore",)),
-    "copy": ("--copy", ("restore",)),
-    "is_cancelled": ("--cancel", ("restore",)),
-    "at": ("--at", ("restore", "verify")),
-    **{
-        key: (f"--{key.removesuffix('_hours').replace('_', '-')}", ("repository",))
-        for key in ("every_hours", "verify_every_hours", "keep", "keep_daily", "keep_weekly", "exclude", "no_start")
-    },
-}
-_MORE: Final = (
-    "\b\nls          List the backups, or those of one volume in the repository\n"
-    "repository  Show or set the restic repository (s3:..., sftp:... or /PATH)\n"
-    "now         Back up the state, volumes and built images to the repository\n"
-    "verify      Start the services in isolation, on copies from a backup\n"
-    "restore     Restore an unused volume from the repository or from FILE\n"
-    "create      Write only the cluster state to FILE (- for standard output)\n"
-    "volume      Write the contents of one volume to FILE\n"
-    "inspect     Verify a backup file and show its contents\n"
-    "key         Show or set the public key that backups are encrypted to\n\n"
-    "`repository URL` reads the credentials from $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY, or $ORCA_SFTP_KEY and "
-    "$ORCA_SFTP_KNOWN_HOSTS. Restore a whole cluster with `orca init --restore` or `orca up --restore`.\n\n"
-    "All backups are encrypted with the recovery key. `orca backup key --new` creates the key and prints it "
-    "once; store it outside the cluster."
+_AT: Final = option(
+    "--at",
+    type=BackupSelector(),
+    default="",
+    help="Use this backup, or the last with nothing after a UTC time or an age such as 6h (default: the latest).",
 )
 
-
-@subcommand(
+backup_command = CommandGroup(
     "backup",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--new", "is_new", is_flag=True, help="key: generate a new key. Older backups still need the old key."),
-    option(
-        "--recovery-key-file",
-        metavar="FILE",
-        help="File with the recovery key (default: $ORCA_RECOVERY_KEY, or prompt).",
+    default="ls",
+    more=(
+        "All backups are encrypted with the recovery key. `orca backup key --new` creates the key and prints it once; "
+        "store it outside the cluster. Restore a whole cluster with `orca init --restore` or `orca up --restore`."
     ),
-    option("--on", "on_node", metavar="NODE", help="volume, restore: node to use; any node can restore a lost volume."),
-    option(
-        "--before", metavar="COMMAND", help="volume: shell command to run first in a replica that mounts the volume."
-    ),
-    option("--live", "is_live", is_flag=True, help="volume: accept files that change while they are read."),
-    option("--overwrite", is_flag=True, help="restore: replace the volume's existing files."),
-    option("--volume", metavar="[PROJECT/]NAME", help="restore: the volume to take from the repository."),
-    option("--at", metavar="ID|TIME", help="restore, verify: this backup, or the last with nothing after a UTC time."),
-    option("--copy", metavar="COPY", help="restore: which replica's data, as `orca backup ls VOLUME` shows it."),
-    option("--cancel", "is_cancelled", is_flag=True, help="restore: give up the rest of a restore of the cluster."),
-    option(
-        "--every",
-        "every_hours",
-        type=float,
-        metavar="HOURS",
-        help="repository: backup interval (default: 24; 0: never).",
-    ),
-    option(
-        "--verify-every",
-        "verify_every_hours",
-        type=float,
-        metavar="HOURS",
-        help="repository: verification interval (default: 168; 0: never).",
-    ),
-    option("--keep", type=int, metavar="N", help="repository: keep the last N backups (default: 14)."),
-    option("--keep-daily", type=int, metavar="N", help="repository: also keep one for each of N days (default: 7)."),
-    option("--keep-weekly", type=int, metavar="N", help="repository: also keep one for each of N weeks (default: 4)."),
-    option(
-        "--exclude",
-        multiple=True,
-        metavar="PATTERN",
-        help="repository: volumes to leave out (repeatable; '' for none).",
-    ),
-    option(
-        "--no-start",
-        multiple=True,
-        metavar="PATTERN",
-        help="repository: services that verify must not start (repeatable).",
-    ),
-    more=_MORE,
 )
-async def backup_command(session: Session, words: tuple[str, ...], **flags: Any) -> int:
-    """Dispatch an `orca backup` subcommand."""
+
+
+@backup_command.subcommand(
+    "ls", argument("volume", default="", metavar="[VOLUME]"), examples=["orca backup ls", "orca backup ls shop/data"]
+)
+async def _ls(session: Session, volume: str) -> None:
+    """List the backups, or those of one volume in the repository."""
+    from orca.cli.backup_repository import list_volume
+
+    await (list_volume(session, volume) if volume else _list_all(session))
+
+
+@backup_command.subcommand(
+    "repository",
+    argument("url", default="", metavar="[URL|off]"),
+    option("--every", "every_hours", type=HOURS, help="Backup interval (default: 24h; 0: never)."),
+    option("--verify-every", "verify_every_hours", type=HOURS, help="Verification interval (default: 7d; 0: never)."),
+    option("--keep", type=int, metavar="N", help="Keep the last N backups (default: 14)."),
+    option("--keep-daily", type=int, metavar="N", help="Also keep one for each of N days (default: 7)."),
+    option("--keep-weekly", type=int, metavar="N", help="Also keep one for each of N weeks (default: 4)."),
+    option("--exclude", multiple=True, metavar="PATTERN", help="Volumes to leave out (repeatable; '' for none)."),
+    option("--no-start", multiple=True, metavar="PATTERN", help="Services that verify must not start (repeatable)."),
+    _KEY_FILE,
+    confirm=lambda url, **_: "Stop making backups to the repository?" if url == "off" else "",
+    examples=["orca backup repository s3:https://s3.example.com/backups", "orca backup repository --every 6h"],
+)
+async def _repository(session: Session, url: str, **flags: Any) -> int:
+    """Show or set the restic repository.
+
+    URL is s3:..., sftp:... or /PATH. The credentials are read from $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY, or
+    $ORCA_SFTP_KEY and $ORCA_SFTP_KNOWN_HOSTS. An interval without a unit is in hours. `off` deletes no backup.
+    """
+    from orca.cli.backup_repository import configure
+
+    return await configure(session, url, flags)
+
+
+@backup_command.subcommand("now", examples=["orca backup now"])
+async def _now(session: Session) -> int:
+    """Back up the state, volumes and built images to the repository.
+
+    Exits with 1 if the backup is incomplete.
+    """
+    from orca.cli.backup_repository import back_up
+
+    return await back_up(session)
+
+
+@backup_command.subcommand(
+    "verify",
+    argument("service", default="", metavar="[SERVICE]", shell_complete=complete_service),
+    _AT,
+    examples=["orca backup verify", "orca backup verify shop/db --at 6h"],
+)
+async def _verify(session: Session, service: str, at: str) -> int:
+    """Start the services in isolation, on copies from a backup."""
+    from orca.cli.backup_repository import verify
+
+    return await verify(session, service, at)
+
+
+def _restore_question(first: str, second: str, volume: str, overwrite: bool, is_cancelled: bool, **_: Any) -> str:
+    if is_cancelled:
+        return "Give up the rest of the cluster's restore?"
+    target = (first or volume) if volume else second
+    return f"Replace the files of {target or f'the volume that {first} was made from'}?" if overwrite else ""
+
+
+@backup_command.subcommand(
+    "restore",
+    argument("first", default="", metavar="[FILE]"),
+    argument("second", default="", metavar="[INTO]"),
+    option("--volume", default="", metavar="[PROJECT/]NAME", help="Take this volume from the repository, not a FILE."),
+    _AT,
+    option("--copy", default="", metavar="COPY", help="Which replica's data, as `orca backup ls VOLUME` shows it."),
+    option(
+        "--on",
+        "on_node",
+        metavar="NODE",
+        shell_complete=complete_member,
+        help="Node to use; any node can restore a lost volume.",
+    ),
+    option("--overwrite", is_flag=True, help="Replace the volume's existing files."),
+    option("--cancel", "is_cancelled", is_flag=True, help="Give up the rest of a restore of the cluster."),
+    _KEY_FILE,
+    confirm=_restore_question,
+    examples=[
+        "orca backup restore --volume shop/data --at 6h --overwrite",
+        "orca backup restore --volume shop/data staging/data",
+        "orca backup restore data.age shop/data",
+    ],
+)
+async def _restore(session: Session, first: str, second: str, **flags: Any) -> None:
+    """Restore an unused volume from the repository or from a file.
+
+    INTO is the volume to write, as [PROJECT/]NAME. It defaults to the volume that was backed up.
+    """
     from orca.errors import InvalidRequestError
 
-    action, *names = words or ("ls",)
-    for key, (flag, actions) in _FLAG_ACTIONS.items():
-        if flags[key] is not False and flags[key] not in (None, (), "") and action not in actions:
-            raise InvalidRequestError(f"{flag} only applies to orca backup {' and '.join(actions)}")
-    if flags["is_new"] and names:
+    if first and not (flags["at"] or flags["copy"] or flags["volume"] or flags["is_cancelled"]):
+        await _restore_volume(session, first, second, flags=flags)
+        return
+    from orca.cli.backup_repository import cancel_restore, restore_volume
+
+    if flags["is_cancelled"] and not (first or second or flags["volume"]):
+        await cancel_restore(session)
+    elif flags["volume"] and not (second or flags["is_cancelled"]):
+        await restore_volume(session, first, flags)
+    else:
+        raise InvalidRequestError(
+            "expected `restore --volume NAME [INTO]`, `restore FILE [INTO]` or `restore --cancel`",
+            hint="orca backup restore --help",
+        )
+
+
+@backup_command.subcommand(
+    "create", argument("file", default="", metavar="[FILE]"), examples=["orca backup create cluster.age"]
+)
+async def _create(session: Session, file: str) -> None:
+    """Write only the cluster state to a file.
+
+    FILE must not exist; - is standard output.
+    """
+    await _write(session, file, "orca", TIMEOUT_S, lambda client: client.about_backups.create())
+
+
+@backup_command.subcommand(
+    "volume",
+    argument("volume", metavar="[PROJECT/]NAME"),
+    argument("file", default="", metavar="[FILE]"),
+    option("--on", "on_node", metavar="NODE", shell_complete=complete_member, help="Node whose copy to read."),
+    option("--before", metavar="COMMAND", help="Shell command to run first in a replica that mounts the volume."),
+    option("--live", "is_live", is_flag=True, help="Accept files that change while they are read."),
+    examples=["orca backup volume shop/data data.age"],
+)
+async def _volume(session: Session, volume: str, file: str, **flags: Any) -> None:
+    """Write the contents of one volume to a file.
+
+    FILE must not exist; - is standard output.
+    """
+    await _save_volume(session, volume, file, flags=flags)
+
+
+@backup_command.subcommand(
+    "inspect", argument("file"), _KEY_FILE, examples=["orca backup inspect cluster.age --recovery-key-file key.txt"]
+)
+async def _inspect_file(session: Session, file: str, recovery_key_file: str | None) -> None:
+    """Verify a backup file and show its contents."""
+    await _inspect(session.console, file, recovery_key_file)
+
+
+@backup_command.subcommand(
+    "key",
+    argument("recipient", default="", metavar="[AGE1...]"),
+    option("--new", "is_new", is_flag=True, help="Generate a new key. Older backups still need the old key."),
+    _KEY_FILE,
+    examples=["orca backup key --new"],
+)
+async def _show_or_set_key(session: Session, recipient: str, is_new: bool, recovery_key_file: str | None) -> None:
+    """Show or set the public key that backups are encrypted to."""
+    from orca.errors import InvalidRequestError
+
+    if is_new and recipient:
         raise InvalidRequestError("--new generates a key and cannot be combined with a key argument")
-    if len(names) < 2 and (work := _repository_action(session, action, "".join(names), flags)) is not None:
-        return await work
-    if flags["at"] or flags["copy"] or flags["volume"] or flags["is_cancelled"]:
-        raise InvalidRequestError("expected `restore --volume NAME [INTO]`, `restore --cancel` or `verify [SERVICE]`")
-    match action:
-        case "ls" if not names:
-            await _list_all(session)
-        case "create" if len(names) < 2:
-            await _create(session, names[0] if names else "")
-        case "inspect" if len(names) == 1:
-            await _inspect(session.console, names[0], flags["recovery_key_file"])
-        case "key" if len(names) < 2:
-            await _key(session, names[0] if names else "", flags["recovery_key_file"], is_new=flags["is_new"])
-        case "volume" if len(names) in (1, 2):
-            await _save_volume(session, *names, flags=flags)
-        case "restore" if len(names) in (1, 2):
-            await _restore_volume(session, *names, flags=flags)
-        case _:
-            text = " ".join(words)
-            raise InvalidRequestError(
-                f"invalid arguments {text!r} for orca backup; expected one of: {', '.join(_ACTIONS)}"
-            )
-    return 0
-
-
-def _repository_action(session: Session, action: str, name: str, flags: dict[str, Any]) -> "Awaitable[int] | None":
-    from orca.cli import backup_repository as repository
-
-    work = None
-    match action:
-        case "repository":
-            work = repository.configure(session, name, flags)
-        case "ls" if name:
-            work = repository.list_volume(session, name)
-        case "now" if not name:
-            work = repository.back_up(session)
-        case "verify":
-            work = repository.verify(session, name, flags["at"] or "")
-        case "restore" if flags["is_cancelled"] and not (name or flags["volume"]):
-            work = repository.cancel_restore(session)
-        case "restore" if flags["volume"] and not flags["is_cancelled"]:
-            work = repository.restore_volume(session, name, flags)
-    return work
+    await _key(session, recipient, recovery_key_file, is_new=is_new)
 
 
 async def _list_all(session: Session) -> None:
@@ -209,10 +254,6 @@ async def _key(session: Session, recipient: str, key_file: str | None, *, is_new
         console.note("This key decrypts all future backups and will not be shown again. Store it outside the cluster.")
     else:
         console.line(f"backups are encrypted to {reply.recipient}")
-
-
-async def _create(session: Session, name: str) -> None:
-    await _write(session, name, "orca", TIMEOUT_S, lambda client: client.about_backups.create())
 
 
 async def _save_volume(session: Session, volume: str, name: str = "", *, flags: dict[str, Any]) -> None:

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Final
 
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
-from orca.cli.service_lifecycle import Duration
+from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
     from orca.cli.console import Console

@@ -7,7 +7,7 @@ import asyncclick as click
 from orca.cli.logs import since_ms_of
 from orca.cli.name_completion import complete_service, complete_target
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
-from orca.cli.service_lifecycle import Duration
+from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
     from orca.model.core_api_view import NodeSilence

@@ -4,7 +4,7 @@ import os
 import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -14,7 +14,7 @@ from orca.cli.console import Console, error_lines
 from orca.cli.context_completion import complete_context
 from orca.cli.interrupt import EXIT_INTERRUPTED, run_until_interrupt
 from orca.cli.piped_input import remedy_for, warn_of_unread_input
-from orca.cli.subcommands import HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text
+from orca.cli.subcommands import ALIASES, HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text
 from orca.version import VERSION
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 EXIT_USAGE: Final = 2
 EXIT_BROKEN_PIPE: Final = 141
-_CONTEXT: Final = {"help_option_names": ["--help", "-h"], "max_content_width": 80}
+CONTEXT_SETTINGS: Final = {"help_option_names": ["--help", "-h"], "max_content_width": 80}
 _EPILOG: Final = "Global options: --node ADDRESS, --json, --quiet. See `orca --help`."
 
 
@@ -109,6 +109,8 @@ class Invocation(NamedTuple):
     needs_trio: bool
     input_remedy: str = ""
     """The advice to give if the command succeeds without reading its piped input."""
+    question: str = ""
+    """The confirmation to get first, in a terminal."""
 
 
 class _AliasedOption(click.Option):
@@ -119,15 +121,17 @@ class _AliasedOption(click.Option):
         self.alias = alias
 
 
-def _global_options() -> list[click.Parameter]:
-    return [
+@cache
+def global_options() -> tuple[click.Option, ...]:
+    """Return the options that every command accepts."""
+    return (
         click.Option(["--node"], metavar="ADDRESS", hidden=True),
         click.Option(["--context", "context_name"], metavar="NAME", hidden=True, shell_complete=complete_context),
         click.Option(["--token", "api_token"], metavar="TOKEN", hidden=True),
         click.Option(["--ca", "ca_file"], metavar="FILE", hidden=True),
         click.Option(["--json", "as_json"], is_flag=True, hidden=True),
         click.Option(["--quiet", "-q", "is_quiet"], is_flag=True, hidden=True),
-    ]
+    )
 
 
 def _aliased(params: Sequence[click.Parameter]) -> list[_AliasedOption]:
@@ -148,60 +152,112 @@ def _merge_aliases(params: Sequence[click.Parameter], values: dict[str, Any]) ->
     return tuple(used)
 
 
-def subcommand(
-    name: str, *params: click.Parameter, more: str = "", is_plain: bool | Callable[..., bool] = False, **settings: Any
-) -> Callable[[Callable[..., Any]], click.Command]:
-    """Register a function as the subcommand `name`.
+class Command(click.Command):
+    """A command that can be run. `path` is its name with those of its groups, such as `backup now`.
 
-    The function receives the session and its parameters and returns an exit code (None means 0). An `async` function
+    `function` receives the session and its parameters and returns an exit code (None means 0). An `async` function
     runs inside trio unless `is_plain` (a flag, or a predicate on the parameters) declares that it never suspends, as
-    with `Session.reads`. `more` follows the summary in the command's help.
+    with `Session.reads`.
+
+    `confirm` is the question to ask in a terminal first, and adds `--yes`. It is a template with the parameters as
+    fields, or a function of the parameters that returns an empty string if nothing is destroyed.
     """
 
-    def decorate(function: Callable[..., Any]) -> click.Command:
-        found = find_subcommand(name)
-        assert found is not None, f"{name} is not in orca.cli.subcommands"
-
-        def callback(
-            *,
-            node: str | None,
-            context_name: str | None,
-            ca_file: str | None,
-            as_json: bool,
-            is_quiet: bool,
-            api_token: str | None = None,
-            **values: Any,
-        ) -> Invocation:
-            root = click.get_current_context().find_root().params
-            console = Console(as_json=as_json or root["as_json"], is_quiet=is_quiet or root["is_quiet"])
-            token, aliases = api_token or root["api_token"], _merge_aliases(params, values)
-            context = context_name or root["context_name"] or ""
-            session = Session(console, node or root["node"], token, ca_file or root["ca_file"], aliases, context)
-
-            def perform(**given: Any) -> Any:
-                return function(session if name in HOST_COMMANDS else session.in_context(), **given)
-
-            # CO_COROUTINE; avoids importing `inspect`
-            is_async = bool(function.__code__.co_flags & 0x80)
-            awaits_nothing = is_plain(**values) if callable(is_plain) else is_plain
-            remedy = remedy_for(name, values.values())
-            return Invocation(session, partial(perform, **values), is_async and not awaits_nothing, remedy)
-
-        own = {word for param in params for word in param.opts}
+    def __init__(
+        self,
+        path: str,
+        function: Callable[..., Any],
+        params: Sequence[click.Parameter],
+        description: str,
+        *,
+        examples: Sequence[str] = (),
+        is_plain: bool | Callable[..., bool] = False,
+        confirm: str | Callable[..., str] = "",
+        **settings: Any,
+    ) -> None:
+        self.path, self.function, self.examples = path, function, examples
+        self._is_plain, self._confirm = is_plain, confirm
+        own = {flag for param in params for flag in param.opts}
         older = [
-            click.Option([one.alias, f"older_{one.name}"], is_flag=one.is_flag, hidden=True) for one in _aliased(params)
+            click.Option([param.alias, f"older_{param.name}"], is_flag=param.is_flag, hidden=True)
+            for param in _aliased(params)
         ]
-        return click.Command(
-            name,
-            params=[*params, *older, *(one for one in _global_options() if not own.intersection(one.opts))],
-            callback=callback,
-            help=f"{found.summary}\n\n{more}" if more else found.summary,
-            short_help=found.summary,
+        # A command that asks nothing accepts --yes too, so that a script need not know which ones ask.
+        yes = yes_option("skips_question", hidden=not confirm)
+        super().__init__(
+            path.rpartition(" ")[2],
+            params=[*params, *older, *(param for param in (yes, *global_options()) if own.isdisjoint(param.opts))],
+            callback=self._invocation,
+            help=description,
+            short_help=description.partition("\n")[0],
             epilog=_EPILOG,
-            context_settings={**_CONTEXT, **settings},
+            context_settings={**CONTEXT_SETTINGS, **settings},
         )
 
-    return decorate
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the examples before the epilog."""
+        if self.examples:
+            with formatter.section("Examples"):
+                formatter.write("".join(f"  {example}\n" for example in self.examples))
+        super().format_epilog(ctx, formatter)
+
+    def _invocation(
+        self,
+        *,
+        node: str | None,
+        context_name: str | None,
+        ca_file: str | None,
+        as_json: bool,
+        is_quiet: bool,
+        api_token: str | None = None,
+        skips_question: bool = False,
+        **values: Any,
+    ) -> Invocation:
+        root = click.get_current_context().find_root().params
+        console = Console(as_json=as_json or root["as_json"], is_quiet=is_quiet or root["is_quiet"])
+        token, aliases = api_token or root["api_token"], _merge_aliases(self.params, values)
+        context = context_name or root["context_name"] or ""
+        session = Session(console, node or root["node"], token, ca_file or root["ca_file"], aliases, context)
+        is_for_host = self.path.partition(" ")[0] in HOST_COMMANDS
+
+        def perform(**given: Any) -> Any:
+            return self.function(session if is_for_host else session.in_context(), **given)
+
+        # CO_COROUTINE; avoids importing `inspect`
+        is_async = bool(self.function.__code__.co_flags & 0x80)
+        is_plain = self._is_plain(**values) if callable(self._is_plain) else self._is_plain
+        return Invocation(
+            session,
+            partial(perform, **values),
+            needs_trio=is_async and not is_plain,
+            input_remedy=remedy_for(self.path, values.values()),
+            question="" if skips_question else self._question(values),
+        )
+
+    def _question(self, values: dict[str, Any]) -> str:
+        if callable(self._confirm):
+            return self._confirm(**values)
+        fields = {name: ", ".join(value) if isinstance(value, tuple) else value for name, value in values.items()}
+        return self._confirm.format_map(fields)
+
+
+def table_help(name: str, more: str) -> str:
+    """Return the summary of `name` in the command table, followed by `more`."""
+    found = find_subcommand(name)
+    assert found is not None, f"{name} is not in orca.cli.subcommands"
+    return f"{found.summary}\n\n{more}".rstrip()
+
+
+def subcommand(
+    name: str, *params: click.Parameter, more: str = "", **settings: Any
+) -> Callable[[Callable[..., Any]], Command]:
+    """Register a function as `orca NAME`. `more` follows the summary in its help. See `Command` for the settings."""
+    return lambda function: Command(name, function, params, table_help(name, more), **settings)
+
+
+def yes_option(name: str = "is_confirmed", *, hidden: bool = False) -> click.Option:
+    """Create `--yes`, for a command that asks its own question."""
+    return click.Option(["--yes", "-y", name], is_flag=True, hidden=hidden, help="Do not ask for confirmation.")
 
 
 def option(*names: str, alias: str = "", **settings: Any) -> click.Option:
@@ -234,6 +290,7 @@ class SubcommandGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command that `args` starts with. The error for an unknown one suggests others."""
+        args = [ALIASES.get(args[0], args[0]), *args[1:]]
         if find_subcommand(args[0]) is None and not ctx.resilient_parsing and not args[0].startswith("-"):
             from orca.cli.suggestions import did_you_mean
 
@@ -258,8 +315,8 @@ def make_group() -> SubcommandGroup:
     version = click.Option(["--version"], is_flag=True, expose_value=False, is_eager=True, callback=show_version)
     return SubcommandGroup(
         "orca",
-        params=[*_global_options(), version],
-        context_settings=_CONTEXT,
+        params=[*global_options(), version],
+        context_settings=CONTEXT_SETTINGS,
         no_args_is_help=False,
         invoke_without_command=False,
     )
@@ -301,6 +358,10 @@ def run_without_loop(coroutine: Coroutine[Any, Any, Any]) -> Any:
 def _perform(invocation: Invocation) -> int:
     from orca.client.ssh import MAY_PROMPT
 
+    if invocation.question:
+        from orca.cli.confirmation import confirm
+
+        confirm(invocation.session.console, invocation.question)
     MAY_PROMPT.set(True)
     if not invocation.needs_trio:
         result = invocation.perform()

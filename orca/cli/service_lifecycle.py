@@ -1,32 +1,18 @@
 """Commands that change a service and wait: scale, stop, start, restart, promote, pause, resume, rollback."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import asyncclick as click
 
 from orca.cli.name_completion import complete_revision, complete_service
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
     from orca.client import NodeClient
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.progress import Report
-
-
-class Duration(click.ParamType[float]):
-    """Duration parameter: `30s`, `2m`, `1h`, or a number of seconds."""
-
-    name = "duration"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Convert to seconds, or fail with a usage error."""
-        from orca.model.units import parse_duration_s
-
-        try:
-            return float(parse_duration_s(value))
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
 
 
 def wait_options() -> tuple[click.Option, click.Option]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from orca.cli.ask import CONVERSATION
 from orca.cli.parser_and_dispatch import Session, make_group, option, report_error, run_without_loop, subcommand
-from orca.cli.subcommands import SUBCOMMANDS, help_text, is_read_only
+from orca.cli.subcommands import ALIASES, SUBCOMMANDS, help_text, is_read_only
 
 if TYPE_CHECKING:
     from orca.repl.cluster_cache import ClusterCache
@@ -69,6 +69,7 @@ def shell_command(session: Session, command: str | None) -> int:
         repeatable=is_read_only,
         help_of=_help_of,
         enter_context=enter_context,
+        aliases=ALIASES,
     )
     export_credentials(session)
     CONVERSATION.set([])
@@ -152,11 +153,14 @@ def _help_of(words: Sequence[str]) -> str:
         return help_text().partition("\nGlobal Options")[0].rstrip("\n")
     import asyncclick as click
 
-    group = make_group()
-    command = group.get_command(click.Context(group), words[0])
-    assert command is not None, f"{words[0]} is a known command"
-    text: str = command.get_help(click.Context(command, info_name=words[0]))
-    return text
+    command: click.Command = make_group()
+    context = None
+    for word in words:
+        found = command.get_command(click.Context(command), word) if isinstance(command, click.Group) else None
+        if found is not None:
+            command, context = found, click.Context(found, context, found.name, **found.context_settings)
+    assert context is not None, f"{words[0]} is a known command"
+    return command.get_help(context)
 
 
 def complete(words: Sequence[str], begun: str, known: "ClusterCache") -> Iterable[tuple[str, str]]:

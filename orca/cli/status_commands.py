@@ -4,7 +4,7 @@ import asyncclick as click
 
 from orca.cli.name_completion import complete_resource, complete_service, complete_target
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
-from orca.cli.service_lifecycle import Duration
+from orca.cli.time_option import Duration
 
 STATS_INTERVAL_S = 2.0
 

@@ -129,6 +129,19 @@ READ_ONLY_FORMS = frozenset(
 )
 """Read-only forms of commands that can also make changes."""
 
+ALIASES = {
+    **{f"{name}s": name for name in ("backup", "context", "domain", "label", "lock", "model", "quota", "token")},
+    **{f"{name}s": name for name in ("volume", "webhook")},
+    **{name: f"{name}s" for name in ("alert", "cert", "event", "log", "node", "route", "secret")},
+    "addresses": "address",
+    "certificate": "certs",
+    "certificates": "certs",
+    "registries": "registry",
+    "list": "ls",
+    "remove": "rm",
+}
+"""Names that users guess, and the command that each stands for."""
+
 FIRST_STEPS = (
     ("init USER@HOST...", "Turn servers into a cluster, over SSH."),
     ("deploy", "Deploy the Compose file in this directory."),
@@ -164,12 +177,14 @@ EXIT_CODES = (
 
 def is_read_only(words: "Sequence[str]") -> bool:
     """Return whether the command line `words` is read-only."""
-    return words[0] in READ_ONLY_COMMANDS or " ".join(words[:2]) in READ_ONLY_FORMS
+    name = ALIASES.get(words[0], words[0])
+    return name in READ_ONLY_COMMANDS or " ".join((name, *words[1:2])) in READ_ONLY_FORMS
 
 
 def find_subcommand(name: str) -> Subcommand | None:
-    """Return the table entry for `name`, or None."""
-    return next((verb for verb in SUBCOMMANDS if verb.name == name), None)
+    """Return the table entry for a name or alias, or None."""
+    name = ALIASES.get(name, name)
+    return next((entry for entry in SUBCOMMANDS if entry.name == name), None)
 
 
 def help_text() -> str:

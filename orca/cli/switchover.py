@@ -2,7 +2,7 @@
 
 from orca.cli.name_completion import complete_service
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
-from orca.cli.service_lifecycle import Duration
+from orca.cli.time_option import Duration
 
 _POLL_S = 0.2
 _TIMEOUT_S = 180

@@ -2,116 +2,165 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
+from orca.cli.command_group import CommandGroup
 from orca.cli.name_completion import complete_member
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.parser_and_dispatch import Session, argument, option, yes_option
+from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from orca.cli.console import Console
     from orca.client import NodeClient
     from orca.model.backup import SavedVolumeView
     from orca.model.volume_view import VolumeChangeReply, VolumeMoveView, VolumeView
 
-TIMEOUT: Final = "24h"
+TIMEOUT_S: Final = 24 * 3600.0
 HEALTH_TIMEOUT_S: Final = 300.0
 """How long a move waits for its replicas to become healthy on the target."""
-REMOVAL_TIMEOUT: Final = "1m"
-_OPTIONS: Final = {
-    "ls": ("--orphans",),
-    "inspect": (),
-    "rm": ("--from", "--set-aside", "--yes", "--timeout"),
-    "move": ("--to", "--from", "--cancel", "--detach", "--timeout"),
-    "standby": ("--to", "--from", "--every", "--max-pause", "--off", "--detach", "--timeout"),
-    "promote": ("--from", "--detach", "--timeout"),
-}
-_USAGE: Final = "ls | inspect NAME... | rm NAME... | move NAME | standby NAME | promote NAME"
-
-
-@subcommand(
-    "volume",
-    argument("words", nargs=-1, metavar="[ACTION [NAME]...]"),
-    option("--orphans", is_flag=True, help="ls: list only volumes that no service mounts."),
-    option("--set-aside", is_flag=True, help="rm: delete only the data that former owners have set aside."),
-    option("--yes", "-y", is_flag=True, help="rm: do not prompt for confirmation in a terminal."),
-    option("--to", metavar="NODE", shell_complete=complete_member, help="move, standby: the node that gets the data."),
-    option(
-        "--from",
-        metavar="NODE",
-        shell_complete=complete_member,
-        help="The volume's node, if several have one; rm deletes only its copy.",
-    ),
-    option("--cancel", is_flag=True, help="move: cancel it before the target owns the volume."),
-    option("--every", metavar="DURATION", help="standby: time between refreshes (default: 5m)."),
-    option("--max-pause", metavar="DURATION", help="standby: longest pause of the writers (default: 30s)."),
-    option("--off", is_flag=True, help="standby: remove it and delete its copy."),
-    option("--detach", "-d", is_flag=True, help="Do not wait for the result."),
-    option("--timeout", metavar="DURATION", help=f"How long to wait (default: {TIMEOUT}, rm: {REMOVAL_TIMEOUT})."),
-    more=(
-        f"Actions: {_USAGE}. NAME is PROJECT/VOLUME, or a volume's name or host path if that is unique. `move` copies "
-        "while the service runs and stops it only for the last changes. `standby` keeps a consistent copy on another "
-        "node, and refreshes it now. `promote` starts from that copy after the volume's node is lost."
-    ),
+_DURATION: Final = Duration(is_request_error=True)
+_NAME: Final = argument("name")
+_NAMES: Final = argument("names", nargs=-1, required=True, metavar="NAME...")
+_FROM: Final = option(
+    "--from", metavar="NODE", shell_complete=complete_member, help="The volume's node, if several have one."
 )
-async def volume_command(session: Session, words: tuple[str, ...], **values: Any) -> int:
-    """Dispatch an `orca volume` subcommand."""
-    from orca.commands.volumes import find_volume
+_TO: Final = option("--to", metavar="NODE", shell_complete=complete_member, help="The node that gets the data.")
+_WAIT: Final = (
+    option("--detach", "-d", is_flag=True, help="Do not wait for the result."),
+    option("--timeout", type=_DURATION, help="How long to wait (default: 24h)."),
+)
 
-    action, names = _check_usage(words, values)
-    console = session.console
-    async with session.client() as client:
-        if action in {"ls", "inspect"}:
-            return await _show(client, console, names, only_orphans=values["orphans"])
-        volumes = [await find_volume(client, name) for name in dict.fromkeys(names)]
-        if action == "rm" and not values["yes"]:
-            await _confirm_removal(client, console, volumes, is_set_aside=values["set_aside"], source=values["from"])
-        change = {"rm": _remove, "move": _move, "standby": _standby, "promote": _promote}[action]
-        return max([await change(client, console, volume, values) for volume in volumes])
+volume_command = CommandGroup(
+    "volume", default="ls", more="NAME is PROJECT/VOLUME, or a volume's name or host path if that is unique."
+)
 
 
-def _check_usage(words: tuple[str, ...], values: dict[str, Any]) -> tuple[str, list[str]]:
-    """Return the action and the names, and convert the durations in `values` to seconds."""
-    from orca.errors import InvalidRequestError
-    from orca.model.units import parse_duration_s
-
-    action, *names = words or ("ls",)
-    counts = {"ls": not names, "inspect": bool(names), "rm": bool(names)}
-    if action not in _OPTIONS or not counts.get(action, len(names) == 1):
-        raise InvalidRequestError(f"invalid arguments {' '.join(words)!r} for orca volume; expected: {_USAGE}")
-    given = [f"--{name.replace('_', '-')}" for name, value in values.items() if value not in {None, False}]
-    alone = next((flag for flag in given if flag in {"--cancel", "--off"} and flag in _OPTIONS[action]), "")
-    for flag in given:
-        if flag not in ((alone, "--from") if alone else _OPTIONS[action]):
-            raise InvalidRequestError(
-                f"{flag} does not apply to `{f'orca volume {action} {alone}'.strip()}`; remove it"
-            )
-    if values["from"] == "":
-        raise InvalidRequestError("--from needs the name of a node")
-    if action == "move" and not alone and not values["to"]:
-        raise InvalidRequestError("orca volume move needs a target: --to NODE")
-    values["timeout"] = values["timeout"] or (REMOVAL_TIMEOUT if action == "rm" else TIMEOUT)
-    for name in ("every", "max_pause", "timeout"):
-        try:
-            values[name] = None if values[name] is None else parse_duration_s(values[name])
-        except ValueError as problem:
-            raise InvalidRequestError(f"--{name.replace('_', '-')}: {problem}") from problem
-    return action, names
-
-
-async def _show(client: "NodeClient", console: "Console", names: list[str], *, only_orphans: bool) -> int:
+@volume_command.subcommand(
+    "ls",
+    option("--orphans", is_flag=True, help="List only volumes that no service mounts."),
+    examples=["orca volume ls --orphans"],
+)
+async def _ls(session: Session, orphans: bool) -> None:
+    """List volumes with their nodes, sizes and standbys."""
     import msgspec
 
     from orca.cli.volume_output import volumes_table
+
+    async with session.client() as client:
+        reply = await client.about_volumes.list(has_sizes=True)
+    if orphans:
+        reply = msgspec.structs.replace(reply, volumes=tuple(volume for volume in reply.volumes if volume.is_orphan))
+    if session.console.as_json:
+        session.console.data(reply)
+    else:
+        volumes_table(reply, session.console)
+
+
+@volume_command.subcommand("inspect", _NAMES, examples=["orca volume inspect shop/data"])
+async def _inspect(session: Session, names: tuple[str, ...]) -> None:
+    """Show details of volumes as JSON."""
     from orca.commands.volumes import resolve_volume
 
-    reply = await client.about_volumes.list(has_sizes=True)
-    if only_orphans:
-        reply = msgspec.structs.replace(reply, volumes=tuple(one for one in reply.volumes if one.is_orphan))
-    if names:
-        console.data([resolve_volume(name, reply) for name in names])
-    elif console.as_json:
-        console.data(reply)
-    else:
-        volumes_table(reply, console)
-    return 0
+    async with session.client() as client:
+        reply = await client.about_volumes.list(has_sizes=True)
+    session.console.data([resolve_volume(name, reply) for name in names])
+
+
+@volume_command.subcommand(
+    "rm",
+    _NAMES,
+    option("--from", metavar="NODE", shell_complete=complete_member, help="Delete only this node's copy."),
+    option("--set-aside", is_flag=True, help="Delete only the data that former owners have set aside."),
+    option("--timeout", type=_DURATION, default="1m", help="How long to wait (default: 1m)."),
+    yes_option(),
+    examples=["orca volume rm shop/data"],
+)
+async def _rm(session: Session, names: tuple[str, ...], is_confirmed: bool, **values: Any) -> int:
+    """Delete volumes that no service mounts, with their data."""
+    from orca.commands.volumes import find_volume
+
+    _check_options(values)
+    console = session.console
+    async with session.client() as client:
+        volumes = [await find_volume(client, name) for name in dict.fromkeys(names)]
+        if not is_confirmed:
+            await _confirm_removal(client, console, volumes, is_set_aside=values["set_aside"], source=values["from"])
+        return max([await _remove(client, console, volume, values) for volume in volumes])
+
+
+@volume_command.subcommand(
+    "move",
+    _NAME,
+    _TO,
+    _FROM,
+    option("--cancel", is_flag=True, help="Cancel the move before the target owns the volume."),
+    *_WAIT,
+    examples=["orca volume move shop/data --to n2"],
+)
+async def _move_volume(session: Session, name: str, **values: Any) -> int:
+    """Move a volume and its replicas to another node.
+
+    The data is copied while the service runs. It is stopped only for the last changes.
+    """
+    from orca.errors import InvalidRequestError
+
+    _check_options(values, alone="cancel")
+    if not (values["cancel"] or values["to"]):
+        raise InvalidRequestError("orca volume move needs a target: --to NODE")
+    return await _change(session, name, _move, values)
+
+
+@volume_command.subcommand(
+    "standby",
+    _NAME,
+    _TO,
+    _FROM,
+    option("--every", type=_DURATION, help="Time between refreshes (default: 5m)."),
+    option("--max-pause", type=_DURATION, help="Longest pause of the writers (default: 30s)."),
+    option("--off", is_flag=True, help="Remove the standby and delete its copy."),
+    *_WAIT,
+    confirm=lambda name, off, **_: f"Delete the standby copy of {name}?" if off else "",
+    examples=["orca volume standby shop/data --to n2 --every 1m"],
+)
+async def _keep_standby(session: Session, name: str, **values: Any) -> int:
+    """Keep a consistent copy on another node, and refresh it now."""
+    _check_options(values, alone="off")
+    return await _change(session, name, _standby, values)
+
+
+@volume_command.subcommand("promote", _NAME, _FROM, *_WAIT, examples=["orca volume promote shop/data"])
+async def _promote_standby(session: Session, name: str, **values: Any) -> int:
+    """Start from the standby copy after the volume's node is lost.
+
+    Writes since the last refresh are lost.
+    """
+    _check_options(values)
+    return await _change(session, name, _promote, values)
+
+
+def _check_options(values: dict[str, Any], *, alone: str = "") -> None:
+    """Raise InvalidRequestError if --from is empty, or if the flag `alone` comes with any other option."""
+    from orca.errors import InvalidRequestError
+
+    if values["from"] == "":
+        raise InvalidRequestError("--from needs the name of a node")
+    for name, value in values.items():
+        if values.get(alone) and name not in {alone, "from"} and value is not None and value is not False:
+            raise InvalidRequestError(f"--{name.replace('_', '-')} does not apply with --{alone}; remove it")
+
+
+async def _change(
+    session: Session,
+    name: str,
+    change: "Callable[[NodeClient, Console, VolumeView, dict[str, Any]], Awaitable[int]]",
+    values: dict[str, Any],
+) -> int:
+    from orca.commands.volumes import find_volume
+
+    if values["timeout"] is None:
+        values["timeout"] = TIMEOUT_S
+    async with session.client() as client:
+        return await change(client, session.console, await find_volume(client, name), values)
 
 
 def _report(console: "Console", reply: "VolumeChangeReply", volume: "VolumeView | None", *lines: str) -> int:
@@ -137,28 +186,25 @@ async def _confirm_removal(
     client: "NodeClient", console: "Console", volumes: "list[VolumeView]", *, is_set_aside: bool, source: str | None
 ) -> None:
     """Prompt if a user is there to respond. Raises InvalidRequestError unless they agree."""
-    import sys
     from contextlib import suppress
 
     import trio
 
+    from orca.cli.confirmation import agrees, can_ask
     from orca.cli.text_layout import clean
     from orca.cli.volume_output import removal_line
     from orca.errors import InvalidRequestError, OrcaError
 
     # The node rejects a volume that is in use, and says why.
     volumes = [one for one in volumes if is_set_aside or source or one.is_orphan]
-    if not volumes or not sys.stdin.isatty() or not console.err.isatty() or console.as_json:
+    if not volumes or not can_ask(console):
         return
     saved: tuple[SavedVolumeView, ...] = ()
     with suppress(OrcaError):  # a token that is limited to projects cannot list backups
         saved = (await client.about_backups.list()).volumes
     for volume in volumes:
         console.problem(clean(removal_line(volume, saved, is_set_aside=is_set_aside, source=source)), "yellow")
-    console.err.write("Continue? [y/N] ")
-    console.err.flush()
-    answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
-    if answer.strip().lower() not in {"y", "yes"}:
+    if not await trio.to_thread.run_sync(agrees, console, "Continue?", abandon_on_cancel=True):
         raise InvalidRequestError("aborted; nothing was removed")
 
 

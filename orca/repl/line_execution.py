@@ -4,7 +4,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -36,7 +36,7 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
 
     `run` runs a command and returns its exit code, `ask` fetches the state from a node address, `tell` prints an error,
     and `help_of` returns a command's help. `repeatable` identifies read-only commands, which are safe to retry.
-    `enter_context` adopts the current context and returns its address.
+    `enter_context` adopts the current context and returns its address. `aliases` maps other names to `names`.
     """
 
     run: Callable[[Sequence[str]], int]
@@ -47,6 +47,7 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
     repeatable: Callable[[Sequence[str]], bool]
     help_of: Callable[[Sequence[str]], str]
     enter_context: Callable[[], str] | None = None
+    aliases: Mapping[str, str] = {}
 
 
 class Session:
@@ -111,7 +112,7 @@ class Session:
     def _step(self, pipeline: Pipeline) -> int:
         if pipeline.command[0] == "watch":
             return self._watch(pipeline)
-        if pipeline.command[0] == "context":
+        if self.commands.aliases.get(pipeline.command[0], pipeline.command[0]) == "context":
             return self._context(pipeline)
         built_in = self._built_in(pipeline.command)
         return self._run(pipeline) if built_in is None else built_in
@@ -145,7 +146,7 @@ class Session:
         name = words[0] if words else ""
         if name in BUILT_IN or name in FILTERS:
             return BUILT_IN.get(name) or FILTERS[name]
-        if name in self.commands.names:
+        if name in self.commands.names or name in self.commands.aliases:
             return self.commands.help_of(words)
         own = "\n".join(f"  {text}" for text in BUILT_IN.values())
         behind = "\n".join(f"  {text}" for text in FILTERS.values())

@@ -139,7 +139,8 @@ class Prompt:
             words, begun, _ = last_stage(event.current_buffer.document.text_before_cursor)
             text = event.current_buffer.text
             asked = [*words, begun] if begun and not words else words
-            is_command = not asked or asked[0] in {*self._session.commands.names, *BUILT_IN, *FILTERS}
+            commands = self._session.commands
+            is_command = not asked or asked[0] in {*commands.names, *commands.aliases, *BUILT_IN, *FILTERS}
             ends_word = bool(words) and begun[-1:] not in {"", "-"}
             if ends_word or not is_command or text.count("'") % 2 or text.count('"') % 2:
                 event.current_buffer.insert_text("?")  # it ends a question, or is inside quotes

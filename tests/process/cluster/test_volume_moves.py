@@ -35,7 +35,7 @@ def test_wasm_volume_moves_and_is_removed_and_bad_requests_change_nothing(monkey
             (("move", "note", "--to", "n2"), 3, "available volumes: default/notes"),
             (("move", "notes"), 2, "--to NODE"),
             (("move", "notes", "--cancel"), 3, "is not being moved"),
-            (("rm", "notes", "--to", "n2"), 2, "--to does not apply"),
+            (("rm", "notes", "--to", "n2"), 2, "--to applies only to"),
             (("standby", "notes", "--every", "often"), 2, "--every"),
             (("standby", "notes"), 4, "cannot be paused"),
             (("promote", "notes"), 3, "has no standby"),

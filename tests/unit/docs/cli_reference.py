@@ -26,17 +26,35 @@ def commands():
     return {name: group.get_command(context, name) for name in group.list_commands(context)}
 
 
+def walk(command, context):
+    """Yield the command and all commands below it, each with its context."""
+    yield command, context
+    for name, child in getattr(command, "commands", {}).items():
+        yield from walk(child, click.Context(child, info_name=name, parent=context))
+
+
 def render():
     group = make_group()
     root = click.Context(group, info_name="orca")
     parts = [HEADER, _fenced(group.get_help(root))]
     for name, command in sorted(commands().items()):
-        context = click.Context(command, info_name=name, parent=root)
-        parts += [f"## orca {name}", _fenced(" ".join(["orca", name, *command.collect_usage_pieces(context)]))]
-        parts += [_paragraph(text) for text in inspect.cleandoc(command.help).split("\n\n")]
-        if rows := [_row(option, context) for option in command.params if option.get_help_record(context)]:
-            parts.append("\n".join(["| Option | Description |", "|---|---|", *rows]))
+        for entry in walk(command, click.Context(command, info_name=name, parent=root)):
+            parts += _section(*entry)
     return "\n\n".join(parts) + "\n"
+
+
+def _section(command, context):
+    path = context.command_path
+    yield f"{'##' if path.count(' ') == 1 else '###'} {path}"
+    if not isinstance(command, click.Group):
+        yield _fenced(" ".join([path, *command.collect_usage_pieces(context)]))
+    yield from (_paragraph(text) for text in inspect.cleandoc(command.help).split("\n\n"))
+    if default := getattr(command, "default", ""):
+        yield f"The default command is `{default}`."
+    if rows := [_row(option, context) for option in command.params if option.get_help_record(context)]:
+        yield "\n".join(["| Option | Description |", "|---|---|", *rows])
+    if examples := getattr(command, "examples", ()):
+        yield "\n".join(["```sh", *examples, "```"])
 
 
 def _fenced(text):

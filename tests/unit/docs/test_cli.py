@@ -7,6 +7,7 @@ import asyncclick as click
 import pytest
 
 from orca.cli.parser_and_dispatch import make_group
+from orca.errors import InvalidRequestError
 from tests.unit.docs import cli_reference
 from tests.unit.docs.pages import PAGES, blocks, code_spans, page_id, prose
 
@@ -15,7 +16,7 @@ WRITTEN = [page for page in PAGES if page != cli_reference.PAGE]
 
 def command_lines(script):
     """Yield the arguments of each `orca` command in shell text, including pipelines and substitutions."""
-    script = re.sub(r"\$\w+|\d?>&?\s?[\w/.]+|<\s?[\w/.]+", "", script)
+    script = re.sub(r"\$\w+|\d?>>?&?\s?[\w/.~-]+|<\s?[\w/.]+", "", script)
     for line in [*script.splitlines(), *re.findall(r'"\$\((orca [^)]*)\)"', script)]:
         lexer = shlex.shlex(line, posix=True, punctuation_chars=True)
         lexer.whitespace_split = True
@@ -37,14 +38,18 @@ async def problem(arguments, *, is_fragment=False):
         await make_group().main(arguments, prog_name="orca", standalone_mode=False)
     except click.UsageError as error:
         is_incomplete = isinstance(error, click.MissingParameter | click.BadOptionUsage)
+        is_incomplete |= "needs a command" in error.message
         return None if is_fragment and is_incomplete else error.format_message()
+    except InvalidRequestError as error:
+        is_incomplete = isinstance(error.__cause__, click.MissingParameter) or "needs a command" in error.message
+        return None if is_fragment and is_incomplete else error.message
     return _unknown_action(arguments)
 
 
 def _unknown_action(arguments):
     """Check actions such as `alerts show`: they are plain arguments to the parser, and only the usage lists them."""
     command = cli_reference.commands().get(arguments[0])
-    if command is None or len(arguments) < 2 or arguments[1].startswith("-"):
+    if command is None or isinstance(command, click.Group) or len(arguments) < 2 or arguments[1].startswith("-"):
         return None
     first = next(one for one in command.params if isinstance(one, click.Argument))
     actions = re.findall(r"(?:^|[\[|{] ?)([a-z]+)\b", first.metavar or "")
@@ -61,7 +66,8 @@ async def test_command_lines_parse(page):
     text = page.read_text()
     scripts = [(block, False) for block in blocks(text, "sh")]
     spans = code_spans(prose(text)) + [span for block in blocks(text, "sh") for span in code_spans(block)]
-    scripts += [(" ".join(span.split()), True) for span in spans if re.match(r"orca\s+[a-z-]", span)]
+    fragments = [re.sub(r" \[[^]]*\]", "", " ".join(span.split())) for span in spans]  # without optional parts
+    scripts += [(fragment, True) for fragment in fragments if re.match(r"orca [a-z-]", fragment)]
     found = [
         f"orca {shlex.join(arguments)}: {message}"
         for script, is_fragment in scripts

@@ -1,0 +1,25 @@
+"""Ask the user before something is destroyed."""
+
+import sys
+
+from orca.cli.console import Console
+from orca.cli.text_layout import clean
+from orca.errors import InvalidRequestError
+
+
+def can_ask(console: Console) -> bool:
+    """Return whether a user is there to see a question and to respond."""
+    return sys.stdin is not None and sys.stdin.isatty() and console.err.isatty() and not console.as_json
+
+
+def agrees(console: Console, question: str) -> bool:
+    """Ask a yes-or-no question. Blocks."""
+    console.err.write(f"{clean(question)} [y/N] ")
+    console.err.flush()
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}
+
+
+def confirm(console: Console, question: str) -> None:
+    """Ask if a user is there, and raise InvalidRequestError unless they agree. Blocks."""
+    if can_ask(console) and not agrees(console, question):
+        raise InvalidRequestError("aborted; nothing was changed")
