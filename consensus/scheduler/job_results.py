@@ -5,15 +5,13 @@ both. It ends when another template has rolled out, as in a restart, or when the
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Final, Protocol
+from typing import Protocol
 
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.state.records import JobResult, RevisionRecord, ServiceRecord
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId
 from orca.model.spec import RestartPolicy, ServiceSpec
-
-RESULTS_SCHEMA: Final = 3
 
 
 class Statuses(Protocol):

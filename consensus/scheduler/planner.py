@@ -13,7 +13,7 @@ from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
 from consensus.scheduler.global_services import reconcile_global
-from consensus.scheduler.job_results import RESULTS_SCHEMA, Statuses, current_results
+from consensus.scheduler.job_results import Statuses, current_results
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement_repair import repair_placement
 from consensus.scheduler.postgres_members import ending_groups
@@ -31,6 +31,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate
 from consensus.state.postgres_records import PostgresGroup
 from consensus.state.records import JobResult, RevisionRecord
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import describe_losses
 from orca import compat
 from orca.clock_rng_ids import IdSource
@@ -203,7 +204,7 @@ class Planner:
             obstacle = Blocker(reason=lack.reason)
         draft.forgets += need.forgets
         results = current_results(record, situation.copies[record.id], situation.statuses)
-        if results != record.results and situation.state.schema >= RESULTS_SCHEMA:
+        if results != record.results and situation.state.schema >= SchemaGate.JOB_RESULTS:
             draft.results[record.id] = results
         if need.blocked:
             obstacle = Blocker(reason=need.blocked)

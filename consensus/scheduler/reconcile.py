@@ -21,9 +21,9 @@ from consensus.scheduler.serving_revision import expected_slots, serving_revisio
 from consensus.scheduler.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
 from consensus.scheduler.update_order import allowed_surge, effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.handlers.revisions import INTACT_SCHEMA
 from consensus.state.postgres_records import PostgresGroup
 from consensus.state.records import RevisionRecord
+from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import Allocation, AllocationStatus, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -156,7 +156,7 @@ def _reconcile_staged(
         beside += useful[:stays]
         room = record.replicas - len(stage.staying) - len(beside)
         missing = tuple(slot for slot in missing if all(one.slot != slot for one in beside))
-        if written_volumes(stage.base.spec) and situation.state.schema >= INTACT_SCHEMA:
+        if written_volumes(stage.base.spec) and situation.state.schema >= SchemaGate.INTACT_BASE:
             placed, is_whole = situation.copies[record.id], record.rollout.is_base_intact
             expected = expected_slots(record, stage.base, placed, is_whole=False)
             missing = tuple(slot for slot in missing if is_whole or slot in expected)

@@ -5,23 +5,21 @@ cannot start. When its turn comes it is placed under the announced ID, if its no
 """
 
 from collections.abc import Sequence
-from typing import Final
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.update_order import is_interchangeable
 from consensus.state.records import ServiceRecord
+from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.spec import RuntimeKind
-
-UPCOMING_SCHEMA: Final = 3
 
 
 def slots_to_announce(situation: SchedulingContext, record: ServiceRecord, placed: Sequence[Allocation]) -> list[int]:
     """Return the slots that follow the replicas just `placed` and are not announced yet."""
     spec, rollout = record.spec, record.rollout
     is_rolling = rollout.state is RolloutState.PROGRESSING and not (rollout.is_paused or record.is_staged)
-    if situation.state.schema < UPCOMING_SCHEMA or not is_rolling or record.base is None:
+    if situation.state.schema < SchemaGate.UPCOMING_REPLICAS or not is_rolling or record.base is None:
         return []
     if spec.runtime is not RuntimeKind.DOCKER or not is_interchangeable(spec):
         return []

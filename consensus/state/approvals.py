@@ -13,13 +13,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.model.ids import ProjectName, WebhookId
 from orca.model.image_reference import DEFAULT_REGISTRY, parse_reference
 from orca.model.job_derivation import is_run
 from orca.model.spec import ContainerImage, ServiceSpec, WasmModule
 
-APPROVALS_SCHEMA: Final = 3
 _OWN_ACTORS: Final = (REMEDIATION_ACTOR, "schedule")
 """The cluster only deploys again what someone else chose."""
 
@@ -69,7 +69,7 @@ def is_unlimited(state: ClusterState, actor: str) -> bool:
 def approvals_of(state: ClusterState, project: ProjectName) -> frozenset[str]:
     """Return the approvals of `project`. Any thread may call it."""
     records = [one for one in tuple(state.services.values()) if one.spec.project == project]
-    is_stored = state.schema >= APPROVALS_SCHEMA
+    is_stored = state.schema >= SchemaGate.APPROVALS
     return frozenset(key for one in records for key in (one.approved if is_stored else _derived(state, one)))
 
 
@@ -79,7 +79,7 @@ def record_approvals(state: ClusterState, specs: Iterable[ServiceSpec], *, appro
     A service also keeps those that it shares with another, so that they outlast the removal of that one.
     """
     is_changed, shared = False, dict[ProjectName, frozenset[str]]()
-    for spec in specs if state.schema >= APPROVALS_SCHEMA else ():
+    for spec in specs if state.schema >= SchemaGate.APPROVALS else ():
         record, named = state.services[spec.id], _chosen(state, spec)
         if named and not approves:
             if spec.project not in shared:
@@ -94,7 +94,7 @@ def record_approvals(state: ClusterState, specs: Iterable[ServiceSpec], *, appro
 
 def adopt_approvals(state: ClusterState, schema: int) -> None:
     """Store the derived approvals if the state, which is about to move to `schema`, has none yet."""
-    for record in list(state.services.values()) if state.schema < APPROVALS_SCHEMA <= schema else ():
+    for record in list(state.services.values()) if state.schema < SchemaGate.APPROVALS <= schema else ():
         if approved := _derived(state, record):
             state.services[record.id] = replace(record, approved=tuple(sorted(approved)))
 

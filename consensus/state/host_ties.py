@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.allowed_hosts import canonical_address
 from orca.model.connectivity import joined_namespaces, network_of, options_of
@@ -19,7 +20,6 @@ from orca.model.ids import NodeId, ServiceId
 from orca.model.job_derivation import DEPLOY_JOB, SCHEDULED, is_run, run_stem
 from orca.model.spec import ContainerImage, MountKind, ServiceSpec
 
-HOMES_SCHEMA: Final = 3
 _COMMON_DEVICE: Final = re.compile(r"/dev/(net(/tun)?|fuse|kmsg|log|null|zero|u?random|shm(/.*)?)")
 _ENGINE_SOCKET: Final = re.compile(r".*/(docker|podman)\.sock")
 
@@ -109,7 +109,7 @@ def choose_home(state: ClusterState, service: ServiceId, before: ServiceSpec | N
     """Record the home of a service that node `here` has deployed over `before`; return whether that changed it."""
     record = state.services[service]
     home = None if has_explicit_placement(record.spec) or record.home not in state.nodes else record.home
-    if state.schema >= HOMES_SCHEMA and host_tie(record.spec):
+    if state.schema >= SchemaGate.HOST_HOMES and host_tie(record.spec):
         was_tied = before is not None and _host_dependency(before) is not None
         running = _running_node(state, service) if was_tied else None
         home = _address_owner(state, record.spec) or home or running or here

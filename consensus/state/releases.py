@@ -9,7 +9,7 @@ does. Followers wait for that service's pre-deploy job, and go back with it.
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, ServiceRecord
@@ -19,8 +19,6 @@ from orca.model.image_pin import pin_of
 from orca.model.job_derivation import DEPLOY_JOB, is_healthy_on_completion, is_run
 from orca.model.spec import ServiceSpec, WasmModule
 from orca.model.storage import written_volumes
-
-RELEASES_SCHEMA: Final = 4
 
 Targets: TypeAlias = dict[ServiceId, SpecRevision | None]
 """The revision to which each service returns, which may no longer be kept. None for a service that did not run."""

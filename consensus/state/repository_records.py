@@ -1,13 +1,9 @@
 """Records of the backup repository (schema 3). The repository itself is the list of its backups."""
 
-from typing import Final
-
 import msgspec
 
 from orca.model.ids import NodeId, ServiceId
 from orca.model.units import WallMs
-
-OMISSIONS_SCHEMA: Final = 4
 
 
 class _Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -37,7 +33,7 @@ class CopyStatus(_Record, frozen=True, kw_only=True):
     method: str = ""
     failure: str = ""
     omissions: tuple[str, ...] = ()
-    """The application's data that the backup lacks. Set only from `OMISSIONS_SCHEMA` on."""
+    """The application's data that the backup lacks. Set only from `SchemaGate.BACKUP_OMISSIONS` on."""
 
 
 class Verification(_Record, frozen=True, kw_only=True):

@@ -13,8 +13,8 @@ then a newer release behaves like the older one:
 4. A node that meets an unknown tag, field or schema stops applying. It must never skip what others apply.
 
 A new schema is needed for a new command, a new field in a command or record, and any change to what `apply` does for an
-existing command, including its limits. Such a change must check `state.schema` first, so that all releases behave the
-same at the same log index.
+existing command, including its limits. Such a change must compare `state.schema` with its `SchemaGate` first, so that
+all releases behave the same at the same log index.
 """
 
 import re

@@ -1,12 +1,12 @@
 """Queries about the versions of secrets that revisions use.
 
 A revision pins one version of each secret that it references. `state.secrets` holds the present versions, and
-`state.secret_versions` the earlier ones that a retained revision still pins. A revision from before `PINS_SCHEMA` has
-no pins and uses the present versions; it is pinned to them just before one changes.
+`state.secret_versions` the earlier ones that a retained revision still pins. A revision from before
+`SchemaGate.SECRET_PINS` has no pins and uses the present versions; it is pinned to them just before one changes.
 """
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, SecretPin, SecretRecord, ServiceRecord
@@ -17,7 +17,6 @@ from orca.model.job_derivation import DEPLOY_JOB, SCHEDULED, is_run
 from orca.model.secrets import find_secret, ingress_secrets_of, secrets_of
 from orca.model.spec import ServiceSpec
 
-PINS_SCHEMA: Final = 3
 Pins: TypeAlias = dict[str, SecretPin]
 """By the name that the spec uses."""
 Carried: TypeAlias = Mapping[SecretId, StateRevision]

@@ -1,7 +1,6 @@
 """Records of volume moves, standbys and the data that they leave on nodes. All exist since schema 2."""
 
 import enum
-from typing import Final
 
 from consensus.state.records import Record
 from orca.model.ids import NodeId, ServiceId
@@ -9,8 +8,6 @@ from orca.model.storage import volume_label
 from orca.model.units import WallMs
 from orca.model.volume_view import MovePhase
 
-LOSS_WINDOW_SCHEMA: Final = 3
-"""The schema from which a promotion records when its former owner stopped writing."""
 Replica = tuple[ServiceId, int]
 """A service and a slot."""
 

@@ -1,23 +1,17 @@
 """Queries about volumes: which nodes hold a replica's data, and which data is lost."""
 
-from typing import Final
-
 import msgspec
 
 from consensus.state.backup_queries import is_being_restored, restore_hold
 from consensus.state.cluster import ClusterState
 from consensus.state.postgres_queries import has_every_commit
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import barred_nodes, standbys_of
 from consensus.state.volume_records import VolumeLocation
 from orca.model.allocation import Allocation
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.spec import ServiceSpec
 from orca.model.storage import Volume, local_volumes, pinned_volumes, volume_label
-
-STORAGE_SCHEMA: Final = 2
-"""The schema from which all kinds of storage, and their loss, are tracked."""
-IDENTITY_SCHEMA: Final = 3
-"""The schema from which a home changes only with the data, and a copied volume keeps its fingerprint."""
 
 
 class Loss(msgspec.Struct, frozen=True):
@@ -130,7 +124,7 @@ def has_moved_away(state: ClusterState, allocation: Allocation, volume: str) -> 
 
 def has_home_elsewhere(state: ClusterState, allocation: Allocation, spec: ServiceSpec) -> bool:
     """Return whether the replica's data is not, or must not be, on its node, as after a move that it has outlived."""
-    if state.schema < STORAGE_SCHEMA or spec.is_global:
+    if state.schema < SchemaGate.STORAGE or spec.is_global:
         return False
     for volume in pinned_volumes(spec, allocation.slot):
         homes = state.volumes[volume.id].homes if volume.id in state.volumes else ()

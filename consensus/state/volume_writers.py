@@ -9,7 +9,6 @@ only to what may be the same program.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Final
 
 import msgspec
 
@@ -25,9 +24,6 @@ from orca.model.image_reference import parse_reference
 from orca.model.job_derivation import is_run
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.storage import Volume, written_volumes
-
-WRITERS_SCHEMA: Final = 3
-"""The schema from which `apply` enforces the rule. Before that, only the node that receives a request does."""
 
 
 class WrittenData(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,7 +10,6 @@ from types import MappingProxyType
 import msgspec
 
 from consensus.state.apply import is_up_to_date
-from consensus.state.approvals import APPROVALS_SCHEMA
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
 from consensus.state.handlers.dependent_restarts import dependents_to_restart
@@ -22,6 +21,7 @@ from consensus.state.handlers.services import has_same_secrets, pruned_by, quota
 from consensus.state.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
 from consensus.state.postgres_queries import deploy_conflict
 from consensus.state.records import RevisionRecord
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
 from consensus.state.volume_writers import added_writers, writer_conflict
 from node.core.credential_masking import ciphertexts_in
@@ -207,7 +207,7 @@ def put_command(
         note=request.note,
         lock=request.lock,
         ticket=request.ticket,
-        is_edit=request.keep_images and state is not None and state.schema >= APPROVALS_SCHEMA,
+        is_edit=request.keep_images and state is not None and state.schema >= SchemaGate.APPROVALS,
     )
 
 

@@ -9,6 +9,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.egress import Egress
@@ -233,7 +234,7 @@ class Network:
 
     def _relay_full(self, service: ServiceId) -> None:
         message = f"the relay rejected a connection to {display_name(service)}, which has used up its share"
-        if self._cluster.replica.state.schema >= 2:  # older nodes cannot read this kind of event
+        if self._cluster.replica.state.schema >= SchemaGate.CLONE_AND_RELAY_EVENTS:
             self._context.record(EventKind.RELAY_FULL, message, Severity.WARNING, service)
         else:
             _log.warning(message)

@@ -8,6 +8,7 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
@@ -17,7 +18,6 @@ from orca.errors import OrcaError
 from orca.model.ids import LogIndex, NodeId
 
 CONFIRM_S: Final = 3.0
-_SINCE_SCHEMA: Final = 3
 _CONFIRMED: Final = b"\x01"
 
 
@@ -58,7 +58,7 @@ class StaleRoutes:
         with trio.move_on_after(CONFIRM_S):
             async with trio.open_nursery() as nursery:
                 for one in tuple(silent.values()):
-                    if one.schema >= _SINCE_SCHEMA or one.id == self._mesh.node:
+                    if one.schema >= SchemaGate.ROUTE_CONFIRMATION or one.id == self._mesh.node:
                         nursery.start_soon(ask, one.id)
         return sorted(one.name or one.id for one in silent.values())
 

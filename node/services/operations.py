@@ -28,13 +28,12 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
-from consensus.state.commands.spec_credentials import CREDENTIALS_SCHEMA
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
-from consensus.state.host_ties import HOMES_SCHEMA, host_tie
-from consensus.state.releases import RELEASES_SCHEMA, restored_revisions
+from consensus.state.host_ties import host_tie
+from consensus.state.releases import restored_revisions
 from consensus.state.schema import schema_of_spec
-from consensus.state.secret_pins import PINS_SCHEMA
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.app_data.volumes.api_operations import StorageService
 from node.app_data.volumes.bind_planner import StoragePlan
@@ -101,7 +100,6 @@ from orca.model.route_view import MaintenanceRequest
 from orca.model.spec import ServiceSpec, blobs_of
 
 REPLICAS_MAX = 10_000
-_OWNERS_SCHEMA = 3
 _Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService
 
 
@@ -194,7 +192,7 @@ class ServiceOperations:
         files = await trio.to_thread.run_sync(lambda: set(filter(os.path.isfile, paths))) if paths else ()
         request, warnings = choose_mounts(self._replica.state, request, files, is_confined=bool(deployer.projects))
         needed = max(map(schema_of_spec, request.specs), default=1)
-        if needed < _OWNERS_SCHEMA or not (lag := await wait_for_schema(self._replica, needed)):
+        if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
             return request, warnings
         if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):
             raise NotAvailableError(f"schedule.timeout works only once every node is upgraded; {lag}")
@@ -237,9 +235,11 @@ class ServiceOperations:
     def _put_command(self, request: DeployRequest, request_id: RequestId, by: Author) -> PutServices:
         state = self._replica.state
         command = request_to_command.put_command(request, request_id, by, self._proposer.clock.wall(), state)
-        if state.schema >= RELEASES_SCHEMA:
+        if state.schema >= SchemaGate.RELEASES:
             command = msgspec.structs.replace(command, build_contexts=self._images.build_contexts(request))
-        return msgspec.structs.replace(command, node=self._replica.raft.node if state.schema >= HOMES_SCHEMA else None)
+        return msgspec.structs.replace(
+            command, node=self._replica.raft.node if state.schema >= SchemaGate.HOST_HOMES else None
+        )
 
     def _compare_secrets(
         self, request: DeployRequest, *, is_allowed: bool
@@ -291,7 +291,7 @@ class ServiceOperations:
         notes += (*adapted, *await self._review_omissions(request))
         await self._storage.reserve(storage)
         notes += await self._host_warnings(request)
-        is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, PINS_SCHEMA)
+        is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, SchemaGate.SECRET_PINS)
         if request.secrets and not is_atomic:
             await self._secrets.set(request.secrets, request_id=RequestId(f"{request_id}/secrets"), by=by)
         if self._replica.state.schema != schema:  # the stored revisions may have been encrypted meanwhile
@@ -304,7 +304,7 @@ class ServiceOperations:
 
     async def _encrypted(self, request: DeployRequest) -> DeployRequest:
         if self._replica.leader is not None:  # without one, the deploy must fail at once
-            await wait_for_schema(self._replica, CREDENTIALS_SCHEMA)
+            await wait_for_schema(self._replica, SchemaGate.SPEC_CREDENTIALS)
         specs = await self._encryption.for_deploy(request.specs, frozenset(request.credentials))
         return msgspec.structs.replace(request, specs=specs)
 

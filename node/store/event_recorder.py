@@ -1,18 +1,15 @@
 """Write events to the event log and to the process log."""
 
 from collections.abc import Callable
-from typing import Final
 
 import structlog
 
+from consensus.state.schema_gates import SchemaGate
 from node.core.event_identity import EventDraft, Wording, shared_fingerprint
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.model.event import EventKind, Severity
 from orca.model.ids import ServiceId
-
-FINGERPRINT_SCHEMA: Final = 2
-"""Below this state schema the cluster may have nodes that identify an event by its message."""
 
 _log = structlog.get_logger("orca.node")
 
@@ -50,7 +47,7 @@ class EventRecorder:
     def add(self, draft: EventDraft) -> None:
         """Record any event. Never blocks or fails."""
         text = draft.message if isinstance(draft.message, Wording) else Wording(draft.message, draft.message)
-        message = text.message if self._schema() >= FINGERPRINT_SCHEMA else text.identity
+        message = text.message if self._schema() >= SchemaGate.EVENT_FINGERPRINTS else text.identity
         self._events.append(
             draft.kind,
             message,

@@ -3,11 +3,11 @@
 from typing import ClassVar, Final
 
 from consensus.state.commands.base import CommandPart, SystemCommand
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import SecretId, ServiceId, SpecRevision
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
-CREDENTIALS_SCHEMA: Final = 4
 KEY_PREFIX: Final = "@credentials/"
 
 
@@ -19,7 +19,7 @@ def key_secret(version: int) -> SecretId:
 class AddCredentialKey(SystemCommand, frozen=True, kw_only=True, tag="add_credential_key"):
     """Store credential key `version`, encrypted with the data key of the same version. The first one wins."""
 
-    since: ClassVar[int] = CREDENTIALS_SCHEMA
+    since: ClassVar[int] = SchemaGate.SPEC_CREDENTIALS
 
     version: int
     ciphertext: bytes
@@ -37,7 +37,7 @@ class EncryptedRevision(CommandPart, frozen=True, kw_only=True):
 class EncryptRevisions(SystemCommand, frozen=True, kw_only=True, tag="encrypt_revisions"):
     """Replace the specs of revisions in place. They keep their templates, and so their replicas."""
 
-    since: ClassVar[int] = CREDENTIALS_SCHEMA
+    since: ClassVar[int] = SchemaGate.SPEC_CREDENTIALS
 
     service: ServiceId
     revisions: tuple[EncryptedRevision, ...]

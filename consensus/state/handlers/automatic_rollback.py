@@ -8,8 +8,9 @@ from consensus.state.handlers.revisions import add_revision, set_stopped
 from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.postgres_queries import deploy_conflict, is_turning_on
 from consensus.state.records import RevisionRecord, ServiceRecord
-from consensus.state.releases import RELEASES_SCHEMA, follower_targets
-from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
+from consensus.state.releases import follower_targets
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_writers import added_writers, writer_conflict
 from orca.model.core_api_view import ServiceChange
 from orca.model.ids import SpecRevision, display_name
 from orca.model.units import WallMs
@@ -28,10 +29,10 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
     A database that fails to become replicated always returns, because its plain server has been stopped for that.
     """
     base = record.base
-    is_wanted = record.spec.deploy.auto_rollback or (state.schema >= RELEASES_SCHEMA and is_turning_on(record))
+    is_wanted = record.spec.deploy.auto_rollback or (state.schema >= SchemaGate.RELEASES and is_turning_on(record))
     if base is None or record.rollout.is_way_back or not is_wanted:
         return
-    if state.schema >= WRITERS_SCHEMA and writer_conflict(added_writers(state, [base.spec])):
+    if state.schema >= SchemaGate.VOLUME_WRITERS and writer_conflict(added_writers(state, [base.spec])):
         return
     roll_back_followers(state, record, base.revision, at_ms)
     _return_to(state, record, base, f"revision {record.current.revision} failed: {message}", at_ms, is_stopped=False)

@@ -17,8 +17,9 @@ from consensus.state.handlers.results_and_validation import (
     touch_plans,
 )
 from consensus.state.handlers.volumes import adopt_volumes
-from consensus.state.host_ties import HOMES_SCHEMA, adopt_homes
+from consensus.state.host_ties import adopt_homes
 from consensus.state.schema import explain_lag
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import StateRevision
 
 VOTERS_MAX: Final = 7
@@ -103,7 +104,7 @@ def _raise_schema(state: ClusterState, at: StateRevision, command: RaiseSchema) 
     adopt_approvals(state, command.to)
     state.schema = command.to
     adopt_volumes(state)
-    if state.schema >= HOMES_SCHEMA:
+    if state.schema >= SchemaGate.HOST_HOMES:
         adopt_homes(state)
         state.settings = msgspec.structs.replace(state.settings, upgraded_at_ms=command.at_ms)
     touch_plans(state, at)

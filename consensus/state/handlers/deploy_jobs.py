@@ -27,6 +27,7 @@ from consensus.state.commands.base import Change
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.revisions import add_revision, deadline_of, next_revision
 from consensus.state.releases import has_been_placed, release_number
+from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState, ServiceChange
 from orca.model.ids import ServiceId, ServiceName, display_name, service_id
@@ -35,10 +36,8 @@ from orca.model.rollout_settings import JobSpec
 from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 
-_UNSCALED_JOBS_SCHEMA: Final = 3
 BEFORE: Final = "before"
 AFTER: Final = "after"
-CANCEL_SCHEMA: Final = 3
 
 
 def job_id(spec: ServiceSpec, when: str) -> ServiceId:
@@ -106,7 +105,7 @@ def _is_running(job: ServiceRecord) -> bool:
 
 def _is_unplaced(state: ClusterState, job: ServiceRecord) -> bool:
     """Return whether the latest run of `job` still waits for a dependency or a node."""
-    if state.schema < CANCEL_SCHEMA or job.rollout.state is RolloutState.COMPLETED:
+    if state.schema < SchemaGate.JOB_CANCELLATION or job.rollout.state is RolloutState.COMPLETED:
         return False
     return not has_been_placed(state, job)
 
@@ -163,7 +162,7 @@ def _begin(state: ClusterState, record: ServiceRecord, job: JobSpec, when: str, 
         job,
         ServiceName(name.partition("/")[2]),
     )
-    if state.schema >= _UNSCALED_JOBS_SCHEMA:  # or a migration would run once for each of the service's replicas
+    if state.schema >= SchemaGate.UNSCALED_JOBS:  # or a migration would run once for each of the service's replicas
         spec = msgspec.structs.replace(spec, scale=None)
     number = record.current.revision
     template = f"{record.current.template.partition('+')[0]}+{when}{number}"
@@ -206,7 +205,7 @@ def settle_waiting(
     rollout = record.rollout
     if not is_removed and rollout.state not in {RolloutState.COMPLETED, RolloutState.FAILED}:
         return []
-    if rollout.state is RolloutState.FAILED and state.schema >= CANCEL_SCHEMA:
+    if rollout.state is RolloutState.FAILED and state.schema >= SchemaGate.JOB_CANCELLATION:
         end_jobs(state, record, only_waiting=True)
     parent = record.spec.labels.get(DEPLOY_JOB)
     names = [job_id(record.spec, AFTER)]

@@ -16,6 +16,7 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records import WebhookRecord
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import StateRevision
 
 WEBHOOKS_MAX: Final = 1_000
@@ -39,7 +40,7 @@ def apply_webhook(state: ClusterState, at: StateRevision, command: WebhookComman
 
 def disable_webhooks(state: ClusterState, token_name: str) -> None:
     """Disable the webhooks of a revoked token. The name is all that webhooks of every release record about it."""
-    if state.schema < 2:
+    if state.schema < SchemaGate.WEBHOOK_REVOCATION:
         return
     for hook in [one for one in state.webhooks.values() if one.created_by == f"token:{token_name}"]:
         state.webhooks[hook.id] = msgspec.structs.replace(hook, is_disabled=True)
@@ -48,7 +49,11 @@ def disable_webhooks(state: ClusterState, token_name: str) -> None:
 def _is_by_revoked_token(state: ClusterState, command: CreateWebhook) -> bool:
     """Return whether the creator's token was revoked while its request was in progress."""
     kind, _, name = command.actor.partition(":")
-    return state.schema >= 2 and kind == "token" and all(one.name != name for one in state.api_tokens.values())
+    return (
+        state.schema >= SchemaGate.WEBHOOK_REVOCATION
+        and kind == "token"
+        and all(one.name != name for one in state.api_tokens.values())
+    )
 
 
 def _known(state: ClusterState, command: SettleWebhook | RemoveWebhook) -> WebhookRecord:

@@ -7,7 +7,8 @@ from consensus.state.commands import Command, PinImage
 from consensus.state.handlers.results_and_validation import NOTHING, HandlerResult, check_text, touch_plans
 from consensus.state.handlers.volumes import settle_volumes
 from consensus.state.records import RevisionRecord
-from consensus.state.volume_queries import IDENTITY_SCHEMA, has_home_elsewhere
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_queries import has_home_elsewhere
 from orca.errors import NotAvailableError
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import StateRevision, display_name
@@ -36,7 +37,7 @@ def check_keeps_homes(state: ClusterState, command: Command) -> None:
 
     Schema 2 does that, and must go on doing it for as long as older nodes apply the same log.
     """
-    if not isinstance(command, PinImage) or state.schema >= IDENTITY_SCHEMA:
+    if not isinstance(command, PinImage) or state.schema >= SchemaGate.VOLUME_IDENTITY:
         return
     running = (one for one in state.allocations_of(command.service) if one.desired is DesiredStatus.RUNNING)
     if any(has_home_elsewhere(state, one, state.spec_of(one)) for one in running):

@@ -16,13 +16,13 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records import NodeRecord, TunnelEndpoint
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import StateRevision
 from orca.model.node import Transport
 
 SUBNETS_MAX: Final = 64
 """Per node."""
 RETIRED_SUBNETS_KEPT: Final = 4096
-_RETIRING_SCHEMA: Final = 3
 _PUBLIC_KEY: Final = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 """32 bytes in canonical base64."""
 
@@ -50,7 +50,7 @@ def claim_subnet(state: ClusterState, at: StateRevision, command: ClaimSubnet) -
 
 def retire_subnets(state: ClusterState, record: NodeRecord) -> None:
     """Remember the subnets of a node that is being removed, so that they are claimed last."""
-    if state.schema >= _RETIRING_SCHEMA:
+    if state.schema >= SchemaGate.RETIRED_SUBNETS:
         state.retired_subnets.update(dict.fromkeys(record.subnets, record.id))
         for oldest in list(state.retired_subnets)[:-RETIRED_SUBNETS_KEPT]:
             del state.retired_subnets[oldest]

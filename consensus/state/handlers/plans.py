@@ -9,10 +9,11 @@ from consensus.state.handlers.postgres import dissolve_group, put_group
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.services import promote
 from consensus.state.handlers.volumes import settle_volumes
-from consensus.state.host_ties import HOMES_SCHEMA, settle_home
+from consensus.state.host_ties import settle_home
 from consensus.state.records import RemovedSpec
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import barred_nodes
-from consensus.state.volume_queries import IDENTITY_SCHEMA, has_home_elsewhere
+from consensus.state.volume_queries import has_home_elsewhere
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import StateRevision
@@ -35,7 +36,7 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
     for move in plan.moves:
         one = state.allocations[move.allocation]
         state.allocations[one.id] = msgspec.structs.replace(one, moves_to=move.node)
-    is_repair = state.schema >= HOMES_SCHEMA and state.settings.rebalancing is Rebalancing.NEVER
+    is_repair = state.schema >= SchemaGate.HOST_HOMES and state.settings.rebalancing is Rebalancing.NEVER
     if (plan.moves and not is_repair) or plan.is_balanced:
         settings = msgspec.structs.replace(state.settings, is_moving=not plan.is_balanced, moved_at_ms=plan.at_ms)
         if plan.is_balanced and settings.rebalancing is Rebalancing.ONCE:
@@ -78,7 +79,7 @@ def _check(state: ClusterState, plan: CommitPlan) -> None:
                 raise CommandRejected(
                     "conflict", f"the plan places {placement.id} on {placement.node}, which {reason} ({volume.label})"
                 )
-        if state.schema >= IDENTITY_SCHEMA and has_home_elsewhere(state, placement, revision.spec):
+        if state.schema >= SchemaGate.VOLUME_IDENTITY and has_home_elsewhere(state, placement, revision.spec):
             raise CommandRejected("conflict", f"the plan places {placement.id} on {placement.node}, away from its data")
     for allocation in (
         *plan.stops,

@@ -4,13 +4,19 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.volume_transfers import ReportCleanup
-from consensus.state.transfer_records import LOSS_WINDOW_SCHEMA, Cleanup, LeftoverRecord
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.transfer_records import Cleanup, LeftoverRecord
 
 
 def record_promotion_loss(state: ClusterState, done: LeftoverRecord, command: ReportCleanup) -> None:
     """Call after removing `done`. The loss ends when the last volume of the promotion is set aside."""
     move = state.volume_moves.get(done.transfer)
-    if move is None or not move.standby or done.action is not Cleanup.SET_ASIDE or state.schema < LOSS_WINDOW_SCHEMA:
+    if (
+        move is None
+        or not move.standby
+        or done.action is not Cleanup.SET_ASIDE
+        or state.schema < SchemaGate.LOSS_WINDOW
+    ):
         return
     is_open = any((one.transfer, one.action) == (move.id, done.action) for one in state.leftovers.values())
     state.volume_moves[move.id] = replace(

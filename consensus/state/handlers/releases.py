@@ -9,7 +9,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import PutServices
 from consensus.state.handlers.deploy_jobs import BEFORE, is_job_awaited, job_id, set_waits
 from consensus.state.records import ReleaseRecord, ReleaseStamp, ServiceRecord
-from consensus.state.releases import RELEASES_SCHEMA, followers_of, reachable, services_of
+from consensus.state.releases import followers_of, reachable, services_of
+from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, service_id
@@ -26,7 +27,7 @@ def begin_releases(
     changes: Sequence[ServiceChange],
 ) -> None:
     """Start a release in each project that a deploy has changed. `before` has the earlier records of its services."""
-    if state.schema < RELEASES_SCHEMA:
+    if state.schema < SchemaGate.RELEASES:
         return
     changed = {change.service for change in changes if change.action in {ChangeAction.CREATE, ChangeAction.UPDATE}}
     removed = [change.service for change in changes if change.action is ChangeAction.REMOVE]

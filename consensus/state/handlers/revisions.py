@@ -8,7 +8,8 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.records import RevisionRecord, RolloutRecord
-from consensus.state.secret_pins import PINS_SCHEMA, Pins, inherited_pins
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.secret_pins import Pins, inherited_pins
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.ids import ServiceId, SpecRevision
@@ -17,8 +18,6 @@ from orca.model.units import WallMs
 
 REVISIONS_KEPT: Final = 20
 """The number of revisions kept for rollback, in addition to those in use."""
-INTACT_SCHEMA: Final = 3
-"""The schema from which rollouts have `is_base_intact`."""
 
 
 def next_revision(
@@ -48,7 +47,7 @@ def next_revision(
         cause=cause,
         actor=command.actor,
         note=note,
-        secrets=pins if state.schema >= PINS_SCHEMA else {},
+        secrets=pins if state.schema >= SchemaGate.SECRET_PINS else {},
         release=None if record is None else record.current.release,
     )
 
@@ -80,7 +79,7 @@ def add_revision(
     kept = (one for one in (*record.revisions, new) if one.revision > newest or one.revision in used)
     rollout = _rollout_after(record, new, base, is_promoted=is_promoted)
     was_intact = record.rollout.state is RolloutState.COMPLETED or record.rollout.is_base_intact
-    if state.schema >= INTACT_SCHEMA and was_intact and not (is_promoted or record.is_stopped):
+    if state.schema >= SchemaGate.INTACT_BASE and was_intact and not (is_promoted or record.is_stopped):
         rollout = msgspec.structs.replace(rollout, is_base_intact=True)
     state.services[service] = msgspec.structs.replace(
         record,

@@ -16,7 +16,8 @@ from consensus.state.commands.base import Change
 from consensus.state.handlers.results_and_validation import CommandRejected, check_capacity, check_text
 from consensus.state.own_secrets import stored_id
 from consensus.state.records import DataKeyRecord, RevisionRecord, SecretPin, SecretRecord, ServiceRecord
-from consensus.state.secret_pins import PINS_SCHEMA, Pins, find_version, pins_of, present_pins
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.secret_pins import Pins, find_version, pins_of, present_pins
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import SecretId, StateRevision
@@ -98,11 +99,11 @@ def new_versions(
 
 def make_present(state: ClusterState, versions: Sequence[SecretRecord]) -> None:
     """Make `versions` the present ones. No existing revision changes its values."""
-    if state.schema >= PINS_SCHEMA and versions:
+    if state.schema >= SchemaGate.SECRET_PINS and versions:
         for record in _services_with_access(state, [one.id for one in versions]):
             _repin(state, record, lambda one: pins_of(state, one))
     for one in versions:
-        if state.schema >= PINS_SCHEMA and (outgoing := state.secrets.get(one.id)) is not None:
+        if state.schema >= SchemaGate.SECRET_PINS and (outgoing := state.secrets.get(one.id)) is not None:
             state.secret_versions[outgoing.pin.key] = outgoing
         state.secret_versions.pop(one.pin.key, None)
         state.secrets[one.id] = one
@@ -118,7 +119,7 @@ def rotate_without_rollout(state: ClusterState, secrets: Collection[SecretId]) -
             name: pin for name, pin in present if pin.secret in secrets and name not in rolled_out
         }
 
-    for record in _services_with_access(state, secrets) if state.schema >= PINS_SCHEMA else ():
+    for record in _services_with_access(state, secrets) if state.schema >= SchemaGate.SECRET_PINS else ():
         _repin(state, record, rotated)
 
 

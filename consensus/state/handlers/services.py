@@ -68,8 +68,8 @@ from consensus.state.records import (
     SecretRecord,
     ServiceRecord,
 )
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import (
-    PINS_SCHEMA,
     Carried,
     Pins,
     changed_pins,
@@ -239,7 +239,7 @@ def roll_out_secret_users(
     changes = []
     for record in list(state.services.values()) if changed else ():
         pins = changed_pins(state, record, changed)
-        if not pins or (record.is_stopped and state.schema < PINS_SCHEMA):
+        if not pins or (record.is_stopped and state.schema < SchemaGate.SECRET_PINS):
             continue
         template = f"{record.current.template.partition('+')[0]}+s{at}"
         cause = "secret " + ", ".join(sorted(pins, key=lambda name: pins[name].secret))
@@ -271,7 +271,7 @@ def _template_with_secrets(
     """Return the template of a deploy. Replicas follow their template, so one never stands for two sets of values."""
     template, base = _next_template(record, entry), record.base
     others = [one for one in record.revisions if not has_same_secrets(state, one, entry.spec, pins)]
-    if state.schema < PINS_SCHEMA or not others:
+    if state.schema < SchemaGate.SECRET_PINS or not others:
         return template
     is_undo = record.current in others and record.rollout.state is not RolloutState.COMPLETED
     if is_undo and base is not None and base not in others and base.template.partition("+")[0] == entry.template:

@@ -14,10 +14,10 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.releases import restored_revisions
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import claim_conflict, limited_projects
 from orca.model.ids import StateRevision
 
-CLAIMS_SCHEMA: Final = 3
 DOMAINS_MAX: Final = 5_000
 PROJECTS_MAX: Final = 1_000
 
@@ -49,7 +49,9 @@ def apply_domain(state: ClusterState, at: StateRevision, command: DomainCommand)
 
 def check_claims(state: ClusterState, command: Command) -> None:
     """Reject a limited actor's deploy or rollback that overlaps another project. The log's order decides a race."""
-    if state.schema < CLAIMS_SCHEMA or not isinstance(command, PutServices | RollbackService | RollbackProject):
+    if state.schema < SchemaGate.DOMAIN_CLAIMS:
+        return
+    if not isinstance(command, PutServices | RollbackService | RollbackProject):
         return
     if isinstance(command, PutServices):
         specs = [entry.spec for entry in command.entries]

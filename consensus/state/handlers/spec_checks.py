@@ -10,10 +10,11 @@ from consensus.state.handlers.results_and_validation import (
     CommandRejected,
 )
 from consensus.state.postgres_queries import deploy_conflict
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import (
     secret_names,
 )
-from consensus.state.volume_writers import WRITERS_SCHEMA, added_writers, writer_conflict
+from consensus.state.volume_writers import added_writers, writer_conflict
 from orca.model.ids import SecretId, ServiceId, display_name
 from orca.model.secrets import find_secret, missing_secret
 from orca.model.spec import ServiceSpec
@@ -45,6 +46,6 @@ def check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: l
 
 def check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: list[ServiceId]) -> None:
     """Reject `specs` that would open data beside a service that is not `leaving`."""
-    added = added_writers(state, specs, leaving) if state.schema >= WRITERS_SCHEMA else ()
+    added = added_writers(state, specs, leaving) if state.schema >= SchemaGate.VOLUME_WRITERS else ()
     if reason := writer_conflict(added, {spec.id for spec in specs}) or deploy_conflict(state, specs, leaving):
         raise CommandRejected("conflict", reason)

@@ -19,11 +19,11 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.handlers.volumes import forget_copy
 from consensus.state.postgres_queries import replicating_service, transfer_conflict
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
 from consensus.state.volume_groups import allocations_using, outermost, owners, reference
 from consensus.state.volume_links import removal_conflict
-from consensus.state.volume_queries import IDENTITY_SCHEMA
 from consensus.state.volume_records import VolumeRecord
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
@@ -172,7 +172,7 @@ def _check_unused(state: ClusterState, volume: str) -> None:
     if users:
         names = ", ".join(map(display_name, sorted(users)))
         raise CommandRejected("conflict", f"volume {volume} is in use by {names}; {hint}")
-    if state.schema >= IDENTITY_SCHEMA and (conflict := removal_conflict(state, volume)):
+    if state.schema >= SchemaGate.VOLUME_IDENTITY and (conflict := removal_conflict(state, volume)):
         raise CommandRejected("conflict", conflict)
     if active_moves(state, (volume,)):
         raise CommandRejected("conflict", f"volume {volume} is being moved; wait for the move or cancel it")

@@ -37,11 +37,11 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.handlers.volume_cleanup import add_leftovers, check_transfer_id
 from consensus.state.handlers.volume_standbys import check_vacant, drop_standby, require_copyable, require_standby
 from consensus.state.handlers.volumes import hand_over
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
 from consensus.state.transfer_records import Cleanup, MoveRecord, Replica, StandbyRecord, VolumeRef
 from consensus.state.volume_groups import added_volumes, allocations_using, outermost, owners
 from consensus.state.volume_links import move_conflict
-from consensus.state.volume_queries import IDENTITY_SCHEMA
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, StateRevision
 from orca.model.units import WallMs
@@ -194,7 +194,7 @@ def _check_unchanged(state: ClusterState, move: MoveRecord) -> None:
 
 
 def _check_unlinked(state: ClusterState, volumes: frozenset[str], source: NodeId) -> None:
-    if state.schema >= IDENTITY_SCHEMA and (conflict := move_conflict(state, volumes, source)):
+    if state.schema >= SchemaGate.VOLUME_IDENTITY and (conflict := move_conflict(state, volumes, source)):
         raise CommandRejected("conflict", conflict)
 
 

@@ -18,11 +18,10 @@ from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
 from consensus.state.postgres_queries import replicating_service
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
 from consensus.state.volume_links import relink_conflict
 from consensus.state.volume_queries import (
-    IDENTITY_SCHEMA,
-    STORAGE_SCHEMA,
     Loss,
     has_home_elsewhere,
     losses_of,
@@ -67,9 +66,9 @@ def apply_volume(state: ClusterState, at: StateRevision, command: VolumeCommand)
 def settle_volumes(state: ClusterState, placement: Allocation) -> None:
     """Record that the data of this replica is on its node from now on, unless another node has it."""
     spec = state.spec_of(placement)
-    if state.schema >= IDENTITY_SCHEMA and has_home_elsewhere(state, placement, spec):
+    if state.schema >= SchemaGate.VOLUME_IDENTITY and has_home_elsewhere(state, placement, spec):
         return
-    if state.schema < STORAGE_SCHEMA or spec.is_global:
+    if state.schema < SchemaGate.STORAGE or spec.is_global:
         paths = dict.fromkeys(volume_ids(spec), "")
     else:
         paths = {one.id: one.path for one in pinned_volumes(spec, placement.slot)}
@@ -111,7 +110,7 @@ def _rehomed(record: VolumeRecord, source: NodeId, target: NodeId) -> VolumeReco
 
 def adopt_volumes(state: ClusterState) -> None:
     """Migrate to schema 2: pin the bind mounts of running replicas. Of two in one slot, the newer wins."""
-    first_wins = state.schema >= IDENTITY_SCHEMA
+    first_wins = state.schema >= SchemaGate.VOLUME_IDENTITY
     for one in sorted(state.allocations.values(), key=lambda one: (one.created_at_ms, one.id), reverse=first_wins):
         if one.desired is DesiredStatus.RUNNING:
             settle_volumes(state, one)
@@ -120,7 +119,7 @@ def adopt_volumes(state: ClusterState) -> None:
 def lose_volumes(state: ClusterState, node: NodeId, at_ms: WallMs = WallMs(0)) -> None:
     """Mark the data on a node that is being removed as lost. Schema 1 forgets it instead."""
     for record in list(state.volumes.values()):
-        if state.schema >= STORAGE_SCHEMA and any(home.node == node for home in record.homes):
+        if state.schema >= SchemaGate.STORAGE and any(home.node == node for home in record.homes):
             location = record.location(node) or _new_location(state, node)
             _put_location(state, record, replace(location, lost_at_ms=at_ms))
         else:
@@ -133,7 +132,7 @@ def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
     One that is being copied keeps its fingerprint, or an empty volume of its name could replace the standby.
     """
     unused = _volume_ids(removed)
-    if not unused or state.schema < STORAGE_SCHEMA:
+    if not unused or state.schema < SchemaGate.STORAGE:
         return
     for volume in sorted(unused & state.volumes.keys()) if is_run(removed) else ():
         # A schedule would otherwise add a home with every run. One for each node is enough.
@@ -146,7 +145,9 @@ def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
             unused -= _volume_ids(other.spec)
     for volume in sorted(unused & state.volumes.keys()):
         record = state.volumes[volume]
-        if state.schema >= IDENTITY_SCHEMA and (standbys_of(state, (volume,)) or active_moves(state, (volume,))):
+        if state.schema >= SchemaGate.VOLUME_IDENTITY and (
+            standbys_of(state, (volume,)) or active_moves(state, (volume,))
+        ):
             continue
         if replicating_service(state, (volume,)) is not None:
             continue
@@ -214,7 +215,7 @@ def _report_missing(state: ClusterState, command: ReportMissingVolume) -> None:
     if location is not None and location.fingerprint:
         _put_location(state, record, replace(location, lost_at_ms=command.at_ms))
         state.allocations[allocation.id] = replace(allocation, desired=DesiredStatus.STOPPED)
-        for move in active_moves(state, (record.id,)) if state.schema >= IDENTITY_SCHEMA else ():
+        for move in active_moves(state, (record.id,)) if state.schema >= SchemaGate.VOLUME_IDENTITY else ():
             if move.target == allocation.node:
                 state.volume_moves[move.id] = replace(move, has_lost_copy=True)
 

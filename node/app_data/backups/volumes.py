@@ -10,10 +10,11 @@ import trio
 from consensus.state.backup_queries import primary_of
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.volumes import RecordVolumeBackup
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, barred_nodes
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_links import removal_conflict
-from consensus.state.volume_queries import STORAGE_SCHEMA, describe_replacement, has_moved_away, must_have_files
+from consensus.state.volume_queries import describe_replacement, has_moved_away, must_have_files
 from consensus.state.volume_records import VolumeRecord
 from consensus.state.volume_writers import engine_name_of
 from node.app_data.backups.omissions import listed
@@ -173,7 +174,7 @@ class VolumeBackups:
         if record is not None and (record.homes or record.lost or any(one.fingerprint for one in record.locations)):
             return False
         is_mounted = any(_mounts(state.spec_of(one), project, volume, one.slot) for one in state.allocations.values())
-        return state.schema >= STORAGE_SCHEMA and not is_mounted
+        return state.schema >= SchemaGate.STORAGE and not is_mounted
 
     @asynccontextmanager
     async def save(

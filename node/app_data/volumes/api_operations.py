@@ -9,7 +9,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, ReserveVolumes
 from consensus.state.handlers.volumes import give_up_losses, reserve_volumes
 from consensus.state.schema import explain_lag
-from consensus.state.volume_queries import STORAGE_SCHEMA, describe_losses, losses_of
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_queries import describe_losses, losses_of
 from node.app_data.volumes.bind_path_inspection import Findings
 from node.app_data.volumes.bind_planner import StoragePlan, bind_paths, plan_storage
 from node.app_data.volumes.external_volume_planner import plan_links, survey_keys, without_exact_names
@@ -41,8 +42,8 @@ class StorageService:
         Raises ConflictError, ForbiddenError and UpgradePendingError.
         """
         if any(spec.mounts for spec in specs):
-            await wait_for_schema(self._replica)
-        if self._replica.state.schema < STORAGE_SCHEMA:
+            await wait_for_schema(self._replica, SchemaGate.STORAGE)
+        if self._replica.state.schema < SchemaGate.STORAGE:
             return self._plan_during_upgrade(specs)
         findings = await self._find(specs)
         state, fleet = self._replica.state, self._replica.fleet()
@@ -61,7 +62,7 @@ class StorageService:
 
     def _plan_during_upgrade(self, specs: Sequence[ServiceSpec]) -> StoragePlan:
         if any(map(needs_storage_options, specs)):
-            lag = explain_lag(self._replica.state, STORAGE_SCHEMA) or "try again in a moment"
+            lag = explain_lag(self._replica.state, SchemaGate.STORAGE) or "try again in a moment"
             raise UpgradePendingError(
                 f"shipped config, external volumes and volume drivers work only once every node is upgraded; {lag}"
             )

@@ -7,7 +7,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import Reservation, ReserveVolumes
 from consensus.state.schema import explain_lag
-from consensus.state.volume_queries import STORAGE_SCHEMA
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.request_to_command import raise_if_rejected
 from orca.clock_rng_ids import Clock
@@ -51,9 +51,9 @@ class ComposeAdoption:
     async def adopt(self, name: str, request: AdoptRequest) -> Adoption:
         """Link the volumes and stop the containers; on any failure, undo both."""
         engine = self._require_engine()
-        await wait_for_schema(self._replica)
-        if self._replica.state.schema < STORAGE_SCHEMA:
-            lag = explain_lag(self._replica.state, STORAGE_SCHEMA) or "try again in a moment"
+        await wait_for_schema(self._replica, SchemaGate.STORAGE)
+        if self._replica.state.schema < SchemaGate.STORAGE:
+            lag = explain_lag(self._replica.state, SchemaGate.STORAGE) or "try again in a moment"
             raise UpgradePendingError(f"volumes can be adopted only once every node is upgraded; {lag}")
         async with self._changing:
             found = await self.describe(name, request.project)

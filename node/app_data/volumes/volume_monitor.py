@@ -10,8 +10,8 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import ConfirmVolume, ReportMissingVolume
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import (
-    STORAGE_SCHEMA,
     Loss,
     describe_losses,
     has_moved_away,
@@ -88,7 +88,7 @@ class VolumeMonitor:
                 self._alerts.pop(event.service, None)
         while True:
             seen, steps = self._observed.changes, []
-            if self._replica.state.schema >= STORAGE_SCHEMA and self._node in self._replica.state.nodes:
+            if self._replica.state.schema >= SchemaGate.STORAGE and self._node in self._replica.state.nodes:
                 steps = [*self._confirmations(), *self._discoveries(), *self._upgrades(), *self._reclaims()]
                 steps += self._fetches()
                 for step in steps:

@@ -16,11 +16,11 @@ from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.volume_standbys import require_copyable
 from consensus.state.postgres_queries import transfer_conflict
 from consensus.state.schema import explain_lag
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
 from consensus.state.transfer_records import StandbyRecord
 from consensus.state.volume_groups import VolumeGroup, added_volumes, group_of, owners
 from consensus.state.volume_links import move_conflict, removal_conflict
-from consensus.state.volume_queries import STORAGE_SCHEMA
 from consensus.state.volume_records import VolumeRecord
 from consensus.state.volume_sharing import Sharing, holder_name, sharing_of
 from node.app_data.volumes.transfer.context import TransferContext
@@ -290,10 +290,10 @@ class VolumeOperations:
     async def _is_repeat(self, request_id: RequestId | None) -> bool:
         """Bring the state up to date, and return whether the request has already succeeded."""
         await self._reader.catch_up()
-        await wait_for_schema(self._context.replica)
+        await wait_for_schema(self._context.replica, SchemaGate.STORAGE)
         state = self._context.state
-        if state.schema < STORAGE_SCHEMA:
-            lag = explain_lag(state, STORAGE_SCHEMA) or "try again in a moment"
+        if state.schema < SchemaGate.STORAGE:
+            lag = explain_lag(state, SchemaGate.STORAGE) or "try again in a moment"
             raise UpgradePendingError(f"volumes can be changed only once every node is upgraded; {lag}")
         return request_id is not None and request_id in state.requests and not state.requests[request_id].error
 

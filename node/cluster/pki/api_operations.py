@@ -14,7 +14,8 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken, StopService
 from consensus.state.records import NodeRecord
-from consensus.state.volume_queries import STORAGE_SCHEMA, volumes_on
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_queries import volumes_on
 from node.cluster.node_admin_and_placement import find_node
 from node.cluster.pki.cluster_ca import cross_sign, encode_key, make_authority
 from node.cluster.pki.data_keys import DataKeys
@@ -226,7 +227,7 @@ class PkiService:
         users = {one for found in volumes.values() for one in found if not state.services[one].spec.is_global}
         for service in sorted(users):
             name = display_name(service)
-            if state.schema >= STORAGE_SCHEMA:
+            if state.schema >= SchemaGate.STORAGE:
                 notes.append(f"{name} waits for its data; `orca status {name}` names the command that brings it back")
                 continue
             await self._propose(

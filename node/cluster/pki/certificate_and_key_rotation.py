@@ -18,6 +18,7 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, DropAuthority, SetSigningAuthority, WrapDataKey
 from consensus.state.records import CertificateRecord
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.membership import Membership
 from node.cluster.pki.api_names import permitted_names
 from node.cluster.pki.certificate_issuer import Issuer
@@ -174,7 +175,11 @@ class PkiController:
     def _has_outdated_names(self) -> bool:
         """Return whether to renew for other names: once per change, and only if the signer will understand."""
         state = self._replica.state
-        if not self._api_names or self._node not in state.nodes or not (self._data_keys.can_sign or state.schema >= 2):
+        if (
+            not self._api_names
+            or self._node not in state.nodes
+            or not (self._data_keys.can_sign or state.schema >= SchemaGate.API_NAMES)
+        ):
             return False
         present = names_in(load_certificate(self._credentials.own.certificate).extensions)
         return self._permitted_names() not in {present, self._requested_names}

@@ -22,6 +22,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.pki.cluster_ca import certified_key, key_fingerprint, load_certificate
 from node.cluster.pki.tls_credentials import NodeCredentials
 from node.core.event_identity import Record
@@ -206,7 +207,7 @@ class CloneDetector:
             return
         self._reported_at = now
         message = f"a node at {clone} was started from a cloned data directory of this node, and was told to stop"
-        if self._state().schema >= 2:  # older nodes cannot read this kind of event
+        if self._state().schema >= SchemaGate.CLONE_AND_RELAY_EVENTS:
             self._record(EventKind.NODE_CLONED, message, Severity.ERROR)
         else:
             _log.error(message)

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import BlobDigest, NodeId, ProjectName
 from orca.model.node import NodeAvailability
 from orca.model.roles_and_ca_states import NodeRole
@@ -12,8 +13,6 @@ from orca.model.spec import blobs_of
 
 HOLDERS: Final = 2
 """Nodes that keep a project's blobs, besides those that received or ran them."""
-HOLDER_SCHEMA: Final = 3
-"""Nodes of a release with an earlier schema fetch a blob only to run it."""
 
 
 def ranked_holders(state: ClusterState, alive: Iterable[NodeId], project: ProjectName) -> list[NodeId]:
@@ -24,7 +23,9 @@ def ranked_holders(state: ClusterState, alive: Iterable[NodeId], project: Projec
         is_leaving = record.availability is not NodeAvailability.ACTIVE
         return is_leaving, record.role is not NodeRole.MEMBER, hashlib.sha256(f"{project} {node}".encode()).digest()
 
-    return sorted((one for one in alive if one in state.nodes and state.nodes[one].schema >= HOLDER_SCHEMA), key=rank)
+    return sorted(
+        (one for one in alive if one in state.nodes and state.nodes[one].schema >= SchemaGate.BLOB_HOLDERS), key=rank
+    )
 
 
 def held_blobs(state: ClusterState, alive: Iterable[NodeId], node: NodeId) -> list[BlobDigest]:

@@ -11,8 +11,9 @@ import msgspec
 import structlog
 import trio
 
-from consensus.state.commands.spec_credentials import CREDENTIALS_SCHEMA, EncryptedRevision, EncryptRevisions
+from consensus.state.commands.spec_credentials import EncryptedRevision, EncryptRevisions
 from consensus.state.records import RevisionRecord
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.secrets.spec_credentials import SpecCredentials, stored_revisions, stored_specs
 from node.core.credential_masking import MASK, KnownValues, ciphertexts_in, fits_mask
 from node.core.proposer import Proposer
@@ -43,7 +44,7 @@ class SpecEncryption:
 
     async def for_deploy(self, specs: Sequence[ServiceSpec], declared: Collection[str]) -> tuple[ServiceSpec, ...]:
         """Return `specs` as they are stored, and encrypt their values in earlier revisions too. Idempotent."""
-        if self._proposer.state.schema < CREDENTIALS_SCHEMA:
+        if self._proposer.state.schema < SchemaGate.SPEC_CREDENTIALS:
             return tuple(specs)
         encrypted: dict[ServiceId, ServiceSpec] = {}
         for project in dict.fromkeys(spec.project for spec in specs):
@@ -92,7 +93,11 @@ class SpecEncryption:
         checked_at = None
         while True:
             state = self._proposer.state
-            if state.schema >= CREDENTIALS_SCHEMA and state.plan_revision != checked_at and self._is_responsible():
+            if (
+                state.schema >= SchemaGate.SPEC_CREDENTIALS
+                and state.plan_revision != checked_at
+                and self._is_responsible()
+            ):
                 checked_at, present = state.plan_revision, dict[ProjectName, list[ServiceSpec]]()
                 for record in state.services.values():
                     present.setdefault(record.spec.project, []).append(record.spec)

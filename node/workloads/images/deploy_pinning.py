@@ -9,6 +9,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.replication.wait_for_schema import POLL_S, wait_for_schema
 from node.core.request_to_command import template_hash
 from node.workloads.images import pin_policy
@@ -79,7 +80,7 @@ class Resolution:
         specs = list(self._request.specs)
         if not any(map(image_of, specs)):
             return self._request
-        lag = await wait_for_schema(self._replica)
+        lag = await wait_for_schema(self._replica, SchemaGate.IMAGE_PINS)
         if problem := await self._lookup.wait_for_engine():
             self.warnings.append(f"the images on this node were not checked for changes: {problem}")
         errors: dict[int, OrcaError] = {}

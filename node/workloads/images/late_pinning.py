@@ -10,6 +10,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PinImage
+from consensus.state.schema_gates import SchemaGate
 from node.core.request_to_command import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.workloads.images.tag_resolution import ImageLookup, query_of
@@ -28,7 +29,7 @@ RETRY_S: Final = 0.5
 
 def unpinned_allocations(state: ClusterState, node: NodeId) -> list[tuple[Allocation, ServiceSpec]]:
     """List a node's allocations whose image no node has described yet."""
-    if state.schema < PinImage.since:
+    if state.schema < SchemaGate.IMAGE_PINS:
         return []
     own = (one for one in state.allocation_table.of_node(node).values() if one.desired is DesiredStatus.RUNNING)
     return [(one, spec) for one in own if image_of(spec := state.spec_of(one)) and pin_of(spec).origin is None]

@@ -8,7 +8,8 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
-from consensus.state.repository_records import OMISSIONS_SCHEMA, CopyStatus
+from consensus.state.repository_records import CopyStatus
+from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.archive_contents import PreparedBackup, write
 from node.app_data.backups.omissions import listed
 from node.app_data.backups.repository.catalog import (
@@ -178,7 +179,7 @@ class BackupWriter:
                 copy=part.copy,
                 at_ms=part.at_ms,
                 method=part.method,
-                omissions=part.omissions if self._session.state.schema >= OMISSIONS_SCHEMA else (),
+                omissions=part.omissions if self._session.state.schema >= SchemaGate.BACKUP_OMISSIONS else (),
             )
         status = self._session.record.status
         await self._session.update_status(

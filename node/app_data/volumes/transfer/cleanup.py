@@ -6,7 +6,8 @@ from typing import Final, assert_never
 import trio
 
 from consensus.state.commands.volume_transfers import ReportCleanup
-from consensus.state.transfer_records import LOSS_WINDOW_SCHEMA, Cleanup, LeftoverRecord
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.transfer_records import Cleanup, LeftoverRecord
 from consensus.state.volume_groups import owners
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, on_disk
@@ -43,7 +44,7 @@ async def clean_up(context: TransferContext, key: str) -> None:
                 message += f". It last changed {describe_lost_span(copy_ms, max(writes))} after the promoted copy"
             context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.WARNING, subject=leftover.volume.id)
         if not failure or failure != leftover.failure:
-            last_ms = max(writes, default=None) if context.state.schema >= LOSS_WINDOW_SCHEMA else None
+            last_ms = max(writes, default=None) if context.state.schema >= SchemaGate.LOSS_WINDOW else None
             await context.settle(
                 ReportCleanup(
                     at_ms=context.clock.wall(), leftover=key, place=place, failure=failure, last_write_at_ms=last_ms

@@ -7,9 +7,9 @@ import trio
 
 from consensus.scheduler.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import ExtendStandby, FailMove, ReportRefresh, SwitchOwner
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_records import MoveRecord, StandbyRecord
 from consensus.state.volume_groups import added_volumes
-from consensus.state.volume_queries import IDENTITY_SCHEMA
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
 from node.app_data.volumes.transfer.installation import install_copies
 from node.app_data.volumes.transfer.local_volumes import on_disk
@@ -63,7 +63,7 @@ class StandbyJobs:
                     data_at_ms=None if complete is None else complete.data_at_ms,
                     pause_ms=pause_ms,
                     failure=failure,
-                    main_volume=main if context.state.schema >= IDENTITY_SCHEMA else "",
+                    main_volume=main if context.state.schema >= SchemaGate.VOLUME_IDENTITY else "",
                 )
             )
             due_at = (

@@ -1,0 +1,41 @@
+"""The table of schema gates. `consensus.state.schema` explains schemas, and when a change needs a gate."""
+
+from typing import Final
+
+
+class SchemaGate:
+    """The schema that each feature needs. Below it, a node behaves like the releases that lack the feature.
+
+    A released number never changes. A command declares its own schema, in `since` and `fields_since`. This is not an
+    enum, because members with equal values would be aliases of each other.
+    """
+
+    API_NAMES: Final = 2  # any signer understands a request for a certificate with API names
+    CLONE_AND_RELAY_EVENTS: Final = 2  # every node can read `NODE_CLONED` and `RELAY_FULL`
+    EVENT_FINGERPRINTS: Final = 2  # no node identifies an event by its message
+    IMAGE_PINS: Final = 2  # tags are pinned to digests
+    REGISTRY_LOGINS: Final = 2  # every node pulls with the cluster's registry logins
+    STORAGE: Final = 2  # all kinds of storage, and their loss, are tracked
+    WEBHOOK_REVOCATION: Final = 2  # revoking a token disables its webhooks
+
+    APPROVALS: Final = 3  # the state records what an administrator approved
+    BLOB_HOLDERS: Final = 3  # a node keeps blobs that it does not run
+    DOMAIN_CLAIMS: Final = 3  # a project claims the domains that it routes
+    FILE_OWNERS: Final = 3  # a spec may name the owners of its files
+    HOST_HOMES: Final = 3  # a service that is tied to its host has a home
+    INTACT_BASE: Final = 3  # rollouts have `is_base_intact`
+    JOB_CANCELLATION: Final = 3  # a failed rollout ends the deploy jobs that still wait
+    JOB_RESULTS: Final = 3  # plans record the results of jobs
+    LOSS_WINDOW: Final = 3  # a promotion records when its former owner stopped writing
+    OWN_SECRETS: Final = 3  # Orca's own secrets are stored under a reserved prefix
+    RETIRED_SUBNETS: Final = 3  # the subnets of a removed node are claimed last
+    ROUTE_CONFIRMATION: Final = 3  # a node confirms that it has dropped its stale routes
+    SECRET_PINS: Final = 3  # a revision pins the versions of its secrets
+    UNSCALED_JOBS: Final = 3  # a deploy job does not take the replica count of its service
+    UPCOMING_REPLICAS: Final = 3  # plans announce the replicas that a rollout starts next
+    VOLUME_IDENTITY: Final = 3  # a home changes only with the data, and a copied volume keeps its fingerprint
+    VOLUME_WRITERS: Final = 3  # `apply` checks a volume's writers, and not only the node that receives a request
+
+    BACKUP_OMISSIONS: Final = 4  # the record of a backup lists the data that it lacks
+    RELEASES: Final = 4  # a project's deploys are recorded, and rolled back, as releases
+    SPEC_CREDENTIALS: Final = 4  # the credentials in stored specs are encrypted
