@@ -6,7 +6,8 @@ first adds the address, it asks the network whether any other machine has it.
 
 Without a quorum, the holder keeps the address as long as *every* other node promises not to take it for one lease. A
 host that refuses the connection counts as a promise, because a daemon takes nothing for one lease after it starts. A
-silent host may be part of a majority elsewhere, so the address then expires.
+silent host may be part of a majority elsewhere, so the address then expires. A holder gives way to a better-ranked node
+only right after a renewal, which proves that there is a quorum to grant that node the lease.
 
 During a reload, a second and longer lease keeps the address, and with it the open connections.
 """

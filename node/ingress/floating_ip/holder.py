@@ -79,12 +79,14 @@ class Holder:
         interface = self._local.floating_interfaces.get(address)
         best = floating_candidates(candidates(self._replica.state, self._context.observed.nodes), address)
         leases = self._leases.leases(address)
-        is_wanted = self._node in best and not self._local.facts.is_stopping
-        if not interface or not is_wanted or self.interface not in {"", interface}:
+        is_outranked = self._node not in best
+        can_hold = self.interface in {"", interface} and not self._local.facts.is_stopping
+        if not interface or not can_hold or (is_outranked and not self.interface):
             await self._release()
             return
         is_free = all((one.node, one.holder) == (self._node, self._name) for one in leases)
-        if now < self._renew_at or not (self.interface or (is_free and self.tenure.may_claim(now))):
+        is_due = now >= self._renew_at or is_outranked
+        if not is_due or not (self.interface or (is_free and self.tenure.may_claim(now))):
             return
         is_reload = self._local.is_reloading and self._is_routed
         answer = await self._leases.ask_leader(
@@ -93,6 +95,10 @@ class Holder:
         if answer is False:
             self._drop()
         if not answer:
+            return
+        if is_outranked:
+            # Only now is it certain that there is a quorum, without which the better node cannot take the address.
+            await self._release()
             return
         self._renew_at = now + RENEW_S
         self._drop_if_expired()
