@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from node.core.alert_rules import RULES
 from node.core.alert_rules.spec import RuleSpec, SubjectKind, ThresholdRule
 from orca.model.alert import AlertRule, RuleView
-from orca.model.event import EventKind
+from orca.model.event import EventKind, Severity
 from orca.model.units import format_duration
 
 
@@ -30,7 +30,10 @@ def _fires(spec: RuleSpec) -> str:
     if spec.figures:
         return "; ".join(_metric_fires(one) for one in spec.thresholds)
     raised = _listed(spec.raised_by)
-    raised += " error" if spec.needs_error else ""
+    if Severity.WARNING not in spec.raised_at:
+        raised += " error"
+    elif Severity.INFO not in spec.raised_at:
+        raised += " warning"
     whose = {
         SubjectKind.SERVICE: f"one {spec.unit}",
         SubjectKind.NODE: "one node",

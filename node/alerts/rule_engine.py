@@ -367,7 +367,7 @@ def raises(spec: RuleSpec, event: NodeEvent) -> bool:
     figure, colon, _ = event.figure.partition(":")
     if event.kind not in spec.raised_by or (spec.figures and figure + colon not in spec.figures):
         return False
-    if spec.needs_error and event.severity is not Severity.ERROR:
+    if event.severity not in spec.raised_at:
         return False
     return spec.is_out_of_memory is None or spec.is_out_of_memory == is_out_of_memory(event)
 

@@ -38,7 +38,7 @@ RULES: Final = (
         severity=Severity.ERROR,
         raised_by=frozenset({_K.STORE_FULL}),
         clears_copy=frozenset({_K.FIGURE_SETTLED}),
-        needs_error=True,  # the warning about lost events is written after the recovery
+        raised_at=frozenset({Severity.ERROR}),  # the warning about lost events is written after the recovery
         unit="store",
         calm_s=10 * MINUTE,
         host_fault=CauseKind.DISK_FULL,
@@ -101,7 +101,7 @@ RULES: Final = (
         raised_by=frozenset({_K.GPU_FAULT}),
         window_s=60 * MINUTE,
         calm_s=60 * MINUTE,
-        needs_error=True,  # an application's error is a warning
+        raised_at=frozenset({Severity.ERROR}),  # an application's error is a warning
         headline="A GPU on {name} reported a fault {times}.",
         causes=(
             ("a program using the GPU is faulty", "its driver reported a fault", "orca ps"),

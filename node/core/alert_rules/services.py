@@ -77,6 +77,7 @@ RULES: Final = (
         count=3,
         calm_s=10 * MINUTE,
         is_out_of_memory=False,
+        raised_at=frozenset({Severity.WARNING, Severity.ERROR}),  # a restart after the host's reboot is informational
         headline="{name} restarted {times}: {copies} on {where}.",
         symptom="keeps restarting",
         began="began to restart repeatedly",

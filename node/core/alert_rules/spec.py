@@ -60,8 +60,8 @@ class RuleSpec(msgspec.Struct, frozen=True, kw_only=True):
     It fires after `count` events of `raised_by` for one replica (or member) within `window_s`, unless they are cleared
     within `hold_s`. `clears_copy` events reset the count of that replica, `clears` events that of the whole subject.
     With `calm_s` it resolves after that long without an event. With `figures` it matches only events of those metrics,
-    which carry their own severity; `severity` is the minimum. A metric name that ends in a colon is a prefix. With
-    `needs_error`, events of a lower severity do not raise it.
+    which carry their own severity; `severity` is the minimum. A metric name that ends in a colon is a prefix. Only
+    events with a severity in `raised_at` raise it.
     """
 
     rule: AlertRule
@@ -75,7 +75,7 @@ class RuleSpec(msgspec.Struct, frozen=True, kw_only=True):
     hold_s: int = 0
     calm_s: int | None = None
     is_out_of_memory: bool | None = None
-    needs_error: bool = False
+    raised_at: frozenset[Severity] = frozenset(Severity)
     figures: frozenset[str] = frozenset()
     thresholds: tuple[ThresholdRule, ...] = ()
     """Instead of the conditions above: it fires while one of these is crossed."""

@@ -73,7 +73,10 @@ class FailureHandler:
             case ExitAction.FAIL:
                 self.fail(replica, why, is_oom=is_oom)
             case ExitAction.RESTART:
-                self.back_off(replica, why, EventKind.ALLOCATION_RESTARTING, is_oom=is_oom)
+                # An instance that this daemon never saw running ended with its host, which is no sign of a crash loop.
+                is_inherited = replica.launched_at is None and not is_oom
+                severity = Severity.INFO if is_inherited else Severity.WARNING
+                self.back_off(replica, why, EventKind.ALLOCATION_RESTARTING, severity=severity, is_oom=is_oom)
             case other:
                 assert_never(other)
 
@@ -111,7 +114,14 @@ class FailureHandler:
                 self.back_off(replica, reason, EventKind.ALLOCATION_RESTARTING)
 
     def back_off(
-        self, replica: AllocationState, why: str, kind: EventKind, *, at_least_s: float = 0.0, is_oom: bool = False
+        self,
+        replica: AllocationState,
+        why: str,
+        kind: EventKind,
+        *,
+        at_least_s: float = 0.0,
+        severity: Severity = Severity.WARNING,
+        is_oom: bool = False,
     ) -> None:
         """Schedule a retry and report the reason and delay."""
         assert replica.status is not None, f"{replica.id}: an orphan is not restarted"
@@ -127,9 +137,7 @@ class FailureHandler:
             next_start_at_ms=WallMs(self._table.wall + int(delay_s * 1000)),
         )
         when = f"retrying in {format_duration(delay_s)}" if delay_s else "retrying now"
-        self._table.record_event(
-            replica, kind, f"{replica.name}: {why}; {when}", Severity.WARNING, is_out_of_memory=is_oom
-        )
+        self._table.record_event(replica, kind, f"{replica.name}: {why}; {when}", severity, is_out_of_memory=is_oom)
         replica.next_try_at = Instant(self._table.now + delay_s) if delay_s else None
 
     def _count_exit(self, replica: AllocationState) -> None:

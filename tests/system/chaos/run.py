@@ -222,11 +222,13 @@ class Run:
             views = [one for one in host.get("/v1/services").get("services", ()) if one["id"] not in {CLIENT, SEED_JOB}]
             if {one["id"]: one["replicas"] for one in views} != wanted:
                 return self._is_unsettled(f"{host.name} reports {views}")
-            # The crash-loop alert counts past restarts, so it rightly outlasts a few power cuts in a row.
+            # The crash-loop alert counts past restarts, so it rightly outlasts a few crashes in a row. It may have been
+            # merged into the alert of an incident.
             alerts = host.get("/v1/alerts").get("alerts", ()) if any(one.get("degraded") for one in views) else ()
-            restarted = {one["subject"] for one in alerts if (one["rule"], one["state"]) == ("crash-loop", "firing")}
+            firing = [alert for alert in alerts if alert["state"] == "firing"]
+            names = {name for alert in firing for name in (alert["id"], *alert.get("stands_for", ()))}
             for one in views:
-                if not is_healthy(one | {"degraded": False} if one["id"] in restarted else one):
+                if not is_healthy(one | {"degraded": False} if f"crash-loop:{one['id']}" in names else one):
                     return self._is_unsettled(f"{host.name} reports {one} and the alerts {alerts}")
         volumes = self._cluster.hosts[0].get("/v1/volumes").get("volumes", ())
         if any((one.get("move") or {}).get("phase", "done") not in {"done", "failed"} for one in volumes):

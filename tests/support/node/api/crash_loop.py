@@ -2,7 +2,7 @@
 
 import msgspec
 
-from orca.model.event import EventKind
+from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import FakeControl, event
@@ -16,6 +16,10 @@ def crashing(control: FakeControl, service: ServiceId, allocation: AllocationId)
         one = event(number, service, EventKind.ALLOCATION_RESTARTING)
         control.recorded.append(
             msgspec.structs.replace(
-                one, at_ms=WallMs(now), allocation=allocation, message="x: exit code 1; again in 1 s"
+                one,
+                at_ms=WallMs(now),
+                allocation=allocation,
+                message="x: exit code 1; again in 1 s",
+                severity=Severity.WARNING,
             )
         )

@@ -144,7 +144,7 @@ def test_every_rule_message_uses_its_own_metrics() -> None:
     views = {one.rule: one for one in rule_views()}
     assert set(views) == set(AlertRule) == {one.rule for one in RULES}
     assert views[AlertRule.CRASH_LOOP].fires == (
-        "on the third allocation.restarting of one replica within 10m, excluding out-of-memory kills"
+        "on the third allocation.restarting warning of one replica within 10m, excluding out-of-memory kills"
     )
     assert AlertRule.NODE_FAILED in views[AlertRule.CRASH_LOOP].hidden_by
     assert all("orca alerts resolve" in one.ends for one in views.values())

@@ -113,7 +113,7 @@ def test_every_rule_has_a_message_and_causes() -> None:
         for at_s in range(spec.count):
             message = "x ended: out of memory" if spec.is_out_of_memory else "three (10.0.0.3:7946) x"
             message = "docker is down" if spec.rule is AlertRule.RUNTIME_DOWN else message
-            severity = Severity.ERROR if spec.needs_error else Severity.WARNING
+            severity = Severity.WARNING if Severity.WARNING in spec.raised_at else Severity.ERROR
             history.tell(at_s * 15 + 1, kind, message, allocation="a", severity=severity)
             history.events[-1] = msgspec.structs.replace(history.events[-1], figure=min(spec.figures, default=""))
         members = frozenset({"three", *NAMES.values()})

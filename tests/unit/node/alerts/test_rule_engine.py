@@ -70,6 +70,13 @@ class History:
 OOM = "out of memory (exit code 137)"
 
 
+def test_restarts_after_reboots_are_no_crash_loop():
+    history = History()
+    for at_s in (10, 100, 200):
+        history.tell(at_s, K.ALLOCATION_RESTARTING, allocation="a", severity=Severity.INFO)
+    assert history.at(201) == {}
+
+
 def test_crash_loop_starts_at_the_third_restart() -> None:
     history = History()
     history.crash(10)

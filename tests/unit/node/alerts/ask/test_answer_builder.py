@@ -34,6 +34,8 @@ NOW_S = NOW_MS // 1000
 
 def event(kind: EventKind, ago_s: int, message: str, **fields: Any) -> NodeEvent:
     fields.setdefault("service", WEB)
+    if kind is EventKind.ALLOCATION_RESTARTING:
+        fields.setdefault("severity", Severity.WARNING)
     return NodeEvent(sequence=1, at_ms=WallMs(NOW_MS - ago_s * 1000), node=NODE, kind=kind, message=message, **fields)
 
 

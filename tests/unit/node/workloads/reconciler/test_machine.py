@@ -14,7 +14,7 @@ from node.workloads.reconciler.events_and_effects import (
 )
 from orca.config import ReconcilerConfig
 from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.event import EventKind
+from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId
 from orca.model.spec import RestartPolicy
 from tests.unit.node.workloads.reconciler.model_world import KIND, Thing, World, make_assignment
@@ -86,6 +86,18 @@ def test_running_replica_of_an_earlier_agent_is_adopted_as_having_served() -> No
     assert world.statuses[A].ready_since_ms is not None
     assert not world.statuses[A].is_ready
     assert EventKind.ALLOCATION_ADOPTED in kinds(world)
+
+
+@pytest.mark.parametrize("exit_code", [0, 137, 255])
+def test_restart_after_a_reboot_is_no_warning_but_the_next_crash_is(exit_code):
+    world = running_world()
+    world.exit(A, exit_code)
+    world.restart()
+    world.settle()
+    world.exit(A, exit_code)
+    world.settle()
+    restarts = [event.severity for event in world.happened if event.kind is EventKind.ALLOCATION_RESTARTING]
+    assert restarts == [Severity.INFO, Severity.WARNING]
 
 
 def test_first_restart_is_immediate_and_later_delays_double() -> None:
