@@ -2,7 +2,8 @@
 
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
@@ -10,82 +11,80 @@ if TYPE_CHECKING:
 
 PUBLIC: Final = "https://acme-v02.api.letsencrypt.org/directory"
 STAGING: Final = "https://acme-staging-v02.api.letsencrypt.org/directory"
-_ACTIONS: Final = ("ls", "renew DOMAIN...", "use [EMAIL...]", "off")
 
-
-@subcommand(
+certs_command = CommandGroup(
     "certs",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--agree", is_flag=True, help="use: accept the CA's terms of service."),
-    option("--staging", is_flag=True, help="use: use the Let's Encrypt staging CA, which browsers do not trust."),
-    option("--directory", default="", metavar="URL", help="use: ACME directory of a CA other than Let's Encrypt."),
-    option(
-        "--roots", default="", metavar="FILE", help="use: PEM root certificates for verifying the CA's HTTPS endpoint."
-    ),
-    option("--key-id", default="", metavar="ID", help="use: key ID for external account binding."),
-    option("--key-secret", default="", metavar="NAME", help="use: cluster secret that holds the binding key."),
+    default="ls",
     more=(
         'A service requests a certificate with tls = "acme" in [service.ingress]. Certificates are ordered and '
         "renewed automatically and served by every node. Until one is issued, the cluster CA provides a temporary "
         "certificate. No CA is contacted before you run `orca certs use --agree`."
     ),
 )
-async def certs_command(  # noqa: PLR0913, PLR0917 - one parameter per option
-    session: Session,
-    words: tuple[str, ...],
-    agree: bool,
-    staging: bool,
-    directory: str,
-    roots: str,
-    key_id: str,
-    key_secret: str,
-) -> int:
-    """Dispatch an `orca certs` subcommand."""
+
+
+@certs_command.subcommand("ls", examples=["orca certs ls"])
+async def _ls(session: Session) -> None:
+    """List certificates with their expiry and any failures."""
+    async with session.client() as client:
+        _show(await client.certificates(), session.console)
+
+
+@certs_command.subcommand(
+    "renew",
+    argument("domains", nargs=-1, required=True, metavar="DOMAIN..."),
+    examples=["orca certs renew example.com"],
+)
+async def _renew(session: Session, domains: tuple[str, ...]) -> None:
+    """Order new certificates now."""
+    async with session.client() as client:
+        for domain in domains:
+            reply = await client.renew_certificate(domain)
+    session.console.result(reply, f"{', '.join(domains)}: renewal requested; run `orca certs` to see the result")
+
+
+@certs_command.subcommand(
+    "use",
+    argument("contacts", nargs=-1, metavar="[EMAIL...]"),
+    option("--agree", is_flag=True, help="Accept the CA's terms of service."),
+    option("--staging", is_flag=True, help="Use the Let's Encrypt staging CA, which browsers do not trust."),
+    option("--directory", default="", metavar="URL", help="ACME directory of a CA other than Let's Encrypt."),
+    option("--roots", default="", metavar="FILE", help="PEM root certificates for verifying the CA's HTTPS endpoint."),
+    option("--key-id", default="", metavar="ID", help="Key ID for external account binding."),
+    option("--key-secret", default="", metavar="NAME", help="Cluster secret that holds the binding key."),
+    examples=["orca certs use you@example.com --agree"],
+)
+async def _use(session: Session, contacts: tuple[str, ...], agree: bool, staging: bool, **values: str) -> None:
+    """Order certificates from Let's Encrypt or another ACME CA."""
     import trio
 
     from orca.errors import InvalidRequestError
     from orca.model.certificate_view import UseIssuerRequest
 
-    console = session.console
-    action, *names = words or ("ls",)
-    if action != "use" and (agree or staging or directory or roots or key_id or key_secret):
-        raise InvalidRequestError("these options only apply to orca certs use")
-    if staging and directory:
+    if staging and values["directory"]:
         raise InvalidRequestError(
             "--staging only applies to Let's Encrypt; pass the CA's full staging URL to --directory"
         )
     async with session.client() as client:
-        match action:
-            case "ls" if not names:
-                _show(await client.certificates(), console)
-            case "renew" if names:
-                for name in names:
-                    reply = await client.renew_certificate(name)
-                _print_result(
-                    reply, console, f"{', '.join(names)}: renewal requested; run `orca certs` to see the result"
-                )
-            case "use":
-                vouching = await trio.to_thread.run_sync(_read, roots) if roots else ""
-                request = UseIssuerRequest(
-                    directory=directory or (STAGING if staging else PUBLIC),
-                    agree=agree,
-                    contacts=tuple(name if ":" in name else f"mailto:{name}" for name in names),
-                    roots=vouching,
-                    key_id=key_id,
-                    key_secret=key_secret,
-                )
-                _print_result(
-                    await client.use_issuer(request), console, f"now using ACME directory {request.directory}"
-                )
-            case "off" if not names:
-                reply = await client.use_issuer(UseIssuerRequest(directory=""))
-                _print_result(reply, console, "ACME is disabled; existing certificates are served until they expire")
-            case _:
-                text = " ".join(words)
-                raise InvalidRequestError(
-                    f"invalid arguments {text!r} for orca certs; expected one of: {', '.join(_ACTIONS)}"
-                )
-    return 0
+        request = UseIssuerRequest(
+            directory=values["directory"] or (STAGING if staging else PUBLIC),
+            agree=agree,
+            contacts=tuple(contact if ":" in contact else f"mailto:{contact}" for contact in contacts),
+            roots=await trio.to_thread.run_sync(_read, values["roots"]) if values["roots"] else "",
+            key_id=values["key_id"],
+            key_secret=values["key_secret"],
+        )
+        session.console.result(await client.use_issuer(request), f"now using ACME directory {request.directory}")
+
+
+@certs_command.subcommand("off", examples=["orca certs off"])
+async def _off(session: Session) -> None:
+    """Stop ordering and renewing certificates."""
+    from orca.model.certificate_view import UseIssuerRequest
+
+    async with session.client() as client:
+        reply = await client.use_issuer(UseIssuerRequest(directory=""))
+    session.console.result(reply, "ACME is disabled; existing certificates are served until they expire")
 
 
 def _read(path: str) -> str:
@@ -98,13 +97,6 @@ def _read(path: str) -> str:
         return Path(path).read_text(encoding="ascii")
     except (OSError, UnicodeDecodeError) as error:
         raise InvalidRequestError(f"cannot read {path}: {error}") from error
-
-
-def _print_result(reply: "CertificatesReply", console: "Console", line: str) -> None:
-    if console.as_json:
-        console.data(reply)
-    else:
-        console.line(line, "green")
 
 
 def _show(reply: "CertificatesReply", console: "Console") -> None:

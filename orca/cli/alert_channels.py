@@ -1,50 +1,68 @@
 """`orca alerts notify`: manage notification channels."""
 
 import sys
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
+
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
-    from orca.cli.parser_and_dispatch import Session
     from orca.model.notification_channel_view import ChannelRequest, ChannelsReply
 
-NOTIFY_USAGE: Final = "ls | add NAME [ADDRESS|@FILE|-] | rm NAME | test NAME"
+notify_command = CommandGroup(
+    "alerts notify", more="Manage channels notified when alerts fire, worsen or resolve.", default="ls"
+)
 
 
-async def notify(session: "Session", words: Sequence[str], *, severity: str | None, project: str | None) -> None:
-    """Run one of the subcommands in `NOTIFY_USAGE`."""
-    from orca.errors import InvalidRequestError
+@notify_command.subcommand("ls", examples=["orca alerts notify ls"])
+async def _ls(session: Session) -> None:
+    """List the channels, without their addresses."""
+    async with session.client() as client:
+        show(await client.channels(), session.console)
+
+
+@notify_command.subcommand(
+    "add",
+    argument("name"),
+    argument("address", default="-", metavar="[ADDRESS|@FILE|-]"),
+    option("--severity", metavar="SEVERITY", help="Minimum severity: info, warning (default) or error."),
+    option("--project", metavar="PROJECT", help="Notify only of this project's alerts."),
+    examples=["orca alerts notify add ops json://hooks.example.com/orca --severity error"],
+)
+async def _add(session: Session, name: str, address: str, severity: str | None, project: str | None) -> None:
+    """Add or replace a channel.
+
+    ADDRESS is an Apprise URL (json://host/path, slack://…, mailto://…) and is stored as a secret. By default it is read
+    from standard input or a hidden prompt.
+    """
     from orca.model.ids import ChannelName
 
-    action, *names = words or ("ls",)
-    if action != "add" and (severity or project):
-        raise InvalidRequestError(f"--severity and --project do not apply to orca alerts notify {action}")
-    counts = {"ls": (0, 0), "add": (1, 2), "rm": (1, 1), "test": (1, 1)}
-    if action not in counts or not counts[action][0] <= len(names) <= counts[action][1]:
-        raise InvalidRequestError(f"invalid arguments {' '.join(words)!r}; usage: orca alerts notify {NOTIFY_USAGE}")
-    console = session.console
     async with session.client() as client:
-        match action:
-            case "ls":
-                show(await client.channels(), console)
-            case "add":
-                request = _request(names[0], names[1] if len(names) > 1 else "-", severity, project)
-                reply = await client.about_alerts.put_channel(ChannelName(names[0]), request)
-                show(reply, console)
-                console.note(f"send a test notification with: orca alerts notify test {names[0]}")
-            case "rm":
-                removed = await client.about_alerts.remove_channel(ChannelName(names[0]))
-                if console.as_json:
-                    console.data(removed)
-                else:
-                    console.line(f"removed channel {names[0]}", "green")
-            case _:
-                sent = await client.about_alerts.test_channel(ChannelName(names[0]))
-                if console.as_json:
-                    console.data(sent)
-                else:
-                    console.line(f"{names[0]}: test notification delivered", "green")
+        reply = await client.about_alerts.put_channel(ChannelName(name), _request(name, address, severity, project))
+    show(reply, session.console)
+    session.console.note(f"send a test notification with: orca alerts notify test {name}")
+
+
+@notify_command.subcommand(
+    "rm", argument("name"), confirm="Remove channel {name} and its address?", examples=["orca alerts notify rm ops"]
+)
+async def _rm(session: Session, name: str) -> None:
+    """Remove a channel."""
+    from orca.model.ids import ChannelName
+
+    async with session.client() as client:
+        session.console.result(await client.about_alerts.remove_channel(ChannelName(name)), f"removed channel {name}")
+
+
+@notify_command.subcommand("test", argument("name"), examples=["orca alerts notify test ops"])
+async def _test(session: Session, name: str) -> None:
+    """Send a test notification."""
+    from orca.model.ids import ChannelName
+
+    async with session.client() as client:
+        reply = await client.about_alerts.test_channel(ChannelName(name))
+    session.console.result(reply, f"{name}: test notification delivered")
 
 
 def _request(name: str, address: str, severity: str | None, project: str | None) -> "ChannelRequest":

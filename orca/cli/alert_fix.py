@@ -15,25 +15,25 @@ if TYPE_CHECKING:
     from orca.model.remedy import Remedy
 
 
-async def fix(session: Session, names: "Sequence[str]", *, is_sure: bool) -> int:
-    """Remedy an alert. `names` is the alert and optionally an action. Return 1 if the alert keeps firing."""
+async def fix(session: Session, name: str, action: str | None, *, is_confirmed: bool) -> int:
+    """Remedy an alert with `action`, or else the best one. Return 1 if the alert keeps firing."""
     from orca.cli.service_lifecycle import run_change
     from orca.commands.alert_fix import apply_remedy, wait_until_resolved
 
     console = session.console
     async with session.client() as client:
-        alert = await _alert(client, names[0])
+        alert = await _alert(client, name)
         remedies = (await client.remedies(alert.id)).remedies
     if not remedies:
         return _report_no_remedy(alert, console)
-    chosen = _select_remedy(remedies, names[1:])
+    chosen = _select_remedy(remedies, action)
     console.note(f"{alert.id}: {alert.facts[0]}")
     console.note(f"proposed action: {chosen.text}", "bold")
     console.note(f"reason: {chosen.because}", "dim")
     for other in remedies:
         if other is not chosen:
             console.note(f"alternative: {other.text} (orca alerts fix {alert.id} {other.action.value})", "dim")
-    if not is_sure:
+    if not is_confirmed:
         await _confirm(console)
 
     async def change(client: "NodeClient", report: "Report") -> "ChangeOutcome":
@@ -65,15 +65,15 @@ async def _alert(client: "NodeClient", name: str) -> "AlertView":
     return found[0]
 
 
-def _select_remedy(remedies: "Sequence[Remedy]", wanted: "Sequence[str]") -> "Remedy":
+def _select_remedy(remedies: "Sequence[Remedy]", wanted: str | None) -> "Remedy":
     from orca.errors import InvalidRequestError
 
-    if not wanted:
+    if wanted is None:
         return remedies[0]
-    found = next((one for one in remedies if one.action.value == wanted[0]), None)
+    found = next((one for one in remedies if one.action.value == wanted), None)
     if found is None:
         able = ", ".join(one.action.value for one in remedies)
-        raise InvalidRequestError(f"action {wanted[0][:40]!r} does not apply to this alert; available: {able}")
+        raise InvalidRequestError(f"action {wanted[:40]!r} does not apply to this alert; available: {able}")
     return found
 
 

@@ -2,40 +2,41 @@
 
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.parser_and_dispatch import Session
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from orca.cli.console import Console
-    from orca.model.custom_alert_rule import OwnRule
+    from orca.model.custom_alert_rule import OwnRule, OwnRulesReply
 
 FILE_BYTES_MAX: Final = 2**18
-_USAGE: Final = "orca alerts rules [ls] | set FILE | rm NAME"
+
+rules_command = CommandGroup("alerts rules", more="Manage custom alert rules.", default="ls")
 
 
-async def manage_custom_rules(session: Session, words: "Sequence[str]") -> None:
-    """List the rules, replace them all from a file, or remove one."""
-    from orca.errors import InvalidRequestError
-
-    action, *names = words or ("ls",)
-    if action not in {"ls", "set", "rm"} or len(names) != (action != "ls"):
-        raise InvalidRequestError(f"invalid arguments; usage: {_USAGE}")
-    rules = _read(names[0]) if action == "set" else ()
+@rules_command.subcommand("ls", examples=["orca alerts rules ls"])
+async def _ls(session: Session) -> None:
+    """List the custom rules."""
     async with session.client() as client:
-        if action == "set":
-            reply = await client.about_alerts.put_own_rules(rules)
-        elif action == "rm":
-            reply = await client.about_alerts.remove_own_rule(names[0])
-        else:
-            reply = await client.own_rules()
-    console = session.console
-    if console.as_json:
-        console.data(reply)
-    elif action == "rm":
-        console.line(f"removed rule {names[0]}", "green")
-    else:
-        _show(reply.rules, console)
+        _show(await client.own_rules(), session.console)
+
+
+@rules_command.subcommand("set", argument("file"), examples=["orca alerts rules set alerts.toml"])
+async def _set(session: Session, file: str) -> None:
+    """Replace all custom rules with the [[alert]] tables of a file.
+
+    FILE may be - for standard input.
+    """
+    rules = _read(file)
+    async with session.client() as client:
+        _show(await client.about_alerts.put_own_rules(rules), session.console)
+
+
+@rules_command.subcommand("rm", argument("name"), confirm="Remove rule {name}?", examples=["orca alerts rules rm slow"])
+async def _rm(session: Session, name: str) -> None:
+    """Remove a custom rule."""
+    async with session.client() as client:
+        session.console.result(await client.about_alerts.remove_own_rule(name), f"removed rule {name}")
 
 
 def _read(path: str) -> "tuple[OwnRule, ...]":
@@ -59,14 +60,17 @@ def _read(path: str) -> "tuple[OwnRule, ...]":
         raise InvalidRequestError(f"{path} is not valid UTF-8") from error
 
 
-def _show(rules: "Sequence[OwnRule]", console: "Console") -> None:
+def _show(reply: "OwnRulesReply", console: "Console") -> None:
     """Print the rule table."""
     from orca.cli.text_layout import Column, clean
     from orca.model.custom_alert_rule import format_metric
     from orca.model.ids import display_name
     from orca.model.units import format_duration
 
-    if not rules:
+    if console.as_json:
+        console.data(reply)
+        return
+    if not reply.rules:
         console.line("no custom rules; load some with `orca alerts rules set FILE`", "dim")
         return
     columns = (
@@ -86,6 +90,6 @@ def _show(rules: "Sequence[OwnRule]", console: "Console") -> None:
             one.severity.value,
             clean(one.message),
         ]
-        for one in rules
+        for one in reply.rules
     ]
     console.table(columns, rows)

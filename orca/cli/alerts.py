@@ -1,16 +1,16 @@
 """`orca alerts`: list, explain, acknowledge and silence alerts."""
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-import asyncclick as click
-
-from orca.cli.alert_channels import notify
-from orca.cli.name_completion import complete_service
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.alert_channels import notify_command
+from orca.cli.alert_rules import rules_command
+from orca.cli.command_group import CommandGroup
+from orca.cli.name_completion import complete_member, complete_project, complete_service
+from orca.cli.parser_and_dispatch import Session, argument, option, yes_option
 from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     from orca.cli.console import Console
     from orca.cli.text_layout import Cell
@@ -22,132 +22,79 @@ _SUMMARIES_SHOWN: Final = 10
 _READ_S: Final = 60.0
 _SUMMARY_TIMEOUT_S: Final = 330.0
 """Timeout for a model-written summary. The node's own limit (`ai.summary.timeout_s`) is shorter."""
-_READ_ACTIONS: Final = ("ls", "show", "explain", "silences", "ask")
-_WRITE_ACTIONS: Final = ("ack", "resolve", "silence", "unsilence", "notify", "rules", "fix")
-_USAGE: Final = (
-    "ls | show ALERT | explain ALERT | fix ALERT [ACTION] | ack ALERT... | resolve ALERT... | silence [SERVICE] | "
-    "silences | unsilence ID | ask QUESTION | "
-    "notify ls|add|rm|test | rules ls|set|rm"
-)
+_ALERT: Final = argument("name", metavar="ALERT", shell_complete=complete_service)
+_ALERTS: Final = argument("names", nargs=-1, required=True, metavar="ALERT...", shell_complete=complete_service)
+_REASON: Final = option("--reason", "-m", default="", metavar="TEXT", help="Reason, shown with the alert.")
 
-
-def complete_alert(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Complete subcommands, then service names."""
-    words = tuple(ctx.params.get("words") or ())
-    known = [] if words else [word for word in (*_READ_ACTIONS, *_WRITE_ACTIONS) if word.startswith(incomplete)]
-    return known + complete_service(ctx, param, incomplete)
-
-
-def _is_read_only(words: tuple[str, ...], **_: Any) -> bool:
-    return not words or words[0] not in _WRITE_ACTIONS
-
-
-@subcommand(
+alerts_command = CommandGroup(
     "alerts",
-    argument("words", nargs=-1, metavar=f"[{_USAGE}]", shell_complete=complete_alert),
-    option("--all", "-a", "has_resolved", is_flag=True, help="ls: include resolved alerts."),
-    option("--reason", "-m", default="", metavar="TEXT", help="ack, resolve, silence: reason (required for silence)."),
-    option("--for", "ttl_s", type=Duration(), help="ack, silence: duration (required for silence)."),
-    option("--project", metavar="PROJECT", help="silence, notify add: limit to a project."),
-    option("--on", "where", default="", metavar="NODE", help="silence: limit to a node."),
-    option("--severity", metavar="SEVERITY", help="notify add: minimum severity: info, warning (default) or error."),
-    option("--rule", metavar="RULE", help="silence: limit to a rule, such as crash-loop."),
-    option("--yes", "-y", "is_sure", is_flag=True, help="fix: do not prompt for confirmation."),
-    more=(
-        "\b\nls         List alerts, evaluated on demand from the events of all nodes\n"
-        "show       Show the summary, evidence and likely causes, with commands\n"
-        "explain    Like show, plus the rule's conditions and any external summary\n"
-        "fix        Propose and apply a rollback, raise-memory, scale or restart\n"
-        "ack        Acknowledge alerts until they resolve\n"
-        "resolve    Mark alerts as resolved; new events fire them again\n"
-        "silence    Suppress notifications for alerts that match all given filters\n"
-        "silences   List silences; unsilence removes one\n"
-        "ask        Same as orca ask\n"
-        "notify     Manage channels notified when alerts fire, worsen or resolve\n"
-        "rules      Manage custom rules; set FILE replaces all with its [[alert]]s\n\n"
-        "ALERT is an alert ID or its subject. A channel's ADDRESS is an Apprise URL (json://host/path, slack://…, "
-        "mailto://…) and is stored as a secret."
-    ),
-    is_plain=_is_read_only,
+    default="ls",
+    fallback="show",
+    ignored=("--all", "-a"),
+    more="ALERT is an alert ID or its subject. `orca alerts ALERT` is short for `orca alerts show ALERT`.",
 )
-async def alerts_command(  # noqa: PLR0913 - one parameter per option
-    session: Session,
-    words: tuple[str, ...],
-    *,
-    has_resolved: bool,
-    reason: str,
-    ttl_s: float | None,
-    project: str | None,
-    where: str,
-    rule: str | None,
-    severity: str | None,
-    is_sure: bool,
-) -> int:
-    """Dispatch an `orca alerts` subcommand."""
-    action, *names = words or ("ls",)
-    if action not in (*_READ_ACTIONS, *_WRITE_ACTIONS):
-        action, names = "show", list(words)
-    given = {"reason": reason, "ttl_s": ttl_s, "project": project, "where": where, "rule": rule, "severity": severity}
-    _check_options(action, given)
-    _check_names(action, names)
-    match action:
-        case "ls":
-            _show_all(session, await session.reads().alerts(has_resolved=has_resolved))
-        case "show" | "explain":
-            await _show_one(session, names[0], is_whole=action == "explain")
-        case "ask":
-            from orca.cli.ask import ask
-
-            return await ask(session, " ".join(names))
-        case "silences":
-            reply = await session.reads().silences()
-            if session.console.as_json:
-                session.console.data(reply)
-            else:
-                _show_silences(reply.silences, reply.observation.at_ms, session.console)
-        case "silence":
-            await _silence(session, names, reason=reason, ttl_s=ttl_s, project=project, where=where, rule=rule)
-        case "notify":
-            await notify(session, names, severity=severity, project=project)
-        case "fix":
-            from orca.cli.alert_fix import fix
-
-            return await fix(session, names, is_sure=is_sure)
-        case "rules":
-            from orca.cli.alert_rules import manage_custom_rules
-
-            await manage_custom_rules(session, names)
-        case "unsilence":
-            await _unsilence(session, names[0])
-        case _:
-            await _mark(session, action, names, reason, ttl_s)
-    return 0
 
 
-def _check_names(action: str, names: "Sequence[str]") -> None:
-    from orca.errors import InvalidRequestError
+@alerts_command.subcommand(
+    "ls",
+    option("--all", "-a", "has_resolved", is_flag=True, help="Include resolved alerts."),
+    is_plain=True,
+    examples=["orca alerts ls --all"],
+)
+async def _ls(session: Session, has_resolved: bool) -> None:
+    """List alerts, evaluated on demand from the events of all nodes."""
+    reply = await session.reads().alerts(has_resolved=has_resolved)
+    if session.console.as_json:
+        session.console.data(reply)
+    else:
+        show(reply, session.console)
 
-    if action in {"ls", "silences"} and names:
-        raise InvalidRequestError(f"orca alerts {action} takes no arguments; usage: orca alerts [{_USAGE}]")
-    if action in {"show", "explain", "unsilence"} and len(names) != 1:
-        raise InvalidRequestError(f"orca alerts {action} takes exactly one argument, got {len(names)}")
-    if action == "fix" and not 1 <= len(names) <= 2:
-        raise InvalidRequestError("expected an alert and an optional action; usage: orca alerts fix ALERT [ACTION]")
+
+@alerts_command.subcommand("show", _ALERT, is_plain=True, examples=["orca alerts show web"])
+async def _show(session: Session, name: str) -> None:
+    """Show the summary, evidence and likely causes, with commands."""
+    await _show_one(session, name, is_whole=False)
 
 
-def _check_options(action: str, given: "Mapping[str, object]") -> None:
-    from orca.errors import InvalidRequestError
+@alerts_command.subcommand("explain", _ALERT, is_plain=True, examples=["orca alerts explain web"])
+async def _explain(session: Session, name: str) -> None:
+    """Like show, plus the rule's conditions and any external summary."""
+    await _show_one(session, name, is_whole=True)
 
-    taken = {
-        "ack": ("reason", "ttl_s"),
-        "resolve": ("reason",),
-        "silence": ("reason", "ttl_s", "project", "where", "rule"),
-        "notify": ("project", "severity"),
-    }.get(action, ())
-    flags = {"ttl_s": "--for", "where": "--on"}
-    for name, value in given.items():
-        if value not in {None, ""} and name not in taken:
-            raise InvalidRequestError(f"{flags.get(name, f'--{name}')} does not apply to orca alerts {action}")
+
+@alerts_command.subcommand(
+    "fix",
+    _ALERT,
+    argument("action", required=False),
+    yes_option(),
+    examples=["orca alerts fix web", "orca alerts fix web rollback --yes"],
+)
+async def _fix(session: Session, name: str, action: str | None, is_confirmed: bool) -> int:
+    """Propose and apply a rollback, raise-memory, scale or restart.
+
+    Exits with 1 if the alert keeps firing.
+    """
+    from orca.cli.alert_fix import fix
+
+    return await fix(session, name, action, is_confirmed=is_confirmed)
+
+
+@alerts_command.subcommand(
+    "ack",
+    _ALERTS,
+    _REASON,
+    option("--for", "ttl_s", type=Duration(), help="End the acknowledgement after this time."),
+    examples=["orca alerts ack web --for 2h -m 'looking into it'"],
+)
+async def _ack(session: Session, names: tuple[str, ...], reason: str, ttl_s: float | None) -> None:
+    """Acknowledge alerts until they resolve."""
+    await _mark(session, "ack", names, reason, ttl_s)
+
+
+@alerts_command.subcommand("resolve", _ALERTS, _REASON, examples=["orca alerts resolve web -m 'disk replaced'"])
+async def _resolve(session: Session, names: tuple[str, ...], reason: str) -> None:
+    """Mark alerts as resolved; new events fire them again."""
+    await _mark(session, "resolve", names, reason, None)
 
 
 async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
@@ -178,11 +125,8 @@ async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
 
 async def _mark(session: Session, action: str, names: "Sequence[str]", reason: str, ttl_s: float | None) -> None:
     from orca.commands.alert_names import resolve_alerts
-    from orca.errors import InvalidRequestError
     from orca.model.alert import AcknowledgeRequest, AlertState, ResolveRequest
 
-    if not names:
-        raise InvalidRequestError(f"missing alert; usage: orca alerts {action} ALERT...")
     async with session.client() as client:
         known = await client.alerts()
         chosen = tuple(dict.fromkeys(one.id for name in names for one in resolve_alerts(known, name)))
@@ -201,9 +145,19 @@ async def _mark(session: Session, action: str, names: "Sequence[str]", reason: s
         session.console.line(f"{one.id}: {said}", "green")
 
 
+@alerts_command.subcommand(
+    "silence",
+    argument("name", required=False, metavar="[SERVICE]", shell_complete=complete_service),
+    option("--for", "ttl_s", type=Duration(), help="Duration (required)."),
+    option("--reason", "-m", default="", metavar="TEXT", help="Reason (required)."),
+    option("--project", metavar="PROJECT", shell_complete=complete_project, help="Limit to a project."),
+    option("--on", "where", default="", metavar="NODE", shell_complete=complete_member, help="Limit to a node."),
+    option("--rule", metavar="RULE", help="Limit to a rule, such as crash-loop."),
+    examples=["orca alerts silence web --for 2h --reason 'planned work'"],
+)
 async def _silence(
     session: Session,
-    names: "Sequence[str]",
+    name: str | None,
     *,
     reason: str,
     ttl_s: float | None,
@@ -211,6 +165,7 @@ async def _silence(
     where: str,
     rule: str | None,
 ) -> None:
+    """Suppress notifications for alerts that match all given filters."""
     from orca.commands.name_resolution import resolve_service
     from orca.errors import InvalidRequestError
     from orca.model.alert import AlertRule, SilenceRequest
@@ -220,13 +175,11 @@ async def _silence(
         raise InvalidRequestError(
             "a silence requires a duration and a reason: orca alerts silence web --for 2h --reason TEXT"
         )
-    if len(names) > 1:
-        raise InvalidRequestError("a silence takes one service; use --project or create several silences")
     known = {one.value: one for one in AlertRule}
     if rule is not None and rule not in known:
         raise InvalidRequestError(f"unknown rule {rule[:80]!r}: must be one of {', '.join(known)}")
     async with session.client() as client:
-        service = resolve_service(names[0], (await client.services()).services).id if names else None
+        service = None if name is None else resolve_service(name, (await client.services()).services).id
         request = SilenceRequest(
             reason=reason,
             ttl_s=ttl_s,
@@ -243,22 +196,39 @@ async def _silence(
     session.console.line(f"to end it early: orca alerts unsilence {reply.silences[0].id}", "dim")
 
 
+@alerts_command.subcommand("silences", is_plain=True, examples=["orca alerts silences"])
+async def _silences(session: Session) -> None:
+    """List silences."""
+    reply = await session.reads().silences()
+    if session.console.as_json:
+        session.console.data(reply)
+    else:
+        _show_silences(reply.silences, reply.observation.at_ms, session.console)
+
+
+@alerts_command.subcommand(
+    "unsilence", argument("silence", metavar="ID"), examples=["orca alerts unsilence k3x7q2m5wz4a"]
+)
 async def _unsilence(session: Session, silence: str) -> None:
+    """End a silence early."""
     from orca.model.ids import SilenceId
 
     async with session.client() as client:
-        reply = await client.about_alerts.end_silence(SilenceId(silence))
-    if session.console.as_json:
-        session.console.data(reply)
-    else:
-        session.console.line(f"removed silence {silence}", "green")
+        session.console.result(await client.about_alerts.end_silence(SilenceId(silence)), f"removed silence {silence}")
 
 
-def _show_all(session: Session, reply: "AlertsReply") -> None:
-    if session.console.as_json:
-        session.console.data(reply)
-    else:
-        show(reply, session.console)
+@alerts_command.subcommand(
+    "ask", argument("words", nargs=-1, metavar="QUESTION"), is_plain=True, examples=["orca alerts ask why is web down"]
+)
+async def _ask(session: Session, words: tuple[str, ...]) -> int:
+    """Answer a question, as `orca ask` does."""
+    from orca.cli.ask import ask
+
+    return await ask(session, " ".join(words))
+
+
+alerts_command.add_command(notify_command)
+alerts_command.add_command(rules_command)
 
 
 def show(reply: "AlertsReply", console: "Console") -> None:

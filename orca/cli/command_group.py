@@ -2,17 +2,21 @@
 
 A group has no options of its own. It moves the subcommand's name to the front and passes everything else on, so an
 option may stand anywhere on the line. Every subcommand also recognizes the options of its siblings, to say where they
-belong. Mistakes in the subcommand, its arguments or a sibling's option have the error code `invalid_request`.
+belong. Mistakes in the subcommand, its arguments or a sibling's option have the error code `invalid_request`,
+except in groups that were released with `usage`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
 import asyncclick as click
 
 from orca.cli.parser_and_dispatch import CONTEXT_SETTINGS, Command, global_options, table_help
 
+if TYPE_CHECKING:
+    from asyncclick.shell_completion import CompletionItem
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
 _REMOVE: Final = ("rm", "revoke", "logout", "uninstall", "unshare", "release")
 SYNONYMS: Final = {
     "ls": ("status", "show"),
@@ -40,6 +44,20 @@ def _reject(ctx: click.Context, message: str, cause: Exception | None = None) ->
     raise InvalidRequestError(message, hint=f"{ctx.command_path} --help") from cause
 
 
+def non_empty(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    """Reject an empty argument, as from an unset shell variable. Use it as the argument's `callback`."""
+    if not value:
+        _reject(ctx, f"{param.human_readable_name} must not be empty")
+    return value
+
+
+def _outermost_group(ctx: click.Context) -> "CommandGroup":
+    while ctx.parent is not None and isinstance(ctx.parent.command, CommandGroup):
+        ctx = ctx.parent
+    assert isinstance(ctx.command, CommandGroup), "a subcommand's context has its group's as a parent"
+    return ctx.command
+
+
 def _options(command: click.Command) -> Iterator[tuple[str, click.Option]]:
     """Yield every spelling of the command's options, with the option."""
     for param in command.params:
@@ -48,28 +66,29 @@ def _options(command: click.Command) -> Iterator[tuple[str, click.Option]]:
 
 
 class CommandGroup(click.Group):
-    """A command with subcommands.
+    """A command with subcommands. `path` is its name with that of its own group, if any, such as `alerts rules`.
 
     `default` runs if no subcommand is named. `fallback` receives a first argument that is not a subcommand. Every
-    subcommand accepts the flags in `ignored`, even if it has no use for them.
+    subcommand accepts the flags in `ignored`, even if it has no use for them. With `has_usage_errors`, a wrong
+    subcommand or number of arguments has the error code `usage`.
     """
 
     def __init__(
         self,
-        name: str,
+        path: str,
         *,
         more: str = "",
         default: str = "",
         fallback: str = "",
         ignored: Sequence[str] = (),
-        parent: "CommandGroup | None" = None,
+        has_usage_errors: bool = False,
     ) -> None:
-        text = table_help(name, more) if parent is None else more
-        epilog = f"Run `orca {name if parent is None else f'{parent.path} {name}'} COMMAND --help` for more."
+        text = more if " " in path else table_help(path, more)
+        epilog = f"Run `orca {path} COMMAND --help` for more."
         if default:
             epilog = f"The default is `{default}`. {epilog}"
         super().__init__(
-            name,
+            path.rpartition(" ")[2],
             help=text,
             short_help=text.partition("\n")[0],
             epilog=epilog,
@@ -77,28 +96,25 @@ class CommandGroup(click.Group):
             no_args_is_help=False,
             context_settings=dict(CONTEXT_SETTINGS),
         )
-        self.path: str = name if parent is None else f"{parent.path} {name}"
-        self.top: CommandGroup = self if parent is None else parent.top
+        self.path = path
         self.default = default
         self.fallback = fallback
         self.ignored = ignored
+        self.has_usage_errors = has_usage_errors
 
-    def subcommand(
-        self, name: str, *params: click.Parameter, **settings: Any
-    ) -> Callable[[Callable[..., Any]], click.Command]:
+    def subcommand(self, name: str, *params: click.Parameter, **settings: Any) -> Callable[[_Function], _Function]:
         """Register a function as a subcommand. Its docstring is the help. See `Command` for the settings."""
 
-        def decorate(function: Callable[..., Any]) -> click.Command:
+        def decorate(function: _Function) -> _Function:
             command = _Subcommand(f"{self.path} {name}", function, params, function.__doc__ or "", **settings)
-            command.top = self.top
             self.add_command(command)
-            return command
+            return function
 
         return decorate
 
     def subgroup(self, name: str, description: str, *, default: str = "") -> "CommandGroup":
         """Add a subcommand that has subcommands of its own."""
-        group = CommandGroup(name, more=description, default=default, parent=self)
+        group = CommandGroup(f"{self.path} {name}", more=description, default=default)
         self.add_command(group)
         return group
 
@@ -123,11 +139,9 @@ class CommandGroup(click.Group):
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         """Return all options that may precede the subcommand, so that their values are not taken for its name."""
-        return [*global_options(), *self._subcommand_options, *super().get_params(ctx)]
-
-    @cached_property
-    def _subcommand_options(self) -> list[click.Option]:
-        return self.top.options_except({flag for param in global_options() for flag in param.opts})
+        shared = global_options()
+        others = _outermost_group(ctx).options_except({flag for param in shared for flag in param.opts})
+        return [*shared, *others, *super().get_params(ctx)]
 
     def options_except(self, known: set[str]) -> list[click.Option]:
         """Return a hidden stand-in for each flag of the subcommands that is not in `known`."""
@@ -167,42 +181,50 @@ class CommandGroup(click.Group):
         ctx._protected_args, ctx.args = ([name], args) if name else ([], [])  # noqa: SLF001 - as the base class does
         return ctx.args
 
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
+        """Complete a subcommand, or an option of the default one."""
+        if incomplete.startswith("-") and self.default:
+            return self.commands[self.default].shell_complete(ctx, incomplete)
+        return super().shell_complete(ctx, incomplete)
+
     def _reject_subcommand(self, ctx: click.Context, arguments: Sequence[str]) -> NoReturn:
         import difflib
 
         expected = f"expected one of: {', '.join(self.commands)}"
         if not arguments:
             message = f"`orca {self.path}` needs a command; {expected}"
-            if self is self.top:
+            if " " not in self.path:
                 raise click.UsageError(message, ctx)
             _reject(ctx, message)
         word = arguments[0][:64]
         if close := difflib.get_close_matches(word.lower(), self.commands, n=1, cutoff=0.7):
             expected = f"did you mean `orca {self.path} {close[0]}`?"
-        _reject(ctx, f"`orca {self.path}` has no command {word!r}; {expected}")
+        _outermost_group(ctx).reject_arguments(ctx, f"`orca {self.path}` has no command {word!r}; {expected}")
+
+    def reject_arguments(self, ctx: click.Context, message: str, cause: Exception | None = None) -> NoReturn:
+        """Raise the error for a wrong subcommand or number of arguments."""
+        if self.has_usage_errors:
+            raise click.UsageError(message, ctx) from cause
+        _reject(ctx, message, cause)
 
 
 class _Subcommand(Command):
     """A command in a group."""
 
-    top: CommandGroup
     allow_extra_args = True  # `parse_args` rejects them
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        return [*self._sibling_options, *super().get_params(ctx)]
-
-    @cached_property
-    def _sibling_options(self) -> list[click.Option]:
-        return self.top.options_except({flag for flag, _ in _options(self)})
+        siblings = _outermost_group(ctx).options_except({flag for flag, _ in _options(self)})
+        return [*siblings, *super().get_params(ctx)]
 
     async def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
             extra = await super().parse_args(ctx, args)
         except click.MissingParameter as error:
-            _reject(ctx, f"{error.format_message()} {self._usage(ctx)}", error)
+            _outermost_group(ctx).reject_arguments(ctx, f"{error.format_message()} {self._usage(ctx)}", error)
         if extra and not ctx.resilient_parsing:
             # The argument is not quoted, because it may be a secret's value.
-            _reject(ctx, f"Too many arguments. {self._usage(ctx)}")
+            _outermost_group(ctx).reject_arguments(ctx, f"Too many arguments. {self._usage(ctx)}")
         return extra
 
     def _usage(self, ctx: click.Context) -> str:

@@ -23,3 +23,10 @@ def confirm(console: Console, question: str) -> None:
     """Ask if a user is there, and raise InvalidRequestError unless they agree. Blocks."""
     if can_ask(console) and not agrees(console, question):
         raise InvalidRequestError("aborted; nothing was changed")
+
+
+async def confirm_in_thread(console: Console, question: str) -> None:
+    """Like `confirm`, for a command that runs in trio."""
+    import trio
+
+    await trio.to_thread.run_sync(confirm, console, question, abandon_on_cancel=True)

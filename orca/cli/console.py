@@ -77,6 +77,13 @@ class Console:
         if is_streamed:
             self.out.flush()
 
+    def result(self, value: Any, text: str) -> None:
+        """Print the result of a change: `value` with `--json`, otherwise `text`."""
+        if self.as_json:
+            self.data(value)
+        else:
+            self.line(text, "green")
+
     def note(self, text: str, style: str = "") -> None:
         """Print a note to stderr, except with `--quiet` or `--json`."""
         if not self.is_quiet and not self.as_json:

@@ -1,62 +1,29 @@
 """The `orca context` command."""
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
-import asyncclick as click
-
+from orca.cli.command_group import CommandGroup
 from orca.cli.context_completion import complete_context
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.client.contexts import Contexts, ContextStore
 
-_USAGE: Final = "ls | add NAME ADDRESS... | use NAME | show [NAME] | rm NAME..."
-
-
-def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    words = tuple(ctx.params.get("words") or ())
-    if not words:
-        return [word for word in ("add", "ls", "rm", "show", "use") if word.startswith(incomplete)]
-    return complete_context(ctx, param, incomplete) if words[0] in {"use", "show", "rm"} else []
-
-
-@subcommand(
+context_command = CommandGroup(
     "context",
-    argument("words", nargs=-1, metavar=f"[{_USAGE}]", shell_complete=_complete),
-    option("--force", "-f", "is_forced", is_flag=True, help="add: replace a context. rm: remove the current one."),
+    default="ls",
+    ignored=("--force", "-f"),
     more=(
-        "\b\nls     List contexts and mark the one in use\n"
-        "add    Save a cluster's addresses, with the given --token and --ca\n"
-        "use    Make a context current; `default` is the local node\n"
-        "show   Show a context, without its token\n"
-        "rm     Remove contexts\n\n"
-        "\b\nExamples:\n"
-        "  orca context add prod ssh://root@203.0.113.5\n"
-        "  orca context add ci https://10.0.0.5:6880 --token @token.txt --ca ca.pem\n\n"
-        "A context learns the cluster's other nodes when it is used, and falls back to them.\n\n"
         "--context and $ORCA_CONTEXT select a context for one command. --node and $ORCA_NODE bypass contexts. Tokens "
         "are stored in ~/.config/orca/contexts.json, readable only by you."
     ),
 )
-def context_command(session: Session, words: tuple[str, ...], *, is_forced: bool) -> None:
-    """Dispatch an `orca context` subcommand."""
-    from orca.client.contexts import ContextStore
-    from orca.errors import InvalidRequestError
 
-    store = ContextStore(session.console.environ)
-    match words:
-        case () | ("ls" | "list",):
-            _list(session, store.load())
-        case ("show" | "inspect", *names) if len(names) < 2:
-            _show(session, store.load(), names[0] if names else _in_use(session))
-        case ("add" | "create", name, *addresses) if bool(addresses) != bool(session.node):
-            _add(session, store, name, [session.node] if session.node else addresses, is_forced=is_forced)
-        case ("use", name):
-            _use(session, store, name)
-        case ("rm" | "remove", *names) if names:
-            _remove(session, store, names, is_forced=is_forced)
-        case _:
-            raise InvalidRequestError(f"invalid arguments {' '.join(words)!r}; usage: orca context {_USAGE}")
+
+def _store(session: Session) -> "ContextStore":
+    from orca.client.contexts import ContextStore
+
+    return ContextStore(session.console.environ)
 
 
 def _in_use(session: Session) -> str:
@@ -80,12 +47,14 @@ def _view(session: Session, saved: "Contexts", name: str, in_use: str) -> dict[s
     }
 
 
-def _list(session: Session, saved: "Contexts") -> None:
+@context_command.subcommand("ls", examples=["orca context ls"])
+def _ls(session: Session) -> None:
+    """List contexts and mark the one in use."""
     from orca.cli.text_layout import Column
     from orca.client.contexts import DEFAULT_CONTEXT
     from orca.errors import NotFoundError
 
-    console = session.console
+    console, saved = session.console, _store(session).load()
     try:
         in_use = _in_use(session)
     except NotFoundError as error:
@@ -97,7 +66,14 @@ def _list(session: Session, saved: "Contexts") -> None:
     elif console.is_quiet:
         console.line("\n".join(one["name"] for one in views))
     else:
-        rows = [[one["name"] + " *" * one["is_current"], _nodes_text(one), "saved" * one["has_token"]] for one in views]
+        rows = [
+            [
+                f"{view['name']} *" if view["is_current"] else view["name"],
+                _nodes_text(view),
+                "saved" if view["has_token"] else "",
+            ]
+            for view in views
+        ]
         console.table((Column("NAME"), Column("NODE"), Column("TOKEN")), rows)
 
 
@@ -106,9 +82,16 @@ def _nodes_text(view: dict[str, Any]) -> str:
     return str(first["address"]) + (f" (+{len(others)})" if others else "")
 
 
-def _show(session: Session, saved: "Contexts", name: str) -> None:
+@context_command.subcommand(
+    "show", argument("name", required=False, shell_complete=complete_context), examples=["orca context show prod"]
+)
+def _show(session: Session, name: str | None) -> None:
+    """Show a context, without its token."""
     from orca.cli.text_layout import clean
 
+    saved = _store(session).load()
+    if name is None:
+        name = _in_use(session)
     console, view = session.console, _view(session, saved, name, _in_use(session))
     if console.as_json:
         console.data(view)
@@ -122,13 +105,32 @@ def _show(session: Session, saved: "Contexts", name: str) -> None:
             console.line(f"  CA:    {view['ca_file'] or 'system trust store'}")
 
 
-def _add(session: Session, store: "ContextStore", name: str, given: list[str], *, is_forced: bool) -> None:
+@context_command.subcommand(
+    "add",
+    argument("name"),
+    argument("given", nargs=-1, metavar="ADDRESS..."),
+    option("--force", "-f", "is_forced", is_flag=True, help="Replace a context of the same name."),
+    examples=[
+        "orca context add prod ssh://root@203.0.113.5",
+        "orca context add ci https://10.0.0.5:6880 --token @token.txt --ca ca.pem",
+    ],
+)
+def _add(session: Session, name: str, given: tuple[str, ...], is_forced: bool) -> None:
+    """Save a cluster's addresses, with the given --token and --ca.
+
+    A context learns the cluster's other nodes when it is used, and falls back to them.
+    """
     from orca.client import find_credentials, parse_address
     from orca.client.contexts import SavedContext, SavedNode, check_context_name
-    from orca.errors import ConflictError
+    from orca.errors import ConflictError, InvalidRequestError
 
+    if bool(given) == bool(session.node):
+        raise InvalidRequestError(
+            "give the cluster's addresses either as arguments or with --node", hint="orca context add NAME ADDRESS..."
+        )
     check_context_name(name)
-    addresses = list(dict.fromkeys(str(parse_address(one)) for one in given))
+    store = _store(session)
+    addresses = list(dict.fromkeys(str(parse_address(text)) for text in ([session.node] if session.node else given)))
     nodes = tuple(SavedNode(address=one) for one in addresses) if len(addresses) > 1 else ()
     # Only flags count: a token in the environment may belong to another cluster.
     credentials = find_credentials({}, session.token, session.ca_file)
@@ -145,19 +147,32 @@ def _add(session: Session, store: "ContextStore", name: str, given: list[str], *
     _report(session, {"added": name}, f"saved context {name}; select it with: orca context use {name}")
 
 
-def _use(session: Session, store: "ContextStore", name: str) -> None:
+@context_command.subcommand(
+    "use", argument("name", shell_complete=complete_context), examples=["orca context use prod"]
+)
+def _use(session: Session, name: str) -> None:
+    """Make a context current; `default` is the local node."""
+
     def use(saved: "Contexts") -> None:
         saved.find(name)
         saved.current = name
 
-    store.change(use)
+    _store(session).change(use)
     _report(session, {"current": name}, f"current context is now {name}")
     for variable in ("ORCA_NODE", "ORCA_CONTEXT", "ORCA_DATA_DIR"):
         if session.console.environ.get(variable):
             session.console.note(f"warning: ${variable} is set and overrides the current context", "yellow")
 
 
-def _remove(session: Session, store: "ContextStore", names: list[str], *, is_forced: bool) -> None:
+@context_command.subcommand(
+    "rm",
+    argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_context),
+    option("--force", "-f", "is_forced", is_flag=True, help="Remove even the current context."),
+    confirm="Remove context {names}, with any saved token?",
+    examples=["orca context rm staging"],
+)
+def _rm(session: Session, names: tuple[str, ...], is_forced: bool) -> None:
+    """Remove contexts. Their clusters are not changed."""
     from orca.client.contexts import DEFAULT_CONTEXT
     from orca.errors import ConflictError, InvalidRequestError
 
@@ -171,7 +186,7 @@ def _remove(session: Session, store: "ContextStore", names: list[str], *, is_for
         if saved.current in names:
             saved.current = DEFAULT_CONTEXT
 
-    store.change(remove)
+    _store(session).change(remove)
     _report(session, {"removed": names}, f"removed {', '.join(names)}")
 
 

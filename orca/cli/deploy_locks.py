@@ -2,65 +2,76 @@
 
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.command_group import CommandGroup
+from orca.cli.name_completion import complete_project
+from orca.cli.parser_and_dispatch import Session, argument, option
 from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
+    from orca.model.ids import ProjectName
     from orca.model.lock_view import LocksReply
 
-_ACTIONS: Final = ("ls", "acquire [PROJECT...]", "release [PROJECT...]")
+_PROJECTS: Final = argument("names", nargs=-1, metavar="[PROJECT...]", shell_complete=complete_project)
 
-
-@subcommand(
+lock_command = CommandGroup(
     "lock",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option(
-        "--message", "-m", "note", default="", metavar="TEXT", help="acquire: reason, shown to anyone who is blocked."
-    ),
-    option("--for", "ttl_s", type=Duration(), help="acquire: expire after this time (default: never)."),
+    default="ls",
     more=(
-        'PROJECT defaults to "default". While a project is locked, only `orca deploy --lock-id ID` can deploy to '
-        "it; rollback, stop and scale still work. `orca deploy --lock` holds a lock for the duration of one deploy. "
-        "Anyone who may deploy can release a lock; the audit log records who did."
+        "While a project is locked, only `orca deploy --lock-id ID` can deploy to it; rollback, stop and scale still "
+        "work. `orca deploy --lock` holds a lock for the duration of one deploy."
     ),
 )
-async def lock_command(session: Session, words: tuple[str, ...], note: str, ttl_s: float | None) -> int:
-    """Dispatch an `orca lock` subcommand."""
-    import msgspec
 
-    from orca.errors import InvalidRequestError
-    from orca.model.ids import DEFAULT_PROJECT, ProjectName
+
+@lock_command.subcommand("ls", examples=["orca lock ls"])
+async def _ls(session: Session) -> None:
+    """List the locked projects."""
+    async with session.client() as client:
+        _show(await client.locks(), session.console)
+
+
+@lock_command.subcommand(
+    "acquire",
+    _PROJECTS,
+    option("--message", "-m", "note", default="", metavar="TEXT", help="Reason, shown to anyone who is blocked."),
+    option("--for", "ttl_s", type=Duration(), help="Expire after this time (default: never)."),
+    examples=["orca lock acquire shop --for 2h -m 'database migration'"],
+)
+async def _acquire(session: Session, names: tuple[str, ...], note: str, ttl_s: float | None) -> None:
+    """Lock projects against deploys.
+
+    PROJECT defaults to "default".
+    """
     from orca.model.lock_view import LockRequest
 
-    console = session.console
-    action, *names = words or ("ls",)
-    projects = tuple(ProjectName(name) for name in names) or (DEFAULT_PROJECT,)
-    if action != "acquire" and (note or ttl_s is not None):
-        raise InvalidRequestError("--message and --for only apply to orca lock acquire")
+    console, projects = session.console, _projects(names)
     async with session.client() as client:
-        match action:
-            case "ls" if not names:
-                _show(await client.locks(), console)
-            case "acquire":
-                reply = await client.acquire_lock(LockRequest(projects=projects, note=note, ttl_s=ttl_s))
-                if console.as_json:
-                    console.data(reply)
-                else:
-                    console.line(f"{', '.join(projects)}: deploys are locked", "green")
-                    console.line(f"deploy with: orca deploy --lock-id {reply.locks[0].id} PATH")
-            case "release":
-                replies = [await client.release_lock(project) for project in projects]
-                if console.as_json:
-                    locks = tuple(one for got in replies for one in got.locks)
-                    console.data(msgspec.structs.replace(replies[-1], locks=locks))
-                else:
-                    console.line(f"{', '.join(projects)}: deploys are unlocked", "green")
-            case _:
-                raise InvalidRequestError(
-                    f"invalid arguments {' '.join(words)!r} for orca lock; expected one of: {', '.join(_ACTIONS)}"
-                )
-    return 0
+        reply = await client.acquire_lock(LockRequest(projects=projects, note=note, ttl_s=ttl_s))
+    console.result(reply, f"{', '.join(projects)}: deploys are locked")
+    if not console.as_json:
+        console.line(f"deploy with: orca deploy --lock-id {reply.locks[0].id} PATH")
+
+
+@lock_command.subcommand("release", _PROJECTS, examples=["orca lock release shop"])
+async def _release(session: Session, names: tuple[str, ...]) -> None:
+    """Unlock projects.
+
+    PROJECT defaults to "default". Anyone who may deploy can release a lock; the audit log records who did.
+    """
+    from msgspec.structs import replace
+
+    projects = _projects(names)
+    async with session.client() as client:
+        replies = [await client.release_lock(project) for project in projects]
+    locks = tuple(lock for reply in replies for lock in reply.locks)
+    session.console.result(replace(replies[-1], locks=locks), f"{', '.join(projects)}: deploys are unlocked")
+
+
+def _projects(names: tuple[str, ...]) -> "tuple[ProjectName, ...]":
+    from orca.model.ids import DEFAULT_PROJECT, ProjectName
+
+    return tuple(ProjectName(name) for name in names) or (DEFAULT_PROJECT,)
 
 
 def _show(reply: "LocksReply", console: "Console") -> None:

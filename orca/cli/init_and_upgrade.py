@@ -4,11 +4,11 @@ from typing import Final
 
 import asyncclick as click
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand, yes_option
+from orca.cli.time_option import HOURS, BackupSelector, DurationOrNumber
 
 _DEFAULT_CONTEXT: Final = "production"
 _BACKUP_HOURS: Final = 24
-_YES: Final = option("--yes", "-y", "is_confirmed", is_flag=True, help="Do not ask for confirmation.")
 SETUP_OPTIONS: Final = (
     option("--config", "config_file", metavar="FILE", help="cluster.toml with settings for these hosts."),
     option(
@@ -24,7 +24,7 @@ SETUP_OPTIONS: Final = (
         metavar="HOST=IP",
         help="Address to publish in managed DNS for a host, as behind NAT (repeatable; default: its own public ones).",
     ),
-    _YES,
+    yes_option(),
 )
 
 
@@ -32,9 +32,13 @@ SETUP_OPTIONS: Final = (
     "init",
     argument("hosts", nargs=-1, required=True, metavar="USER@HOST..."),
     option("--backup-dir", metavar="DIR", help="Schedule backups into this directory on the hosts."),
-    option("--backup-every", type=float, metavar="HOURS", help=f"Backup interval (default: {_BACKUP_HOURS})."),
+    option("--backup-every", type=HOURS, help=f"Backup interval (default: {_BACKUP_HOURS}h)."),
     option("--restore", metavar="URL", help="Restore the state, images and volumes from this backup repository."),
-    option("--at", metavar="ID|TIME", help="Restore this backup, or the last up to a time (default: the latest)."),
+    option(
+        "--at",
+        type=BackupSelector(),
+        help="Restore this backup, or the last up to a time or age (default: the latest).",
+    ),
     option(
         "--recovery-key-file",
         metavar="FILE",
@@ -92,12 +96,11 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     option(
         "--timeout",
         "timeout_s",
-        type=click.IntRange(10, 3600),
+        type=DurationOrNumber(click.IntRange(10, 3600)),
         default=120,
-        metavar="SECONDS",
-        help="Time for each node to become healthy (default: 120).",
+        help="Time for each node to become healthy (default: 2m).",
     ),
-    _YES,
+    yes_option(),
     more=(
         "Installs this build of Orca and the system packages that it needs on every host of the current context, or "
         "on the named hosts, and restarts one node at a time while the cluster is healthy. Containers keep running and "

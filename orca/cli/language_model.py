@@ -5,80 +5,89 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument, option, yes_option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
 
-_ACTIONS: Final = ("ls", "get [REPOSITORY[@REVISION] [FILE] | FOLDER]")
-_MORE: Final = (
-    "The model is optional. It finds the log line that explains an unfamiliar failure, and interprets questions "
-    "for `orca ask`. Nothing is downloaded automatically.\n\n`get` downloads a model from Hugging Face and converts it "
-    "for llama.cpp: SmolLM3-3B (a 6.2 GB download) if the host has about 5 GiB of memory or more, SmolLM2-1.7B "
-    "(3.4 GB) from about 3 GiB, otherwise SmolLM2-360M (720 MB). "
-    "To use another model, give a Hugging Face REPOSITORY (OWNER/NAME) and optionally one of its GGUF files, or a "
-    'local FOLDER (starting with "/" or ".") with the published model files, or a local GGUF file.\n\n'
-    "`get` offers to install llama.cpp into the environment of Orca and, if the current context uses SSH, to --share. "
-    "--yes accepts both.\n\nFrom their next request on, nodes "
-    "use the latest model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a "
-    "specific GGUF file."
+_CONFIG: Final = option(
+    "--config", "config_file", metavar="FILE", help="The node's configuration, if it limits the model's memory."
 )
 
-
-@subcommand(
+model_command = CommandGroup(
     "model",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option(
-        "--config", "config_file", metavar="FILE", help="The node's configuration, if it limits the model's memory."
+    default="ls",
+    ignored=("--share", "--local"),
+    more=(
+        "The model is optional. It finds the log line that explains an unfamiliar failure, and interprets questions "
+        "for `orca ask`. Nothing is downloaded automatically.\n\nFrom their next request on, nodes use the latest "
+        "model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a specific GGUF file."
     ),
-    option("--share/--local", "is_shared", default=None, help="get: for every node of the context, or for this host."),
-    option("--yes", "-y", "is_confirmed", is_flag=True, help="get: do not ask for confirmation."),
-    more=_MORE,
 )
-def model_command(
+
+
+@model_command.subcommand("ls", _CONFIG, examples=["orca model ls"])
+def _ls(session: Session, config_file: str | None) -> None:
+    """List this host's models and mark the active one."""
+    _list(session.console, _memory_bytes_max(config_file))
+
+
+@model_command.subcommand(
+    "get",
+    argument("source", required=False, metavar="[REPOSITORY[@REVISION]|FOLDER]"),
+    argument("file", required=False),
+    _CONFIG,
+    option("--share/--local", "is_shared", default=None, help="For every node of the context, or for this host."),
+    yes_option(),
+    examples=["orca model get", "orca model get ./model.gguf --share"],
+)
+def _get_model(
     session: Session,
-    words: tuple[str, ...],
+    source: str | None,
+    file: str | None,
     config_file: str | None,
-    is_shared: bool | None = None,
-    is_confirmed: bool = False,
-) -> int:
-    """Dispatch an `orca model` subcommand."""
-    from orca.cli.node_options import read_config
+    is_shared: bool | None,
+    is_confirmed: bool,
+) -> None:
+    """Download a model from Hugging Face and convert it for llama.cpp.
+
+    The default is SmolLM3-3B (a 6.2 GB download) if the host has about 5 GiB of memory or more, SmolLM2-1.7B (3.4 GB)
+    from about 3 GiB, otherwise SmolLM2-360M (720 MB). To use another model, give a Hugging Face REPOSITORY
+    (OWNER/NAME) and optionally one of its GGUF files, or a local FOLDER (starting with "/" or ".") with the published
+    model files, or a local GGUF file.
+
+    Offers to install llama.cpp into the environment of Orca and, if the current context uses SSH, to --share. --yes
+    accepts both.
+    """
     from orca.errors import InvalidRequestError
+
+    console, limit = session.console, _memory_bytes_max(config_file)
+    names = [name for name in (source, file) if name is not None]
+    try:
+        if _offer_sharing(session, is_confirmed) if is_shared is None else is_shared:
+            _share(session, names, is_confirmed)
+            return
+        _offer_packages(console, names, is_confirmed, runs_here=True)
+        _get(console, names, limit)
+    except OSError as error:
+        raise InvalidRequestError(
+            f"cannot access {error.filename or 'the model'}: {error.strerror or error}"
+        ) from error
+    _list(console, limit)
+
+
+def _memory_bytes_max(config_file: str | None) -> int:
+    from orca.cli.node_options import read_config
     from orca.weights.memory import allowed_bytes, host_memory_bytes
 
-    console = session.console
-    limit = allowed_bytes(read_config(config_file).ai.memory_bytes_max, host_memory_bytes())
-    action, *names = words or ("ls",)
-    match action:
-        case "ls" if not names:
-            pass
-        case "get" if len(names) <= 2:
-            try:
-                if _offer_sharing(session, is_confirmed) if is_shared is None else is_shared:
-                    _share(session, names, is_confirmed)
-                    return 0
-                _offer_packages(console, names, is_confirmed, runs_here=True)
-                _get(console, names, limit)
-            except OSError as error:
-                raise InvalidRequestError(
-                    f"cannot access {error.filename or 'the model'}: {error.strerror or error}"
-                ) from error
-        case _:
-            text = " ".join(words)
-            raise InvalidRequestError(
-                f"invalid arguments {text!r} for orca model; expected one of: {', '.join(_ACTIONS)}"
-            )
-    _list(console, limit)
-    return 0
+    return allowed_bytes(read_config(config_file).ai.memory_bytes_max, host_memory_bytes())
 
 
 def _agrees(console: "Console", question: str) -> bool:
-    if console.as_json or not sys.stdin.isatty():
-        return False
-    console.err.write(f"{question} [y/N] ")
-    console.err.flush()
-    return sys.stdin.readline().strip().lower() in {"y", "yes"}
+    from orca.cli.confirmation import agrees
+
+    return not console.as_json and sys.stdin.isatty() and agrees(console, question)
 
 
 def _local_path(names: list[str]) -> Path | None:

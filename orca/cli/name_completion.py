@@ -25,6 +25,12 @@ def complete_target(ctx: click.Context, _: click.Parameter, incomplete: str) -> 
     return _matching(_names(ctx, with_copies=True), incomplete)
 
 
+def complete_project(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the names of projects that have services."""
+    projects = {name.rpartition("/")[0] or "default" for name in complete_service(ctx, param, "")}
+    return sorted(name for name in projects if name.startswith(incomplete))
+
+
 def complete_resource(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Complete service, replica and node names."""
     return [*complete_target(ctx, param, incomplete), *complete_member(ctx, param, incomplete)]
@@ -35,13 +41,6 @@ def _matching(names: list[str], incomplete: str) -> list[str]:
     short = Counter(name.rpartition("/")[2] for name in names) if incomplete else {}
     unique = (name for name, count in short.items() if count == 1)
     return sorted(name for name in {*names, *unique} if name.startswith(incomplete))
-
-
-def complete_node(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Complete `rm`, then node names."""
-    if not ctx.params.get("words"):
-        return [word for word in ("rm",) if word.startswith(incomplete)]
-    return complete_member(ctx, _, incomplete)
 
 
 def complete_member(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -60,11 +59,8 @@ def complete_member(ctx: click.Context, _: click.Parameter, incomplete: str) -> 
 
 
 def complete_token(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Complete `orca token` subcommands, and token IDs after `revoke`."""
-    words = tuple(ctx.params.get("words") or ())
-    if not words:
-        return [word for word in ("create", "ls", "revoke") if word.startswith(incomplete)]
-    if words[0] != "revoke" or ctx.find_root().obj is not None:
+    """Complete the IDs of join tokens."""
+    if ctx.find_root().obj is not None:
         return []
     from orca.cli.parser_and_dispatch import run_without_loop
     from orca.errors import OrcaError
@@ -99,16 +95,11 @@ def complete_revision(ctx: click.Context, _: click.Parameter, incomplete: str) -
 
 
 def complete_secret(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Complete `orca secrets` subcommands, and names (relative to the given options) after `set` or `rm`."""
+    """Complete secret names, relative to the given options."""
     from orca.cli.parser_and_dispatch import run_without_loop
     from orca.errors import OrcaError
     from orca.model.ids import DEFAULT_PROJECT
 
-    words = tuple(ctx.params.get("words") or ())
-    if not words:
-        return [word for word in ("import", "ls", "rm", "rotate", "set") if word.startswith(incomplete)]
-    if words[0] != "rm" and words != ("set",):
-        return []
     known: ClusterCache | None = ctx.find_root().obj
     try:
         ids = [one.id for one in run_without_loop(_reads(ctx).secrets()).secrets] if known is None else known.secrets
@@ -119,7 +110,8 @@ def complete_secret(ctx: click.Context, _: click.Parameter, incomplete: str) -> 
         names = [one.removeprefix(f"{DEFAULT_PROJECT}/") for one in ids if not one.startswith("/")]
     else:
         names = [one.partition("/")[2] for one in ids if one.startswith(f"{project}/")]
-    return sorted(name for name in names if name.startswith(incomplete) and name not in words[1:])
+    given = ctx.params.get("names") or ()
+    return sorted(name for name in names if name.startswith(incomplete) and name not in given)
 
 
 def _reads(ctx: click.Context) -> "NodeReads":

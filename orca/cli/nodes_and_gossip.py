@@ -4,9 +4,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import asyncclick as click
 
+from orca.cli.command_group import CommandGroup
 from orca.cli.init_and_upgrade import SETUP_OPTIONS
-from orca.cli.name_completion import complete_node
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.name_completion import complete_member
+from orca.cli.parser_and_dispatch import Session, argument, option, yes_option
+from orca.cli.time_option import DurationOrNumber
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
@@ -14,8 +16,6 @@ if TYPE_CHECKING:
     from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, MemberView, NodesReply
     from orca.model.token_and_ca_view import NodeRemoval
 
-_ACTIONS: Final = ("status", "keys list", "keys show", "keys rotate", "pause", "resume", "send NAME [TEXT]")
-_REBOOT_S: Final = 600
 STATE_STYLES: Final = {
     "alive": "green",
     "suspect": "yellow",
@@ -25,88 +25,84 @@ STATE_STYLES: Final = {
     "removed": "dim",
 }
 
-
-_GOSSIP: Final = (
-    "`keys show` prints the gossip encryption key, which a Serf agent needs to join; this is audited. `keys rotate` "
-    "replaces the key on all nodes and Serf agents. `pause` stops state exchange with this node; failure detection "
-    "continues."
-)
-_NODES: Final = (
-    "`add` sets up servers over SSH as `orca init` does, with the settings of a member, and joins them.\n\n"
-    "`reboot` reboots all hosts over SSH, or those named by node or as USER@HOST, one at a time. It goes on only while "
-    "the cluster can spare the next host, and waits until each is back, has caught up and its standbys stream.\n\n"
-    "`rm` removes a node permanently: the other nodes reject it within seconds, and its identity cannot rejoin. To "
-    "remove a healthy node gracefully, run `orca leave` on it instead."
-)
+nodes_command = CommandGroup("nodes", default="ls")
 
 
-@subcommand(
-    "nodes",
-    argument(
-        "words", nargs=-1, metavar="[add USER@HOST... | reboot [NODE...] | rm NODE]", shell_complete=complete_node
-    ),
-    option(
-        "--force",
-        "is_forced",
-        is_flag=True,
-        help="rm: remove the node even if replicas are assigned to it. reboot: accept a loss of the quorum meanwhile.",
-    ),
-    option(
-        "--timeout",
-        "timeout_s",
-        type=click.IntRange(10, 86_400),
-        metavar="SECONDS",
-        help=f"reboot: time for each host to boot, and again to recover (default: {_REBOOT_S}).",
-    ),
+@nodes_command.subcommand("ls", is_plain=True, examples=["orca nodes ls"])
+async def _ls(session: Session) -> None:
+    """List the nodes, as the connected one sees them."""
+    _show(await session.reads().nodes(), session.console, show_nodes)
+
+
+@nodes_command.subcommand(
+    "add",
+    argument("hosts", nargs=-1, required=True, metavar="USER@HOST..."),
     *SETUP_OPTIONS,
-    more=_NODES,
-    is_plain=lambda words, **_others: not words or words[0] in {"add", "reboot"},
+    examples=["orca nodes add root@203.0.113.8"],
 )
-async def nodes_command(  # noqa: PLR0913, PLR0917 - one for each option
+def _add(
     session: Session,
-    words: tuple[str, ...],
-    is_forced: bool,
-    timeout_s: int | None,
+    hosts: tuple[str, ...],
     config_file: str | None,
     advertise: tuple[str, ...],
     public_addresses: tuple[str, ...],
     is_confirmed: bool,
 ) -> None:
-    """List, add, reboot or remove nodes."""
-    from orca.errors import InvalidRequestError
+    """Set up servers over SSH and join them to the cluster.
 
-    for flag, value, actions in (
-        ("--force", is_forced, ("rm", "reboot")),
-        ("--timeout", timeout_s, ("reboot",)),
-        ("--config", config_file, ("add",)),
-        ("--advertise", advertise, ("add",)),
-        ("--public-address", public_addresses, ("add",)),
-        ("--yes", is_confirmed, ("add", "reboot")),
-    ):
-        if value and not (words and words[0] in actions):
-            raise InvalidRequestError(f"{flag} only applies to orca nodes {' and '.join(actions)}")
-    match words:
-        case ():
-            _show(await session.reads().nodes(), session.console, show_nodes)
-        case ("add", *hosts) if hosts:
-            from orca.cli.servers.commands import AddressOptions, add_nodes, read_settings
+    Works like `orca init`, with the settings of a member.
+    """
+    from orca.cli.servers.commands import AddressOptions, add_nodes, read_settings
 
-            addresses = AddressOptions(advertise, public_addresses)
-            add_nodes(session, hosts, read_settings(config_file), addresses, is_confirmed=is_confirmed)
-        case ("reboot", *hosts):
-            from orca.cli.servers.commands import reboot_nodes
+    addresses = AddressOptions(advertise, public_addresses)
+    add_nodes(session, hosts, read_settings(config_file), addresses, is_confirmed=is_confirmed)
 
-            reboot_nodes(session, hosts, timeout_s or _REBOOT_S, is_forced=is_forced, is_confirmed=is_confirmed)
-        case ("rm", name):
-            async with session.client() as client:
-                await list_volumes_at_stake(client, name, session.console)
-                removal = await client.remove_node(name, force=is_forced)
-            _show(removal, session.console, _removal)
-        case _:
-            raise InvalidRequestError(
-                f"invalid arguments {' '.join(words)!r}; usage: orca nodes [rm NODE], orca nodes add USER@HOST... "
-                "or orca nodes reboot [NODE...]"
-            )
+
+@nodes_command.subcommand(
+    "reboot",
+    argument("hosts", nargs=-1, metavar="[NODE...]", shell_complete=complete_member),
+    option("--force", "is_forced", is_flag=True, help="Accept a loss of the quorum meanwhile."),
+    option(
+        "--timeout",
+        "timeout_s",
+        type=DurationOrNumber(click.IntRange(10, 86_400)),
+        default=600,
+        help="Time for each host to boot, and again to recover (default: 10m).",
+    ),
+    yes_option(),
+    examples=["orca nodes reboot", "orca nodes reboot n2 --timeout 20m"],
+)
+def _reboot(session: Session, hosts: tuple[str, ...], is_forced: bool, timeout_s: int, is_confirmed: bool) -> None:
+    """Reboot hosts over SSH, one at a time.
+
+    Reboots all hosts, or those named by node or as USER@HOST. It goes on only while the cluster can spare the next
+    host, and waits until each is back, has caught up and its standbys stream.
+    """
+    from orca.cli.servers.commands import reboot_nodes
+
+    reboot_nodes(session, hosts, timeout_s, is_forced=is_forced, is_confirmed=is_confirmed)
+
+
+@nodes_command.subcommand(
+    "rm",
+    argument("name", metavar="NODE", shell_complete=complete_member),
+    option("--force", "is_forced", is_flag=True, help="Remove the node even if replicas are assigned to it."),
+    yes_option(),
+    examples=["orca nodes rm n3"],
+)
+async def _rm(session: Session, name: str, is_forced: bool, is_confirmed: bool) -> None:
+    """Remove a node permanently.
+
+    The other nodes reject it within seconds, and its identity cannot rejoin. To remove a healthy node gracefully, run
+    `orca leave` on it instead.
+    """
+    from orca.cli.confirmation import confirm_in_thread
+
+    async with session.client() as client:
+        await list_volumes_at_stake(client, name, session.console)
+        if not is_confirmed:
+            await confirm_in_thread(session.console, f"Remove node {name} permanently?")
+        _show(await client.remove_node(name, force=is_forced), session.console, _removal)
 
 
 async def list_volumes_at_stake(client: "NodeClient", node: str, console: "Console") -> None:
@@ -184,43 +180,78 @@ def format_span(milliseconds: int) -> str:
     return format_duration(milliseconds / 1000 if milliseconds < 1000 else round(milliseconds / 1000))
 
 
-@subcommand(
-    "gossip",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--key-file", metavar="FILE", help="keys rotate: file with the new base64 key (default: generate one)."),
-    option("--allow-absent", is_flag=True, help="keys rotate: proceed even if members have failed."),
-    more=_GOSSIP,
-)
-async def gossip_command(session: Session, words: tuple[str, ...], key_file: str | None, allow_absent: bool) -> int:
-    """Dispatch an `orca gossip` subcommand."""
-    from orca.errors import InvalidRequestError
-    from orca.model.member_view import RotateRequest, UserEventRequest
+gossip_command = CommandGroup("gossip", default="status", ignored=("--key-file", "--allow-absent"))
 
-    console = session.console
-    async with session.client(is_about_node=words in {("pause",), ("resume",)}) as client:
-        match words or ("status",):
-            case ("status",):
-                _show(await client.gossip(), console, _status)
-            case ("keys",) | ("keys", "list"):
-                _show(await client.gossip_keys(), console, _keys)
-            case ("keys", "show"):
-                _show(await client.gossip_key(), console, _key)
-            case ("keys", "rotate"):
-                request = RotateRequest(key=_read_key(key_file), allow_absent=allow_absent)
-                reply = await client.rotate_gossip_keys(request)
-                _show(reply, console, _rotation)
-                return 0 if reply.is_done else 1
-            case ("pause" | "resume" as word,):
-                _show(await client.pause_gossip(is_paused=word == "pause"), console, _status)
-            case ("send", name):
-                await client.send_event(UserEventRequest(name=name))
-            case ("send", name, payload):
-                await client.send_event(UserEventRequest(name=name, payload=payload))
-            case _:
-                raise InvalidRequestError(
-                    f"invalid arguments {' '.join(words)!r} for orca gossip; expected one of: {', '.join(_ACTIONS)}"
-                )
-    return 0
+
+@gossip_command.subcommand("status", examples=["orca gossip status"])
+async def _show_status(session: Session) -> None:
+    """Show the connected node's gossip settings and counters."""
+    async with session.client() as client:
+        _show(await client.gossip(), session.console, _status)
+
+
+_keys_command = gossip_command.subgroup("keys", "Manage the keys that encrypt gossip.", default="ls")
+
+
+@_keys_command.subcommand("ls", examples=["orca gossip keys ls"])
+async def _list_keys(session: Session) -> None:
+    """List the keys, and how many members have each."""
+    async with session.client() as client:
+        _show(await client.gossip_keys(), session.console, _keys)
+
+
+@_keys_command.subcommand("show", examples=["orca gossip keys show"])
+async def _show_key(session: Session) -> None:
+    """Print the key, which a Serf agent needs to join. This is audited."""
+    async with session.client() as client:
+        _show(await client.gossip_key(), session.console, _key)
+
+
+@_keys_command.subcommand(
+    "rotate",
+    option("--key-file", metavar="FILE", help="File with the new base64 key (default: generate one)."),
+    option("--allow-absent", is_flag=True, help="Proceed even if members have failed."),
+    examples=["orca gossip keys rotate"],
+)
+async def _rotate_key(session: Session, key_file: str | None, allow_absent: bool) -> int:
+    """Replace the key on all nodes and Serf agents."""
+    from orca.model.member_view import RotateRequest
+
+    async with session.client() as client:
+        reply = await client.rotate_gossip_keys(RotateRequest(key=_read_key(key_file), allow_absent=allow_absent))
+    _show(reply, session.console, _rotation)
+    return 0 if reply.is_done else 1
+
+
+@gossip_command.subcommand("pause", examples=["orca gossip pause"])
+async def _pause(session: Session) -> None:
+    """Stop the exchange of state with the connected node.
+
+    Failure detection continues.
+    """
+    async with session.client(is_about_node=True) as client:
+        _show(await client.pause_gossip(is_paused=True), session.console, _status)
+
+
+@gossip_command.subcommand("resume", examples=["orca gossip resume"])
+async def _resume(session: Session) -> None:
+    """Exchange state with the connected node again."""
+    async with session.client(is_about_node=True) as client:
+        _show(await client.pause_gossip(is_paused=False), session.console, _status)
+
+
+@gossip_command.subcommand(
+    "send",
+    argument("name"),
+    argument("payload", default="", metavar="[TEXT]"),
+    examples=["orca gossip send deployed v2"],
+)
+async def _send(session: Session, name: str, payload: str) -> None:
+    """Send a Serf user event to all members."""
+    from orca.model.member_view import UserEventRequest
+
+    async with session.client() as client:
+        await client.send_event(UserEventRequest(name=name, payload=payload))
 
 
 def _show(reply: Any, console: "Console", draw: Any) -> None:

@@ -18,8 +18,8 @@ _REMEDIES: Final = {
     "secrets set": "omit --file to store it",
     "secrets import": "save it to a file and import that",
     "registry login": "pass --username and --password-stdin to use it",
-    "alerts add": "pass - as the file or address to use it",
-    "alerts set": "pass - as the file or address to use it",
+    "alerts notify add": "pass - as the file or address to use it",
+    "alerts rules set": "pass - as the file or address to use it",
     "shell": "omit -c to run it",
     "backup restore": "pass --recovery-key-file /dev/stdin if it is the recovery key",
     "ask": "put it in the question",
@@ -33,8 +33,7 @@ def remedy_for(command: str, parameters: Iterable[object]) -> str:
     words = [word for value in parameters for word in (value if isinstance(value, tuple) else (value,))]
     if "/dev/stdin" in words or "@/dev/stdin" in words:
         return ""
-    names = (command, *(f"{command} {word}" for word in words))
-    return next((_REMEDIES[name] for name in names if name in _REMEDIES), "")
+    return _REMEDIES.get(command, "")
 
 
 def has_unread_input(*, may_come_later: bool = False) -> bool:

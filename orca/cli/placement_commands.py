@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 from orca.cli.name_completion import complete_member, complete_target
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -171,13 +172,19 @@ async def _undrain(session: Session, name: str) -> None:
     "drain",
     _NODE,
     option("--reason", default="", metavar="TEXT", help="Reason, shown by orca why."),
-    option("--deadline", metavar="DURATION", help="Stop any remaining replicas after this time (default: never)."),
+    option(
+        "--deadline",
+        "deadline_s",
+        type=Duration(is_request_error=True),
+        help="Stop any remaining replicas after this time (default: never).",
+    ),
     option("--with-volumes", is_flag=True, help="Also move the node's volumes, with the replicas that use them."),
     option("--detach", "-d", "is_detached", is_flag=True, help="Do not wait until the node is empty."),
     option(
         "--timeout",
+        "timeout_s",
         default=DRAIN_TIMEOUT,
-        metavar="DURATION",
+        type=Duration(is_request_error=True),
         help=f"How long this command waits (default: {DRAIN_TIMEOUT}).",
     ),
     more=(
@@ -190,9 +197,9 @@ async def drain_command(
     session: Session,
     name: str,
     reason: str,
-    deadline: str | None,
+    deadline_s: float | None,
     is_detached: bool,
-    timeout: str,
+    timeout_s: float,
     with_volumes: bool = False,
 ) -> int:
     """Move a node's replicas to other nodes."""
@@ -203,8 +210,6 @@ async def drain_command(
 
     from orca.model.placement_and_drain_view import DrainRequest
 
-    deadline_s = None if deadline is None else _seconds(deadline, "--deadline")
-    timeout_s = _seconds(timeout, "--timeout")
     async with session.client() as client:
         await _warn_of_unreplicated_data(client, name, session.console)
         request = DrainRequest(reason=reason, deadline_s=deadline_s, with_volumes=with_volumes or msgspec.UNSET)
@@ -235,16 +240,6 @@ async def _warn_of_unreplicated_data(client: "NodeClient", name: str, console: "
         return  # the leader decides: it may know a node that has only just joined
     for warning in unreplicated_warnings((await client.services()).services, [node]):
         console.warning(warning)
-
-
-def _seconds(text: str, option_name: str) -> float:
-    from orca.errors import InvalidRequestError
-    from orca.model.units import parse_duration_s
-
-    try:
-        return float(parse_duration_s(text))
-    except ValueError as problem:
-        raise InvalidRequestError(f"{option_name}: {problem}") from problem
 
 
 def _progress(reply: "NodeCareReply", console: "Console", told: tuple[str, ...]) -> tuple[str, ...]:

@@ -3,70 +3,110 @@
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+import asyncclick as click
+
+from orca.cli.command_group import CommandGroup, non_empty
+from orca.cli.parser_and_dispatch import Session, argument, option
+from orca.cli.time_option import DurationOrNumber
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.public_address import PublicAddressReply, ZoneRequest
 
-_ACTIONS: Final = ("ls", "zone add|rm ZONE", "adopt DOMAIN", "floating add|rm IP")
 _PROVIDERS: Final = "cloudflare, hetzner, rfc2136 or route53"
+_ZONE: Final = argument("zone", callback=non_empty)
+_IP: Final = argument("ip", callback=non_empty)
+
+address_command = CommandGroup("address", default="ls")
 
 
-@subcommand(
-    "address",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--provider", metavar="NAME", help=f"zone add: {_PROVIDERS}."),
-    option("--server", metavar="ADDRESS", help="zone add: the primary name server (rfc2136), or another API URL."),
-    option("--key-id", metavar="ID", help="zone add: the TSIG key as [ALGORITHM:]NAME, or the AWS access key ID."),
-    option("--ttl", type=int, metavar="SECONDS", help="zone add: TTL (default: 10, or the provider's minimum)."),
-    option("--allow-private", is_flag=True, help="zone add: also publish nodes that have only a private address."),
-    option("--interface", metavar="NAME", help="floating add: the interface (default: the one on its network)."),
-    more="zone add prompts for the API token or secret key, or reads it from a pipe. Orca then keeps the A and AAAA "
-    "records of the routed domains in that zone on the working nodes. It changes existing records only after adopt. "
-    "zone rm leaves the records as they are.",
-)
-async def address_command(session: Session, words: tuple[str, ...], **options: Any) -> int:
-    """Dispatch an `orca address` subcommand."""
-    from orca.commands.public_address import wait_for_adoption, wait_for_holder, wait_for_zone
-    from orca.errors import InvalidRequestError
-
-    _check_options(words, options)
+@address_command.subcommand("ls", examples=["orca address ls"])
+async def _ls(session: Session) -> None:
+    """List the managed zones, domains and floating IPs, and the nodes."""
     async with session.client() as client:
-        calls = client.about_address
-        match words:
-            case () | ("ls",) | ("zone" | "floating", "ls"):
-                reply = await calls.get()
-            case ("zone", "add", zone) if zone:
-                await calls.put_zone(zone, await _zone_request(options))
-                reply = await wait_for_zone(calls, zone)
-            case ("zone", "rm", zone) if zone:
-                reply = await calls.remove_zone(zone)
-                session.console.note("its records stay, and no longer follow the nodes")
-            case ("adopt", domain) if domain:
-                await calls.adopt(domain)
-                reply = await wait_for_adoption(calls, domain)
-            case ("floating", "add", address) if address:
-                await calls.put_floating_ip(address, options["interface"] or "")
-                reply = await wait_for_holder(calls, address)
-            case ("floating", "rm", address) if address:
-                reply = await calls.remove_floating_ip(address)
-            case _:
-                raise InvalidRequestError(f"invalid arguments for orca address; use one of: {', '.join(_ACTIONS)}")
-    if session.console.as_json:
-        session.console.data(reply)
-    else:
-        _show(reply, session.console)
-    return 0
+        _show(await client.about_address.get(), session.console)
 
 
-def _check_options(words: tuple[str, ...], options: dict[str, Any]) -> None:
-    from orca.errors import InvalidRequestError
+_zones = address_command.subgroup("zone", "Manage the DNS zones whose records follow the live nodes.", default="ls")
+_floating = address_command.subgroup("floating", "Manage IP addresses that move to a live node.", default="ls")
 
-    for name, value in options.items():
-        action = "floating add" if name == "interface" else "zone add"
-        if value is not None and value is not False and " ".join(words[:2]) != action:
-            raise InvalidRequestError(f"--{name.replace('_', '-')} applies only to `orca address {action}`")
+
+@_zones.subcommand("ls", examples=["orca address zone ls"])
+@_floating.subcommand("ls", examples=["orca address floating ls"])
+async def _ls_all(session: Session) -> None:
+    """List everything, as `orca address ls` does."""
+    await _ls(session)
+
+
+@_zones.subcommand(
+    "add",
+    _ZONE,
+    option("--provider", metavar="NAME", help=f"One of {_PROVIDERS}."),
+    option("--server", metavar="ADDRESS", help="The primary name server (rfc2136), or another API URL."),
+    option("--key-id", metavar="ID", help="The TSIG key as [ALGORITHM:]NAME, or the AWS access key ID."),
+    option("--ttl", type=DurationOrNumber(click.INT), help="TTL (default: 10s, or the provider's minimum)."),
+    option("--allow-private", is_flag=True, help="Also publish nodes that have only a private address."),
+    examples=["orca address zone add example.com --provider cloudflare"],
+)
+async def _add_zone(session: Session, zone: str, **options: Any) -> None:
+    """Keep the records of a zone's routed domains on the working nodes.
+
+    Prompts for the API token or secret key, or reads it from a pipe. Orca manages A and AAAA records, and changes
+    existing ones only after `orca address adopt`.
+    """
+    from orca.commands.public_address import wait_for_zone
+
+    async with session.client() as client:
+        await client.about_address.put_zone(zone, await _zone_request(options))
+        _show(await wait_for_zone(client.about_address, zone), session.console)
+
+
+@_zones.subcommand(
+    "rm",
+    _ZONE,
+    confirm="Stop managing {zone}, and delete its credentials?",
+    examples=["orca address zone rm example.com"],
+)
+async def _remove_zone(session: Session, zone: str) -> None:
+    """Stop managing a zone. Its records stay as they are."""
+    async with session.client() as client:
+        reply = await client.about_address.remove_zone(zone)
+    session.console.note("its records stay, and no longer follow the nodes")
+    _show(reply, session.console)
+
+
+@address_command.subcommand(
+    "adopt", argument("domain", callback=non_empty), examples=["orca address adopt www.example.com"]
+)
+async def _adopt(session: Session, domain: str) -> None:
+    """Let Orca replace the existing records of a domain."""
+    from orca.commands.public_address import wait_for_adoption
+
+    async with session.client() as client:
+        await client.about_address.adopt(domain)
+        _show(await wait_for_adoption(client.about_address, domain), session.console)
+
+
+@_floating.subcommand(
+    "add",
+    _IP,
+    option("--interface", default="", metavar="NAME", help="The interface (default: the one on its network)."),
+    examples=["orca address floating add 192.168.1.50"],
+)
+async def _add_floating_ip(session: Session, ip: str, interface: str) -> None:
+    """Keep an IP address on one working node."""
+    from orca.commands.public_address import wait_for_holder
+
+    async with session.client() as client:
+        await client.about_address.put_floating_ip(ip, interface)
+        _show(await wait_for_holder(client.about_address, ip), session.console)
+
+
+@_floating.subcommand("rm", _IP, confirm="Stop serving {ip}?", examples=["orca address floating rm 192.168.1.50"])
+async def _remove_floating_ip(session: Session, ip: str) -> None:
+    """Release a floating IP."""
+    async with session.client() as client:
+        _show(await client.about_address.remove_floating_ip(ip), session.console)
 
 
 async def _zone_request(options: dict[str, Any]) -> "ZoneRequest":
@@ -97,6 +137,9 @@ def _read_secret() -> str:
 def _show(reply: "PublicAddressReply", console: "Console") -> None:
     from orca.cli.text_layout import Column, clean
 
+    if console.as_json:
+        console.data(reply)
+        return
     if not (reply.zones or reply.floating_ips):
         console.line("no address is managed; see `orca address --help`", "dim")
         return

@@ -2,51 +2,49 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
+from orca.cli.command_group import CommandGroup
 from orca.cli.nodes_and_gossip import STATE_STYLES, format_span
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.parser_and_dispatch import Session, option, yes_option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.quorum_view import QuorumMember, QuorumReply
 
 _ROLE_STYLES: Final = {"leader": "green bold", "voter": "green", "learner": "cyan"}
-_RECOVER: Final = (
-    "`recover` forces a new Raft group from the connected node. Use it only when a majority of voters is "
-    "permanently lost; entries that only they had are lost too. Run it on the most up-to-date node: it fails if "
-    "another live node has a newer log or does not respond, or if a quorum still exists. A node that returns later "
-    "saves its old log to a file and follows the new group."
-)
+
+quorum_command = CommandGroup("quorum", default="status")
 
 
-@subcommand(
-    "quorum",
-    argument("action", required=False, metavar="[recover]"),
-    option("--yes", "-y", "is_sure", is_flag=True, help="recover: do not prompt for confirmation."),
-    option("--force", "is_forced", is_flag=True, help="recover: proceed even if other nodes may have a newer log."),
-    more=_RECOVER,
-    is_plain=lambda action, **_others: action is None,
-)
-async def quorum_command(session: Session, action: str | None, is_sure: bool, is_forced: bool) -> int:
-    """Show or recover the Raft group."""
-    from orca.errors import InvalidRequestError
+@quorum_command.subcommand("status", is_plain=True, examples=["orca quorum status"])
+async def _status(session: Session) -> int:
+    """Show Raft members, their progress, and why each does or does not vote.
 
-    if action is None:
-        if is_sure or is_forced:
-            raise InvalidRequestError("--yes and --force only apply to orca quorum recover")
-        reply = await session.reads().quorum(is_from_leader=True)
-    elif action == "recover":
-        reply = await _recover(session, is_sure=is_sure, is_forced=is_forced)
+    Exits with 5 if there is no leader.
+    """
+    return _report(await session.reads().quorum(is_from_leader=True), session.console)
+
+
+def _report(reply: "QuorumReply", console: "Console") -> int:
+    if console.as_json:
+        console.data(reply)
     else:
-        raise InvalidRequestError(f"invalid argument {action!r}; usage: orca quorum [recover]")
-    if session.console.as_json:
-        session.console.data(reply)
-    else:
-        show_quorum(reply, session.console)
+        show_quorum(reply, console)
     return 0 if reply.leader is not None else 5
 
 
-async def _recover(session: Session, *, is_sure: bool, is_forced: bool) -> "QuorumReply":
-    """Prompt for confirmation, then request recovery."""
+@quorum_command.subcommand(
+    "recover",
+    yes_option(),
+    option("--force", "is_forced", is_flag=True, help="Proceed even if other nodes may have a newer log."),
+    examples=["orca quorum recover"],
+)
+async def _recover(session: Session, is_confirmed: bool, is_forced: bool) -> int:
+    """Force a new Raft group from the connected node.
+
+    Use it only when a majority of voters is permanently lost; entries that only they had are lost too. Run it on the
+    most up-to-date node: it fails if another live node has a newer log or does not respond, or if a quorum still
+    exists. A node that returns later saves its old log to a file and follows the new group.
+    """
     import sys
 
     import trio
@@ -54,7 +52,7 @@ async def _recover(session: Session, *, is_sure: bool, is_forced: bool) -> "Quor
     from orca.errors import InvalidRequestError
 
     async with session.client(is_about_node=True) as client:
-        if not is_sure:
+        if not is_confirmed:
             if not sys.stdin.isatty() or session.console.as_json:
                 raise InvalidRequestError("cannot prompt for confirmation; pass --yes to force a new quorum")
             before = await client.quorum()
@@ -66,7 +64,7 @@ async def _recover(session: Session, *, is_sure: bool, is_forced: bool) -> "Quor
             answer = await trio.to_thread.run_sync(input, question, abandon_on_cancel=True)
             if answer.strip().lower() not in ("y", "yes"):
                 raise InvalidRequestError("aborted; nothing was changed")
-        return await client.recover_quorum(force=is_forced)
+        return _report(await client.recover_quorum(force=is_forced), session.console)
 
 
 def show_quorum(reply: "QuorumReply", console: "Console") -> None:

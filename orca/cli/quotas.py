@@ -3,53 +3,57 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.command_group import CommandGroup
+from orca.cli.name_completion import complete_project
+from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.quota_view import QuotaRequest, QuotasReply
 
-_ACTIONS: Final = ("ls", "set PROJECT", "rm PROJECT")
+_PROJECT: Final = argument("project", shell_complete=complete_project)
 
-
-@subcommand(
+quota_command = CommandGroup(
     "quota",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--cpu", metavar="CORES", help="set: CPU limit, such as 8 or 500m, or none."),
-    option("--memory", metavar="SIZE", help="set: memory limit, such as 16Gi, or none."),
-    option("--replicas", alias="--copies", metavar="NUMBER", help="set: replica limit, such as 40, or none."),
-    more=(
-        "A deploy, scale or start that would exceed the quota is rejected, and the error says what would fit. "
-        "Lowering a quota does not stop running replicas. With a CPU or memory quota, every new replica must set "
-        "resources.cpu or resources.memory."
-    ),
+    default="ls",
+    more="A deploy, scale or start that would exceed the quota is rejected, and the error says what would fit.",
 )
-async def quota_command(session: Session, words: tuple[str, ...], **limits: str | None) -> int:
-    """Dispatch an `orca quota` subcommand."""
-    from orca.errors import InvalidRequestError
+
+
+@quota_command.subcommand("ls", examples=["orca quota ls"])
+async def _ls(session: Session) -> None:
+    """List the quotas, and how much of each is used."""
+    async with session.client() as client:
+        _show(await client.quotas(), session.console)
+
+
+@quota_command.subcommand(
+    "set",
+    _PROJECT,
+    option("--cpu", metavar="CORES", help="CPU limit, such as 8 or 500m, or none."),
+    option("--memory", metavar="SIZE", help="Memory limit, such as 16Gi, or none."),
+    option("--replicas", alias="--copies", metavar="NUMBER", help="Replica limit, such as 40, or none."),
+    examples=["orca quota set shop --cpu 8 --memory 16Gi"],
+)
+async def _set(session: Session, project: str, **limits: str | None) -> None:
+    """Set or change a project's limits.
+
+    Lowering a quota does not stop running replicas. With a CPU or memory quota, every new replica must set
+    resources.cpu or resources.memory.
+    """
     from orca.model.ids import ProjectName
 
-    action, *names = words or ("ls",)
-    if action != "set" and any(one is not None for one in limits.values()):
-        raise InvalidRequestError("--cpu, --memory and --replicas only apply to orca quota set")
     async with session.client() as client:
-        match action, names:
-            case "ls", []:
-                _show(await client.quotas(), session.console)
-            case "set", [project]:
-                _show(await client.set_quota(ProjectName(project), _request(limits, session)), session.console)
-            case "rm", [project]:
-                reply = await client.remove_quota(ProjectName(project))
-                if session.console.as_json:
-                    session.console.data(reply)
-                else:
-                    session.console.line(f"removed the quota of {project}", "green")
-            case _:
-                there = ", ".join(_ACTIONS)
-                raise InvalidRequestError(
-                    f"invalid arguments {' '.join(words)!r} for orca quota; expected one of: {there}"
-                )
-    return 0
+        _show(await client.set_quota(ProjectName(project), _request(limits, session)), session.console)
+
+
+@quota_command.subcommand("rm", _PROJECT, confirm="Remove the quota of {project}?", examples=["orca quota rm shop"])
+async def _rm(session: Session, project: str) -> None:
+    """Remove all limits of a project."""
+    from orca.model.ids import ProjectName
+
+    async with session.client() as client:
+        session.console.result(await client.remove_quota(ProjectName(project)), f"removed the quota of {project}")
 
 
 def _request(limits: dict[str, str | None], session: Session) -> "QuotaRequest":

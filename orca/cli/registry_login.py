@@ -3,71 +3,106 @@
 import sys
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.registry_credentials import RegistryCredentials
     from orca.model.registry_view import RegistriesReply
 
-_ACTIONS: Final = ("ls", "login [REGISTRY]", "logout [REGISTRY]")
+_REGISTRY: Final = argument("host", required=False, metavar="[REGISTRY]")
 
-
-@subcommand(
+registry_command = CommandGroup(
     "registry",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
-    option("--username", "-u", metavar="NAME", help="login: username."),
-    option("--password-stdin", is_flag=True, help="login: read the password from standard input."),
-    option("--project", metavar="NAME", help="Limit the login to one project (default: all projects)."),
-    option("--no-verify", is_flag=True, help="login: do not verify the credentials with the registry."),
-    more="REGISTRY is HOST or HOST:PORT and defaults to Docker Hub. login prompts for the password or reads it from a "
-    "pipe. Without --username it copies this host's docker login. Credentials are stored encrypted in the cluster and "
-    "are never shown.",
+    default="ls",
+    ignored=("--username", "-u", "--password-stdin", "--no-verify"),
+    more=(
+        "REGISTRY is HOST or HOST:PORT and defaults to Docker Hub. Credentials are stored encrypted in the cluster and "
+        "are never shown."
+    ),
 )
-async def registry_command(
-    session: Session,
-    words: tuple[str, ...],
-    username: str | None,
-    password_stdin: bool,
-    project: str | None,
-    no_verify: bool,
-) -> int:
-    """Manage registry logins."""
-    import msgspec
 
-    from orca.errors import InvalidRequestError
-    from orca.model.ids import ProjectName
-    from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
-    from orca.model.registry_view import RegistryLoginRequest
 
-    registry = registry_name(words[1]) if len(words) > 1 else DEFAULT_REGISTRY
-    if not registry:
-        raise InvalidRequestError(f"invalid registry {words[1]!r}: must be HOST or HOST:PORT")
-    owner = None if project is None else ProjectName(project)
-    scope = "all projects" if owner is None else f"project {owner}"
+@registry_command.subcommand(
+    "ls",
+    option("--project", metavar="NAME", help="List only the logins that this project can use."),
+    examples=["orca registry ls"],
+)
+async def _ls(session: Session, project: str | None) -> None:
+    """List the stored logins."""
+    from msgspec.structs import replace
+
     async with session.client() as client:
-        match words:
-            case () | ("ls",):
-                reply, message = await client.about_registries.list(), ""
-                usable = tuple(one for one in reply.logins if owner is None or one.project in (None, owner))
-                reply = msgspec.structs.replace(reply, logins=usable)
-            case ("login",) | ("login", _):
-                credentials = await _credentials(registry, username, from_stdin=password_stdin)
-                request = RegistryLoginRequest(credentials=credentials, project=owner, verify=not no_verify)
-                reply = await client.about_registries.login(registry, request)
-                message = f"stored the login to {registry} for {scope}"
-            case ("logout",) | ("logout", _):
-                reply = await client.about_registries.logout(registry, owner)
-                message = f"removed the login to {registry} for {scope}"
-            case _:
-                raise InvalidRequestError(f"invalid arguments for orca registry; use one of: {', '.join(_ACTIONS)}")
+        reply = await client.about_registries.list()
+    if project is not None:
+        reply = replace(reply, logins=tuple(login for login in reply.logins if login.project in (None, project)))
     if session.console.as_json:
         session.console.data(reply)
-    elif message:
-        session.console.line(message, "green")
     else:
         _show(reply, session.console)
-    return 0
+
+
+@registry_command.subcommand(
+    "login",
+    _REGISTRY,
+    option("--username", "-u", metavar="NAME", help="Username (default: copy this host's docker login)."),
+    option("--password-stdin", is_flag=True, help="Read the password from standard input."),
+    option("--project", metavar="NAME", help="Limit the login to one project (default: all projects)."),
+    option("--no-verify", is_flag=True, help="Do not verify the credentials with the registry."),
+    examples=["orca registry login ghcr.io --username alice"],
+)
+async def _login(
+    session: Session, host: str | None, username: str | None, password_stdin: bool, project: str | None, no_verify: bool
+) -> None:
+    """Store a login for all nodes.
+
+    Prompts for the password, or reads it from a pipe. REGISTRY defaults to Docker Hub.
+    """
+    from orca.model.ids import ProjectName
+    from orca.model.registry_view import RegistryLoginRequest
+
+    registry, owner = _registry(host), None if project is None else ProjectName(project)
+    async with session.client() as client:
+        credentials = await _credentials(registry, username, from_stdin=password_stdin)
+        request = RegistryLoginRequest(credentials=credentials, project=owner, verify=not no_verify)
+        reply = await client.about_registries.login(registry, request)
+    session.console.result(reply, f"stored {_describe(host, project)}")
+
+
+@registry_command.subcommand(
+    "logout",
+    _REGISTRY,
+    option("--project", metavar="NAME", help="Remove this project's login (default: the one for all projects)."),
+    confirm=lambda host, project: f"Remove {_describe(host, project)}?",
+    examples=["orca registry logout ghcr.io"],
+)
+async def _logout(session: Session, host: str | None, project: str | None) -> None:
+    """Remove a login.
+
+    REGISTRY defaults to Docker Hub.
+    """
+    from orca.model.ids import ProjectName
+
+    registry = _registry(host)
+    async with session.client() as client:
+        reply = await client.about_registries.logout(registry, None if project is None else ProjectName(project))
+    session.console.result(reply, f"removed {_describe(host, project)}")
+
+
+def _registry(host: str | None) -> str:
+    from orca.errors import InvalidRequestError
+    from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
+
+    registry = DEFAULT_REGISTRY if host is None else registry_name(host)
+    if not registry:
+        raise InvalidRequestError(f"invalid registry {host!r}: must be HOST or HOST:PORT")
+    return registry
+
+
+def _describe(host: str | None, project: str | None) -> str:
+    scope = "all projects" if project is None else f"project {project}"
+    return f"the login to {_registry(host)} for {scope}"
 
 
 async def _credentials(registry: str, username: str | None, *, from_stdin: bool) -> "RegistryCredentials":

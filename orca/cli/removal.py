@@ -3,9 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-import asyncclick as click
-
-from orca.cli.name_completion import complete_service
+from orca.cli.name_completion import complete_project
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 from orca.cli.service_lifecycle import names_argument, run_change, wait_options
 
@@ -17,11 +15,6 @@ if TYPE_CHECKING:
     from orca.model.core_api_view import ServiceView
 
 _YES = option("--yes", "-y", "is_sure", is_flag=True, help="Do not prompt for confirmation.")
-
-
-def _complete_project(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    projects = {name.rpartition("/")[0] or "default" for name in complete_service(ctx, param, "")}
-    return sorted(name for name in projects if name.startswith(incomplete))
 
 
 @subcommand("rm", names_argument(), _YES, *wait_options(), more="Removes all of them or none. Volumes are kept.")
@@ -44,7 +37,7 @@ async def rm_command(
 
 @subcommand(
     "down",
-    argument("name", metavar="PROJECT", shell_complete=_complete_project),
+    argument("name", metavar="PROJECT", shell_complete=complete_project),
     _YES,
     option("--lock-id", "lock", default="", metavar="ID", help="ID of the project's deploy lock, if it is locked."),
     *wait_options(),

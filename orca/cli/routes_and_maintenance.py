@@ -2,12 +2,14 @@
 
 from typing import TYPE_CHECKING
 
+from orca.cli.command_group import CommandGroup
 from orca.cli.name_completion import complete_service
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.cli.text_layout import Cell
+    from orca.commands.change_outcome import ChangeOutcome
     from orca.model.route_view import RouteCopyView, RoutesReply, RouteView
 
 
@@ -28,40 +30,46 @@ async def routes_command(session: Session, names: tuple[str, ...]) -> None:
         _show(reply, session.console)
 
 
-@subcommand(
-    "maintenance",
-    argument("action", metavar="on|off"),
-    argument("names", nargs=-1, required=True, metavar="SERVICE...", shell_complete=complete_service),
-    option("--message", "-m", default="", metavar="TEXT", help="on: message to show on the page."),
-    more=(
-        'Replicas keep running. To use a custom page, set pages = { maintenance = "./soon.html" } in [service.ingress].'
-    ),
+_SERVICES = argument("names", nargs=-1, required=True, metavar="SERVICE...", shell_complete=complete_service)
+
+maintenance_command = CommandGroup("maintenance", has_usage_errors=True)
+
+
+@maintenance_command.subcommand(
+    "on",
+    _SERVICES,
+    option("--message", "-m", default="", metavar="TEXT", help="Message to show on the page."),
+    examples=["orca maintenance on web --message 'back at noon'"],
 )
-async def maintenance_command(session: Session, action: str, names: tuple[str, ...], message: str) -> int:
-    """Turn maintenance mode on or off."""
-    from orca.commands.routes_and_maintenance import begin_maintenance, end_maintenance
-    from orca.errors import InvalidRequestError
+async def _on(session: Session, names: tuple[str, ...], message: str) -> None:
+    """Respond to the services' requests with a maintenance page.
+
+    Replicas keep running. To use a custom page, set pages = { maintenance = "./soon.html" } in [service.ingress].
+    """
+    from orca.commands.routes_and_maintenance import begin_maintenance
+
+    async with session.client() as client:
+        outcome = await begin_maintenance(client, names, message)
+    _report(outcome, "maintenance mode is on; replicas keep running", session.console)
+
+
+@maintenance_command.subcommand("off", _SERVICES, examples=["orca maintenance off web"])
+async def _off(session: Session, names: tuple[str, ...]) -> None:
+    """Send requests to the replicas again."""
+    from orca.commands.routes_and_maintenance import end_maintenance
+
+    async with session.client() as client:
+        _report(await end_maintenance(client, names), "maintenance mode is off", session.console)
+
+
+def _report(outcome: "ChangeOutcome", text: str, console: "Console") -> None:
     from orca.model.ids import display_name
 
-    if action not in ("on", "off") or (message and action == "off"):
-        raise InvalidRequestError(
-            f"invalid action {action!r}: must be on or off"
-            if action != "off"
-            else "--message only applies to orca maintenance on",
-            hint='orca maintenance on web --message "back at noon", or orca maintenance off web',
-        )
-    async with session.client() as client:
-        if action == "on":
-            outcome = await begin_maintenance(client, names, message)
-        else:
-            outcome = await end_maintenance(client, names)
-    if session.console.as_json:
-        session.console.data(outcome)
-        return 0
-    text = "maintenance mode is on; replicas keep running" if action == "on" else "maintenance mode is off"
+    if console.as_json:
+        console.data(outcome)
+        return
     for change in outcome.changes:
-        session.console.line(f"{display_name(change.service)}: {text}", "green")
-    return 0
+        console.line(f"{display_name(change.service)}: {text}", "green")
 
 
 def _show(reply: "RoutesReply", console: "Console") -> None:

@@ -3,75 +3,125 @@
 import sys
 from typing import TYPE_CHECKING, Final
 
+from orca.cli.command_group import CommandGroup
 from orca.cli.name_completion import complete_secret
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.ids import SecretId
     from orca.model.secret_view import SecretsChangeReply, SecretsReply
 
-_ACTIONS: Final = ("ls", "set NAME", "import FILE", "rm NAME...", "rotate")
-
-
-@subcommand(
-    "secrets",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]", shell_complete=complete_secret),
+_SCOPE: Final = (
     option("--project", metavar="NAME", help="Project for unqualified names (default: default)."),
     option("--cluster", "for_cluster", is_flag=True, help="Use cluster-wide secrets, available to every project."),
-    option("--file", "file", metavar="FILE", help="set: read the value from this file, unmodified."),
+)
+
+secrets_command = CommandGroup(
+    "secrets",
+    default="ls",
+    ignored=("--project", "--cluster", "--file"),
     more=(
-        "NAME is a name or PROJECT/NAME. `set` reads the value from --file, standard input or a hidden prompt; one "
-        "trailing newline is removed, except with --file. `import` reads a .env file, and warns about every value "
-        "that it does not store as written. `rotate` re-encrypts all secrets "
-        "with a new key, without changing values or restarting replicas.\n\nUse a secret as "
-        '"${secrets.NAME}" in env, or mount it with files."/run/secrets/x" = { secret = "NAME" }. Changing a secret '
-        "replaces the replicas that use it."
+        'NAME is a name or PROJECT/NAME. Use a secret as "${secrets.NAME}" in env, or mount it with '
+        'files."/run/secrets/x" = { secret = "NAME" }. Changing a secret replaces the replicas that use it.'
     ),
 )
-async def secrets_command(
-    session: Session, words: tuple[str, ...], project: str | None, for_cluster: bool, file: str | None
-) -> int:
-    """Dispatch an `orca secrets` subcommand."""
+
+
+@secrets_command.subcommand(
+    "ls",
+    option("--project", metavar="NAME", help="List only the secrets that this project can use."),
+    option("--cluster", "for_cluster", is_flag=True, help="List only cluster-wide secrets."),
+    examples=["orca secrets ls --project shop"],
+)
+async def _ls(session: Session, project: str | None, for_cluster: bool) -> None:
+    """List secrets and the services that use them, without values."""
+    from orca.model.ids import ProjectName
+
+    _check_scope(project, for_cluster)
+    async with session.client() as client:
+        reply = await client.secrets(None if project is None else ProjectName(project))
+    _show_list(reply, session.console, only_cluster=for_cluster)
+
+
+@secrets_command.subcommand(
+    "set",
+    argument("name", shell_complete=complete_secret),
+    *_SCOPE,
+    option("--file", metavar="FILE", help="Read the value from this file, unmodified."),
+    examples=["orca secrets set shop/db_password", "orca secrets set tls_key --project shop --file key.pem"],
+)
+async def _set(session: Session, name: str, project: str | None, for_cluster: bool, file: str | None) -> None:
+    """Create or change a secret.
+
+    The value is read from --file, standard input or a hidden prompt. One trailing newline is removed, except with
+    --file.
+    """
     import trio
 
+    _check_scope(project, for_cluster)
+    async with session.client() as client:
+        value = await trio.to_thread.run_sync(_value, name, file)
+        _show_change(await client.set_secrets({_id(name, project, for_cluster): value}), session.console)
+
+
+@secrets_command.subcommand(
+    "import", argument("path", metavar="FILE"), *_SCOPE, examples=["orca secrets import .env --project shop"]
+)
+async def _import(session: Session, path: str, project: str | None, for_cluster: bool) -> None:
+    """Set a secret for each variable of a .env file.
+
+    Warns about every value that is not stored as written.
+    """
+    import trio
+
+    from orca.cli.secret_import import read_secrets
+
+    _check_scope(project, for_cluster)
+    async with session.client() as client:
+        found, warnings = await trio.to_thread.run_sync(read_secrets, path)
+        for warning in warnings:
+            session.console.problem(f"warning: {warning}", "yellow")
+        values = {_id(name, project, for_cluster): value for name, value in found.items()}
+        _show_change(await client.set_secrets(values), session.console)
+
+
+def _removal_question(names: tuple[str, ...], project: str | None, for_cluster: bool) -> str:
+    secrets = ", ".join(_id(name, project, for_cluster).removeprefix("/") for name in names)
+    return f"Delete the cluster-wide secret {secrets}?" if for_cluster else f"Delete secret {secrets}?"
+
+
+@secrets_command.subcommand(
+    "rm",
+    argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_secret),
+    *_SCOPE,
+    confirm=_removal_question,
+    examples=["orca secrets rm shop/db_password"],
+)
+async def _rm(session: Session, names: tuple[str, ...], project: str | None, for_cluster: bool) -> None:
+    """Delete secrets that no service uses."""
+    _check_scope(project, for_cluster)
+    async with session.client() as client:
+        for name in names:
+            _show_change(await client.remove_secret(_id(name, project, for_cluster)), session.console, "removed")
+
+
+@secrets_command.subcommand("rotate", examples=["orca secrets rotate"])
+async def _rotate(session: Session) -> None:
+    """Re-encrypt all secrets with a new key.
+
+    No value changes, and no replica restarts.
+    """
+    async with session.client() as client:
+        reply = await client.rotate_data_key()
+    session.console.result(reply, f"re-encrypted {reply.secrets} secrets with data key {reply.version}")
+
+
+def _check_scope(project: str | None, for_cluster: bool) -> None:
     from orca.errors import InvalidRequestError
 
     if for_cluster and project is not None:
         raise InvalidRequestError("--project and --cluster are mutually exclusive")
-    console = session.console
-    async with session.client() as client:
-        match words or ("ls",):
-            case ("ls",):
-                from orca.model.ids import ProjectName
-
-                reply = await client.secrets(None if project is None else ProjectName(project))
-                _show_list(reply, console, only_cluster=for_cluster)
-            case ("set", name):
-                value = await trio.to_thread.run_sync(_value, name, file)
-                _show_change(await client.set_secrets({_id(name, project, for_cluster): value}), console)
-            case ("import", path):
-                from orca.cli.secret_import import read_secrets
-
-                found, warnings = await trio.to_thread.run_sync(read_secrets, path)
-                for warning in warnings:
-                    console.problem(f"warning: {warning}", "yellow")
-                values = {_id(name, project, for_cluster): value for name, value in found.items()}
-                _show_change(await client.set_secrets(values), console)
-            case ("rm", *names) if names:
-                for name in names:
-                    _show_change(await client.remove_secret(_id(name, project, for_cluster)), console, "removed")
-            case ("rotate",):
-                reply_key = await client.rotate_data_key()
-                if console.as_json:
-                    console.data(reply_key)
-                else:
-                    console.line(f"re-encrypted {reply_key.secrets} secrets with data key {reply_key.version}", "green")
-            case _:
-                raise InvalidRequestError(
-                    f"invalid arguments {' '.join(words)!r} for orca secrets; expected one of: {', '.join(_ACTIONS)}"
-                )
-    return 0
 
 
 def _id(name: str, project: str | None, for_cluster: bool) -> "SecretId":

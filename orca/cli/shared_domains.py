@@ -1,41 +1,73 @@
 """`orca domain`: share a domain between projects."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from orca.cli.parser_and_dispatch import Session, argument, subcommand
+from orca.cli.command_group import CommandGroup, non_empty
+from orca.cli.name_completion import complete_project
+from orca.cli.parser_and_dispatch import Session, argument
 
-_ACTIONS: Final = ("ls", "share DOMAIN PROJECT...", "unshare DOMAIN [PROJECT...]")
+if TYPE_CHECKING:
+    from orca.cli.console import Console
+    from orca.model.domains import SharedDomainsReply
 
+_DOMAIN: Final = argument("domain", callback=non_empty)
 
-@subcommand(
+domain_command = CommandGroup(
     "domain",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
+    default="ls",
     more=(
         "A project-limited token cannot route a domain that another project serves, unless the domain is shared with "
-        "its project. It can then take any of the domain's requests. DOMAIN may be '*.example.com', or '*' for routes "
-        "without a domain. Unsharing keeps the routes that exist."
+        "its project. DOMAIN may be '*.example.com', or '*' for routes without a domain."
     ),
 )
-async def domain_command(session: Session, words: tuple[str, ...]) -> int:
-    """Dispatch an `orca domain` subcommand."""
-    from orca.cli.text_layout import Column, clean
-    from orca.errors import InvalidRequestError
+
+
+@domain_command.subcommand("ls", examples=["orca domain ls"])
+async def _ls(session: Session) -> None:
+    """List the shared domains and their projects."""
+    async with session.client() as client:
+        _show(await client.about_domains.list(), session.console)
+
+
+@domain_command.subcommand(
+    "share",
+    _DOMAIN,
+    argument("projects", nargs=-1, required=True, metavar="PROJECT...", shell_complete=complete_project),
+    examples=["orca domain share example.com shop blog"],
+)
+async def _share(session: Session, domain: str, projects: tuple[str, ...]) -> None:
+    """Let projects route a domain.
+
+    Each of them can then take any of the domain's requests.
+    """
     from orca.model.ids import ProjectName
 
-    console = session.console
     async with session.client() as client:
-        match words or ("ls",):
-            case ("ls",):
-                reply = await client.about_domains.list()
-            case ("share", domain, *projects) if domain and projects:
-                reply = await client.about_domains.share(domain, [ProjectName(one) for one in projects])
-            case ("unshare", domain, *projects) if domain:
-                reply = await client.about_domains.unshare(domain, [ProjectName(one) for one in projects])
-                console.note("existing routes stay; `orca doctor` lists those that overlap")
-            case _:
-                raise InvalidRequestError(
-                    f"invalid arguments {' '.join(words)!r} for orca domain; expected one of: {', '.join(_ACTIONS)}"
-                )
+        _show(await client.about_domains.share(domain, [ProjectName(name) for name in projects]), session.console)
+
+
+@domain_command.subcommand(
+    "unshare",
+    _DOMAIN,
+    argument("projects", nargs=-1, metavar="[PROJECT...]", shell_complete=complete_project),
+    examples=["orca domain unshare example.com blog"],
+)
+async def _unshare(session: Session, domain: str, projects: tuple[str, ...]) -> None:
+    """Stop sharing a domain with some projects, or with all.
+
+    The routes that exist are kept.
+    """
+    from orca.model.ids import ProjectName
+
+    async with session.client() as client:
+        reply = await client.about_domains.unshare(domain, [ProjectName(name) for name in projects])
+    session.console.note("existing routes stay; `orca doctor` lists those that overlap")
+    _show(reply, session.console)
+
+
+def _show(reply: "SharedDomainsReply", console: "Console") -> None:
+    from orca.cli.text_layout import Column, clean
+
     if console.as_json:
         console.data(reply)
     elif reply.domains:
@@ -43,4 +75,3 @@ async def domain_command(session: Session, words: tuple[str, ...]) -> int:
         console.table((Column("DOMAIN", shrinks_to=16), Column("SHARED WITH", shrinks_to=16)), rows)
     else:
         console.line("no domain is shared", "dim")
-    return 0

@@ -1,69 +1,94 @@
 """`orca system`: install, inspect and remove the systemd unit of a node on this host."""
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-import asyncclick as click
-
+from orca.cli.command_group import CommandGroup
 from orca.cli.node_options import NODE_OPTIONS, node_arguments
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.parser_and_dispatch import Session, option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.cli.systemd.installed_units import InstalledUnit
     from orca.cli.systemd.systemctl import Systemd
 
-
-@subcommand(
-    "system",
-    argument("action", type=click.Choice(["install", "status", "uninstall"]), default="status", required=False),
+_UNIT: Final = (
     option("--unit", "unit_name", metavar="NAME", help="Unit name, for several nodes on one host (default: orca)."),
     option("--user", "is_user", is_flag=True, help="Use the user's systemd manager (default, except for root)."),
-    option("--print", "is_printed", is_flag=True, help="install: print the unit file and change nothing."),
-    option("--force", "is_forced", is_flag=True, help="install: replace another unit of the same name."),
-    *NODE_OPTIONS,
-    more=(
-        "\b\ninstall    Start the node now and at every boot\n"
-        "status     Show the installed units; exits with 5 if one is down\n"
-        "uninstall  Stop the node and remove its unit; keeps all data\n\n"
-        "`install` takes the options of `orca up` and returns once the node is ready. New options replace the "
-        "installed ones and restart the node; without any, it keeps them. With an empty data directory the node "
-        "creates a new cluster; to join one, use `orca join --install`.\n\n"
-        "--unit, --data-dir or $ORCA_DATA_DIR selects one of several units."
-    ),
 )
-def system_command(
-    session: Session,
-    action: str,
-    unit_name: str | None,
-    is_user: bool,
-    is_printed: bool,
-    is_forced: bool,
-    **values: Any,
+_DATA_DIR: Final = option("--data-dir", metavar="DIR", help="Select the unit with this state directory.")
+
+system_command = CommandGroup(
+    "system",
+    default="status",
+    has_usage_errors=True,
+    more="--unit, --data-dir or $ORCA_DATA_DIR selects one of several units.",
+)
+
+
+@system_command.subcommand(
+    "install",
+    *_UNIT,
+    option("--print", "is_printed", is_flag=True, help="Print the unit file and change nothing."),
+    option("--force", "is_forced", is_flag=True, help="Replace another unit of the same name."),
+    *NODE_OPTIONS,
+    examples=["orca system install --config /etc/orca/cluster.toml"],
+)
+def _install_unit(
+    session: Session, unit_name: str | None, is_user: bool, is_printed: bool, is_forced: bool, **values: Any
 ) -> int:
-    """Dispatch an `orca system` subcommand."""
+    """Start the node now and at every boot.
+
+    Takes the options of `orca up` and returns once the node is ready. New options replace the installed ones and
+    restart the node; without any, it keeps them. With an empty data directory the node creates a new cluster; to join
+    one, use `orca join --install`.
+    """
     from orca.cli.systemd.installed_units import installed_units
     from orca.cli.systemd.systemctl import Systemd
-    from orca.errors import InvalidRequestError, NotFoundError
 
     console = session.console
     systemd = Systemd(console.environ, is_user=is_user)
-    settings = node_arguments({**values, "data_dir": None})
-    data_dir = values["data_dir"] or (None if unit_name else console.environ.get("ORCA_DATA_DIR") or None)
+    units = installed_units(systemd, unit_name, _data_dir(console, unit_name, values["data_dir"]))
+    if units and not node_arguments({**values, "data_dir": None}):
+        values["data_dir"] = str(_only(units).data_dir)
+    return _install(console, systemd, values, unit_name, is_printed=is_printed, is_forced=is_forced)
+
+
+@system_command.subcommand("status", *_UNIT, _DATA_DIR, examples=["orca system status"])
+def _show_units(session: Session, **selection: Any) -> int:
+    """Show the installed units. Exits with 5 if one is down."""
+    return _status(session.console, *_find_units(session.console, **selection))
+
+
+@system_command.subcommand("uninstall", *_UNIT, _DATA_DIR, examples=["orca system uninstall"])
+def _uninstall_unit(session: Session, **selection: Any) -> int:
+    """Stop the node and remove its unit. All data is kept."""
+    systemd, units = _find_units(session.console, **selection)
+    return _uninstall(session.console, systemd, _only(units))
+
+
+def _data_dir(console: "Console", unit_name: str | None, given: str | None) -> str | None:
+    return given or (None if unit_name else console.environ.get("ORCA_DATA_DIR") or None)
+
+
+def _find_units(
+    console: "Console", *, unit_name: str | None, is_user: bool, data_dir: str | None
+) -> "tuple[Systemd, list[InstalledUnit]]":
+    """Return the selected units. Raises NotFoundError if there is none."""
+    from orca.cli.systemd.installed_units import installed_units
+    from orca.cli.systemd.systemctl import Systemd
+    from orca.errors import NotFoundError
+
+    systemd = Systemd(console.environ, is_user=is_user)
+    data_dir = _data_dir(console, unit_name, data_dir)
     units = installed_units(systemd, unit_name, data_dir)
-    if action == "install":
-        if units and not settings:
-            values["data_dir"] = str(_only(units).data_dir)
-        return _install(console, systemd, values, unit_name, is_printed=is_printed, is_forced=is_forced)
-    if extra := (*settings, *["--print"] * is_printed, *["--force"] * is_forced):
-        raise InvalidRequestError(f"{extra[0]} applies only to `orca system install`")
     systemd.check_running()
     if not units:
         which = (f" named {unit_name}" if unit_name else "") + (f" for {data_dir}" if data_dir else "")
-        raise NotFoundError(
-            f"no Orca unit{which} is installed in {systemd.directory}",
-            hint="`orca system install` creates one" + "; for a system unit, run this as root" * systemd.is_user,
-        )
-    return _status(console, systemd, units) if action == "status" else _uninstall(console, systemd, _only(units))
+        hint = "`orca system install` creates one"
+        if systemd.is_user:
+            hint += "; for a system unit, run this as root"
+        raise NotFoundError(f"no Orca unit{which} is installed in {systemd.directory}", hint=hint)
+    return systemd, units
 
 
 def _only(units: "list[InstalledUnit]") -> "InstalledUnit":

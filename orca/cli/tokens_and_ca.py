@@ -5,27 +5,39 @@ from typing import TYPE_CHECKING, Any, Final
 import asyncclick as click
 
 from orca.cli.api_tokens import API_ROLES, create_api_token
+from orca.cli.command_group import CommandGroup
 from orca.cli.name_completion import complete_token
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand, yes_option
+from orca.cli.time_option import Duration
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.token_and_ca_view import AuthoritiesReply, TokenReply, TokensReply
 
-_TOKENS: Final = "create [options] | ls | revoke ID"
 _JOIN_ONLY: Final = ("uses", "note")
 _API_ONLY: Final = ("projects",)
-_CREATE_ONLY: Final = ("ttl", "role", *_JOIN_ONLY, *_API_ONLY, "api")
 _JOIN_ROLES: Final = ("member", "worker")
 
-
-@subcommand(
+token_command = CommandGroup(
     "token",
-    argument("words", nargs=-1, required=True, metavar=_TOKENS, shell_complete=complete_token),
+    more=(
+        "Anyone with a join token can join, so pass it in $ORCA_JOIN_TOKEN or a file rather than on the command line, "
+        "which other users can see. Pass an API token in $ORCA_TOKEN or in the file named by $ORCA_TOKEN_FILE."
+    ),
+)
+
+
+@token_command.subcommand(
+    "create",
     option(
         "--uses", type=click.IntRange(1), metavar="N", help="Number of nodes that may join with the token (default: 1)."
     ),
-    option("--ttl", metavar="DURATION", help="Lifetime, such as 30m or 2d (default: 1h; API tokens never expire)."),
+    option(
+        "--ttl",
+        "ttl_s",
+        type=Duration(is_request_error=True),
+        help="Lifetime, such as 30m or 2d (default: 1h; API tokens never expire).",
+    ),
     option(
         "--role",
         type=click.Choice([*_JOIN_ROLES, *API_ROLES]),
@@ -43,49 +55,30 @@ _JOIN_ROLES: Final = ("member", "worker")
         metavar="NAME",
         help="With --api: limit the token to a project (repeatable).",
     ),
-    more=(
-        "A token is shown only once. Anyone with a join token can join, so pass it in $ORCA_JOIN_TOKEN or a file "
-        "rather than on the command line, which other users can see. Pass an API token in $ORCA_TOKEN or in the "
-        "file named by $ORCA_TOKEN_FILE."
-    ),
+    examples=["orca token create --uses 2 --ttl 30m", "orca token create --api ci --role deployer --project shop"],
 )
-async def token_command(session: Session, words: tuple[str, ...], **options: Any) -> None:
-    """Dispatch an `orca token` subcommand."""
-    from orca.errors import InvalidRequestError
-
-    given = [name for name in _CREATE_ONLY if options[name] not in (None, ())]
-    if given and words != ("create",):
-        raise InvalidRequestError(f"--{_option_of(given[0])} only applies to orca token create")
-    match words:
-        case ("create",):
-            await _create(session, given, options)
-        case ("ls",):
-            await _list(session)
-        case ("revoke", token):
-            await _revoke(session, token)
-        case _:
-            raise InvalidRequestError(f"invalid arguments {' '.join(words)!r}; usage: orca token {_TOKENS}")
-
-
-async def _create(session: Session, given: list[str], options: dict[str, Any]) -> None:
+async def _create(session: Session, **options: Any) -> None:
+    """Create a join token or an API token. It is shown only once."""
     from orca.errors import InvalidRequestError
 
     foreign, kind = (_API_ONLY, "join") if options["api"] is None else (_JOIN_ONLY, "API")
-    for name in given:
-        if name in foreign:
+    for name in foreign:
+        if options[name] not in (None, ()):
             raise InvalidRequestError(f"--{_option_of(name)} does not apply to {kind} tokens")
     role = options["role"]
     if role is not None and (role in _JOIN_ROLES) != (options["api"] is None):
         allowed = ", ".join(_JOIN_ROLES if options["api"] is None else API_ROLES)
         raise InvalidRequestError(f"invalid role {role} for this kind of token: must be one of {allowed}")
     if options["api"] is not None:
-        await create_api_token(session, options["api"], role or "viewer", options["projects"], _ttl_s(options))
+        await create_api_token(session, options["api"], role or "viewer", options["projects"], options["ttl_s"])
         return
     async with session.client() as client:
         _show(await client.create_token(_request(options)), session.console, _created)
 
 
-async def _list(session: Session) -> None:
+@token_command.subcommand("ls", examples=["orca token ls"])
+async def _ls(session: Session) -> None:
+    """List join tokens and API tokens, without their values."""
     async with session.client() as client:
         joining = await client.tokens()
         calling = await client.api_tokens()
@@ -101,6 +94,12 @@ async def _list(session: Session) -> None:
         token_audit_tables.api_tokens(calling, session.console)
 
 
+@token_command.subcommand(
+    "revoke",
+    argument("text", metavar="ID", shell_complete=complete_token),
+    confirm="Revoke this token?",
+    examples=["orca token revoke ci"],
+)
 async def _revoke(session: Session, text: str) -> None:
     """Revoke a join token by ID, or an API token by name, ID or value."""
     from orca.commands.api_token_create_and_find import find_api_token
@@ -139,26 +138,11 @@ def _option_of(name: str) -> str:
     return "project" if name == "projects" else name
 
 
-def _ttl_s(options: dict[str, Any]) -> float | None:
-    from orca.errors import InvalidRequestError
-    from orca.model.units import parse_duration_s
-
-    if options["ttl"] is None:
-        return None
-    try:
-        return parse_duration_s(options["ttl"])
-    except ValueError as error:
-        raise InvalidRequestError(f"--ttl {options['ttl']!r}: {error}") from error
-
-
 def _request(options: dict[str, Any]) -> Any:
     from orca.model.roles_and_ca_states import NodeRole
     from orca.model.token_and_ca_view import CreateTokenRequest
 
-    fields: dict[str, Any] = {name: options[name] for name in ("uses", "note") if options[name] is not None}
-    ttl_s = _ttl_s(options)
-    if ttl_s is not None:
-        fields["ttl_s"] = ttl_s
+    fields: dict[str, Any] = {name: options[name] for name in ("uses", "note", "ttl_s") if options[name] is not None}
     if options["role"] is not None:
         fields["role"] = NodeRole(options["role"])
     return CreateTokenRequest(**fields)
@@ -215,14 +199,20 @@ def _tokens(reply: "TokensReply", console: "Console") -> None:
 @subcommand(
     "leave",
     option("--force", "is_forced", is_flag=True, help="Leave even if replicas are assigned to the node."),
+    yes_option(),
+    examples=["orca leave"],
     more="If the node is a Raft voter, another node replaces it first. Its data directory can rejoin with a new token.",
 )
-async def leave_command(session: Session, is_forced: bool) -> None:
+async def leave_command(session: Session, is_forced: bool, is_confirmed: bool) -> None:
     """Leave the cluster."""
+    from orca.cli.confirmation import confirm_in_thread
     from orca.cli.nodes_and_gossip import list_volumes_at_stake
 
     async with session.client(is_about_node=True) as client:
-        await list_volumes_at_stake(client, (await client.node()).facts.id, session.console)
+        node = (await client.node()).facts
+        await list_volumes_at_stake(client, node.id, session.console)
+        if not is_confirmed:
+            await confirm_in_thread(session.console, f"Take node {node.name} out of the cluster?")
         reply = await client.leave(force=is_forced)
     if session.console.as_json:
         session.console.data(reply)
@@ -230,26 +220,52 @@ async def leave_command(session: Session, is_forced: bool) -> None:
         session.console.line("the node has left the cluster and is stopping", "green")
 
 
-@subcommand(
-    "ca",
-    argument("action", required=False, type=click.Choice(["show", "rotate"]), metavar="[show | rotate]"),
-    option("--ingress", "of_ingress", is_flag=True, help="Use the ingress CA and print its certificate (PEM)."),
-    option("--pem", is_flag=True, help="Print the cluster CA's certificates, with which clients verify the API."),
-    more=(
-        "`rotate` adds a new CA. Every node gets a new certificate within seconds; once all have one, the old CA is "
-        "no longer trusted. Rotation waits for nodes that are down until they return or are removed.\n\nIngress "
-        "certificates are signed by a separate CA that grants no cluster access. Export it with `orca ca show "
-        "--ingress > ingress.pem` and use it with `curl --cacert ingress.pem`. `rotate --ingress` replaces it "
-        "immediately, so clients need the new certificate."
-    ),
+_PEM: Final = option(
+    "--pem", is_flag=True, help="Print the cluster CA's certificates, with which clients verify the API."
 )
-async def ca_command(session: Session, action: str | None, of_ingress: bool, pem: bool) -> None:
-    """Show or rotate a CA."""
+
+ca_command = CommandGroup(
+    "ca",
+    default="show",
+    has_usage_errors=True,
+    more="Ingress certificates are signed by a separate CA that grants no cluster access.",
+)
+
+
+@ca_command.subcommand(
+    "show",
+    option(
+        "--ingress", "of_ingress", is_flag=True, help="Print the ingress CA's certificate (PEM), for curl --cacert."
+    ),
+    _PEM,
+    examples=["orca ca show", "orca ca show --ingress > ingress.pem"],
+)
+async def _show_ca(session: Session, of_ingress: bool, pem: bool) -> None:
+    """List the cluster's CAs, or print a certificate."""
+    async with session.client() as client:
+        _print_ca(session, await client.authorities(), of_ingress=of_ingress, pem=pem)
+
+
+@ca_command.subcommand(
+    "rotate",
+    option("--ingress", "of_ingress", is_flag=True, help="Replace the ingress CA and print its certificate (PEM)."),
+    _PEM,
+    examples=["orca ca rotate"],
+)
+async def _rotate_ca(session: Session, of_ingress: bool, pem: bool) -> None:
+    """Replace a CA.
+
+    Every node gets a new certificate within seconds; once all have one, the old CA is no longer trusted. Rotation waits
+    for nodes that are down until they return or are removed. The ingress CA is replaced immediately, so clients need
+    the new certificate.
+    """
+    async with session.client() as client:
+        _print_ca(session, await client.rotate_authority(of_ingress=of_ingress), of_ingress=of_ingress, pem=pem)
+
+
+def _print_ca(session: Session, reply: "AuthoritiesReply", *, of_ingress: bool, pem: bool) -> None:
     from orca.errors import NotAvailableError
 
-    is_rotated = action == "rotate"
-    async with session.client() as client:
-        reply = await (client.rotate_authority(of_ingress=of_ingress) if is_rotated else client.authorities())
     if pem and not of_ingress and not session.console.as_json:
         if not reply.authorities:
             raise NotAvailableError("this node does not have the cluster CA yet; try again in a few seconds")

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from orca.cli.node_options import NODE_OPTIONS, node_config
 from orca.cli.parser_and_dispatch import Session, argument, first_error, option, report_error, subcommand
+from orca.cli.time_option import BackupSelector
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -27,7 +28,9 @@ _INSTALL_OPTIONS = (
         metavar="FILE|URL",
         help="Restore the cluster from a backup file or repository into an empty data directory.",
     ),
-    option("--at", metavar="ID|TIME", help="Restore this backup of the repository, or the last up to a time."),
+    option(
+        "--at", type=BackupSelector(), help="Restore this backup of the repository, or the last up to a time or age."
+    ),
     option(
         "--restore-nodes",
         type=int,

@@ -1,63 +1,48 @@
 """`orca webhook`: deploy Git branches when they change."""
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument, option
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.webhook_view import WebhooksReply
 
-_ACTIONS: Final = ("ls", "create URL", "run NAME", "rm NAME")
-
-
-@subcommand(
+webhook_command = CommandGroup(
     "webhook",
-    argument("words", nargs=-1, metavar="[" + " | ".join(_ACTIONS) + "]"),
+    default="ls",
+    more=(
+        "The node that receives a request fetches the branch and deploys it like `orca deploy`; see `orca events` for "
+        "the result."
+    ),
+)
+
+
+@webhook_command.subcommand("ls", examples=["orca webhook ls"])
+async def _ls(session: Session) -> None:
+    """List webhooks and the commits that they deployed."""
+    async with session.client() as client:
+        _show(await client.about_webhooks.list(), session.console)
+
+
+@webhook_command.subcommand(
+    "create",
+    argument("repository", metavar="URL"),
     option("--domain", metavar="DOMAIN", help="Service domain at which the Git host reaches this cluster."),
     option("--branch", metavar="NAME", help="Branch to deploy (default: main)."),
     option("--project", metavar="NAME", help="Project for files that do not set one (default: default)."),
     option("--name", metavar="NAME", help="Webhook name (default: the repository name)."),
     option("--credentials", metavar="SECRET", help="Secret with a token or user:password for fetching."),
     option("--prune", is_flag=True, help="Remove services of the project that are not in the files."),
-    more=(
-        "`create` prints the URL and secret to enter in the repository settings on GitHub, Gitea, Forgejo or "
-        "GitLab. Requests must be signed with that secret. The receiving node fetches the branch and deploys it "
-        "like `orca deploy`; see `orca events` for the result. `run` triggers the same deploy manually."
-    ),
+    examples=["orca webhook create https://git.example.com/shop --domain shop.example.com"],
 )
-async def webhook_command(session: Session, words: tuple[str, ...], prune: bool, **values: str | None) -> int:
-    """Dispatch an `orca webhook` subcommand."""
-    from orca.errors import InvalidRequestError
-    from orca.model.ids import WebhookId
+async def _create(session: Session, repository: str, prune: bool, **values: str | None) -> None:
+    """Create a webhook for a Git repository.
 
-    console = session.console
-    action, *names = words or ("ls",)
-    if action != "create" and (prune or any(values.values())):
-        raise InvalidRequestError("these options only apply to orca webhook create")
-    async with session.client() as client:
-        calls = client.about_webhooks
-        match action, names:
-            case "ls", []:
-                _show(await calls.list(), console)
-            case "create", [repository]:
-                await _create(session, repository, values, prune=prune)
-            case "run", [name]:
-                reply = await calls.run(WebhookId(name))
-                _print_result(
-                    reply, console, f"triggered {name}; it deploys if the branch has changed (see `orca events`)"
-                )
-            case "rm", [name]:
-                _print_result(await calls.remove(WebhookId(name)), console, f"removed webhook {name}")
-            case _:
-                there = ", ".join(_ACTIONS)
-                raise InvalidRequestError(
-                    f"invalid arguments {' '.join(words)!r} for orca webhook; expected one of: {there}"
-                )
-    return 0
-
-
-async def _create(session: Session, repository: str, values: dict[str, str | None], *, prune: bool) -> None:
+    Prints the URL and secret to enter in the repository settings on GitHub, Gitea, Forgejo or GitLab. Requests must be
+    signed with that secret.
+    """
     import re
     import secrets
 
@@ -99,11 +84,23 @@ async def _create(session: Session, repository: str, values: dict[str, str | Non
     console.note(f"deploy it now: orca webhook run {name}", "dim")
 
 
-def _print_result(reply: "WebhooksReply", console: "Console", text: str) -> None:
-    if console.as_json:
-        console.data(reply)
-    else:
-        console.line(text, "green")
+@webhook_command.subcommand("run", argument("name"), examples=["orca webhook run shop"])
+async def _run(session: Session, name: str) -> None:
+    """Trigger a webhook's deploy without a push."""
+    from orca.model.ids import WebhookId
+
+    async with session.client() as client:
+        reply = await client.about_webhooks.run(WebhookId(name))
+    session.console.result(reply, f"triggered {name}; it deploys if the branch has changed (see `orca events`)")
+
+
+@webhook_command.subcommand("rm", argument("name"), confirm="Remove webhook {name}?", examples=["orca webhook rm shop"])
+async def _rm(session: Session, name: str) -> None:
+    """Remove a webhook. Its services keep running."""
+    from orca.model.ids import WebhookId
+
+    async with session.client() as client:
+        session.console.result(await client.about_webhooks.remove(WebhookId(name)), f"removed webhook {name}")
 
 
 def _show(reply: "WebhooksReply", console: "Console") -> None:

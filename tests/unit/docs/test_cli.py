@@ -36,24 +36,11 @@ async def problem(arguments, *, is_fragment=False):
     try:
         # Parsing returns the command to run without running it.
         await make_group().main(arguments, prog_name="orca", standalone_mode=False)
-    except click.UsageError as error:
-        is_incomplete = isinstance(error, click.MissingParameter | click.BadOptionUsage)
+    except (click.UsageError, InvalidRequestError) as error:
+        is_incomplete = isinstance(error.__cause__ or error, click.MissingParameter | click.BadOptionUsage)
         is_incomplete |= "needs a command" in error.message
-        return None if is_fragment and is_incomplete else error.format_message()
-    except InvalidRequestError as error:
-        is_incomplete = isinstance(error.__cause__, click.MissingParameter) or "needs a command" in error.message
-        return None if is_fragment and is_incomplete else error.message
-    return _unknown_action(arguments)
-
-
-def _unknown_action(arguments):
-    """Check actions such as `alerts show`: they are plain arguments to the parser, and only the usage lists them."""
-    command = cli_reference.commands().get(arguments[0])
-    if command is None or isinstance(command, click.Group) or len(arguments) < 2 or arguments[1].startswith("-"):
-        return None
-    first = next(one for one in command.params if isinstance(one, click.Argument))
-    actions = re.findall(r"(?:^|[\[|{] ?)([a-z]+)\b", first.metavar or "")
-    return f"no such action; expected one of {actions}" if actions and arguments[1] not in actions else None
+        return None if is_fragment and is_incomplete else str(error)
+    return None
 
 
 def test_cli_reference_is_current():

@@ -89,7 +89,7 @@ def test_flag_has_two_spellings_and_help_shows_one(command, standard, older, val
     assert given == parse(*command, older, *value).perform.keywords != parse(*command).perform.keywords
     with pytest.raises(click.UsageError, match=f"{standard} and {older}"):
         parse(*command, standard, *value, older, *value)
-    parse(command[0], "--help")
+    parse(*command, "--help")
     shown = capsys.readouterr().out
     assert standard in shown
     assert older not in shown

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from orca.cli.command_group import CommandGroup
 from orca.cli.name_completion import complete_resource, complete_service, complete_target
 from orca.cli.shell import complete
 from orca.commands import name_resolution
@@ -78,8 +79,9 @@ def test_every_command_that_takes_a_service_is_covered():
     taking = {
         name
         for name, command in commands().items()
-        for one in command.params
-        if "SERVICE" in (one.metavar or "") or one._custom_shell_complete in completions
+        for leaf in (command.leaves() if isinstance(command, CommandGroup) else [command])
+        for param in leaf.params
+        if "SERVICE" in (param.metavar or "") or param._custom_shell_complete in completions
     }
     assert taking - FREE_TEXT <= {line.split()[0] for line in LINES}
 

@@ -51,7 +51,7 @@ async def test_token_is_made_listed_and_revoked(node: str, control: FakeControl)
 @pytest.mark.parametrize(
     "args",
     [("token",), ("token", "make"), ("token", "ls", "--uses", "2"), ("token", "create", "--ttl", "soon"),
-     ("nodes", "--force"), ("nodes", "rm"), ("nodes", "remove", "n2"), ("ca", "burn")],
+     ("nodes", "--force"), ("nodes", "rm"), ("nodes", "destroy", "n2"), ("ca", "burn")],
 )  # fmt: skip
 async def test_invalid_arguments_are_rejected_before_any_request(node: str, args: tuple[str, ...]) -> None:
     done = await orca(node, *args)
