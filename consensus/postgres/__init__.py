@@ -6,13 +6,13 @@ Postgres replicates; the scheduler only changes the group's record, and each nod
 1. The primary acknowledges a commit only when one of the `synchronous` copies has flushed it.
 2. A copy becomes a *witness* in the same Raft entry that makes it synchronous. It stays one until the primary confirms
    that it no longer counts, and that a remaining copy has everything up to that moment.
-3. In an election, every witness stores the group's version, disconnects and reports the end of its WAL. From then on
-   the old primary can acknowledge nothing, whether or not it is reachable, and the longest WAL has every commit.
+3. In an election (`consensus.owner_election`), every witness stores the group's version, disconnects and reports the
+   end of its WAL. The longest WAL has every commit.
 
 Without all witnesses, only the former primary can resume. An election is called off if a standby can commit on the
 primary again, which is safe at any time before a promotion.
 
 An election begins when a new client cannot commit: the primary's node reports so, or it cannot tell and no standby can
-commit either. A primary that Orca merely cannot see stays. `failover` has these rules; `health` describes the result.
-The scheduler's `postgres_members` and `postgres_replicas` choose the nodes and replace the containers.
+commit either. A primary that Orca merely cannot see stays. `failover` has these rules; `health` reads the reports.
+The scheduler's `postgres_controller` chooses the nodes and replaces the containers.
 """

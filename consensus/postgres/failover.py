@@ -7,7 +7,8 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
+from consensus.owner_election import FinalReport, Winner, elect_owner
+from consensus.postgres.group import GroupPhase, PostgresGroup
 from orca.model.ids import NodeId
 from orca.model.postgres import MemberFault, PostgresReport, PostgresRole, PrimaryState, WalPosition
 from orca.model.units import WallMs
@@ -225,40 +226,36 @@ def _await_shutdown(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
 def _elect(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
     if _has_recovered(group, evidence.reports):
         return _revised(group, phase=GroupPhase.SERVING, since_ms=None)
-    finals = _final_positions(group, evidence.reports)
     elected = _revised(group, phase=GroupPhase.PROMOTING, epoch=group.epoch + 1, successor=None, since_ms=None)
-    if _is_proven(group, finals):
-        winner = _choose(group, finals, evidence.leaving | faulty_members(evidence.reports))
-        others = {copy: group.witnesses[copy] for copy in finals if copy != winner}
+    if (winner := _winner(group, evidence)) is not None:
         return replace(
             elected,
-            primary=group.witnesses[winner],
-            primary_copy=winner,
-            synchronous=others,
-            witnesses=others,
+            primary=winner.node,
+            primary_copy=winner.copy,
+            synchronous=winner.standbys,
+            witnesses=winner.standbys,
             is_protected=False,
         )
     may_resume = _has_stopped(group, evidence.reports) and evidence.reports[group.primary].copy == group.primary_copy
     return elected if may_resume and _has_waited(group, evidence.now_ms) else group
 
 
-def _final_positions(group: PostgresGroup, reports: Reports) -> dict[str, WalPosition]:
-    return {
-        copy: report.final
-        for copy, node in sorted(group.witnesses.items())
-        if (report := reports.get(node)) is not None and report.final is not None
-        if (report.copy, report.version) == (copy, group.version)
+def _winner(group: PostgresGroup, evidence: Evidence) -> Winner | None:
+    if not group.is_protected:
+        return None
+    finals = {
+        node: FinalReport(report.copy, report.version, report.final)
+        for node, report in evidence.reports.items()
+        if report.final is not None
     }
-
-
-def _is_proven(group: PostgresGroup, finals: Mapping[str, WalPosition]) -> bool:
-    is_complete = group.is_protected and finals.keys() == group.witnesses.keys()
-    return is_complete and any(one.timeline == group.timeline for one in finals.values())
-
-
-def _choose(group: PostgresGroup, finals: Mapping[str, WalPosition], unfit: frozenset[NodeId]) -> str:
-    nodes = group.witnesses
-    return max(finals, key=lambda copy: (finals[copy], nodes[copy] == group.successor, nodes[copy] not in unfit))
+    return elect_owner(
+        group.witnesses,
+        group.version,
+        finals,
+        oldest=WalPosition(group.timeline, 0),
+        preferred=group.successor,
+        unfit=evidence.leaving | faulty_members(evidence.reports),
+    )
 
 
 def _has_stopped(group: PostgresGroup, reports: Reports) -> bool:

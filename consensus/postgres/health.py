@@ -1,21 +1,16 @@
-"""Describe a replicated database: its roles and lag, and why it cannot accept writes or fail over."""
+"""Read the reports of a replicated database's members: whether it accepts writes, and who can confirm that."""
 
 from collections.abc import Callable, Container, Iterable
 
 from consensus.postgres.failover import (
     Reports,
-    absent_witnesses,
-    can_fail_over,
-    is_restarting,
     primary_report,
     standbys_see_commits,
-    streaming_copies,
 )
-from consensus.state.cluster import ClusterState
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
+from consensus.postgres.group import GroupPhase, PostgresGroup
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.ids import AllocationId, NodeId, ServiceId, display_name
-from orca.model.postgres import MemberFault, PostgresMemberView, PostgresReport, PostgresView
+from orca.model.ids import AllocationId, NodeId
+from orca.model.postgres import MemberFault
 
 
 def reports_of(
@@ -56,100 +51,3 @@ def is_unseen(group: PostgresGroup, reports: Reports) -> bool:
 def unreplicated(group: PostgresGroup, reports: Reports) -> tuple[str, ...]:
     """Return what only the primary has, and a change of primary therefore loses."""
     return reports[group.primary].unreplicated if group.primary in reports else ()
-
-
-def describe_problem(state: ClusterState, service: ServiceId, reports: Reports) -> str:
-    """Return why the database does not accept writes or could not fail over; empty if it can do both."""
-    group = state.postgres[service]
-    if is_unseen(group, reports):
-        why = reports[group.primary].problem if group.primary in reports else "its node or engine does not respond"
-        return f"the primary on {_names(state, [group.primary])} keeps its traffic, but is not monitored: {why}"
-    if (primary := primary_report(group, reports)) is not None:
-        if primary.fault is not MemberFault.NONE:
-            return _describe_fault(state, group, reports)
-        if not accepts_writes(group, reports):
-            return f"writes wait until a standby streams from the primary on {_names(state, [group.primary])}"
-        return "" if can_fail_over(group, reports) else f"cannot fail over: {_lacking_proof(state, group, reports)}"
-    return _describe_outage(state, service, reports)
-
-
-def _describe_fault(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
-    fault = f"the primary on {_names(state, [group.primary])}: {reports[group.primary].problem or 'no response yet'}"
-    if not can_fail_over(group, reports):
-        return f"{fault}; it cannot fail over: {_lacking_proof(state, group, reports)}"
-    if all(reports[node].fault is MemberFault.DISK_FULL for node in (group.primary, *group.witnesses.values())):
-        return f"{fault}, and so is that of every standby that could take over"
-    return f"{fault}; a standby can take over"
-
-
-def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) -> str:
-    group, name = state.postgres[service], display_name(service)
-    primary, own = _names(state, [group.primary]), reports.get(group.primary)
-    detail = f" ({own.problem})" if own is not None and own.problem else ""
-    if is_restarting(group):
-        return f"restarting the primary on {primary}{detail}"
-    if group.phase is GroupPhase.STEPPING_DOWN or group.successor is not None:
-        return f"switching over from {primary}"
-    if not group.primary_copy or (own is not None and own.copy and not own.problem):
-        return f"the primary on {primary} is starting or not responding{detail}"
-    if can_fail_over(group, reports):
-        return f"the primary on {primary} is not responding{detail}; a standby can take over"
-    if reports.keys() >= group.members.keys() and not any(one.copy for one in reports.values()):
-        volumes = " ".join(group.volumes)
-        return (
-            f"no member has the data; check that their disks are mounted, or run `orca stop {name}` and restore a "
-            f"backup. To start over with an empty database instead: `orca rm {name}`, `orca volume rm {volumes}`"
-        )
-    return (
-        f"waiting for the primary on {primary}{detail}: {_lacking_proof(state, group, reports)}. Only if that is "
-        f"permanent, give up those commits: `orca switchover {name} --to {_best_survivor(state, group, reports)} "
-        "--accept-loss`"
-    )
-
-
-def _best_survivor(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
-    """Name the standby that loses the least, or return a placeholder if the reports do not show which that is."""
-    usable = [node for node, report in reports.items() if report.copy and node != group.primary]
-    synchronous = [node for node in usable if node in group.synchronous.values()]
-    candidates = synchronous or usable
-    return _names(state, candidates) if len(candidates) == 1 else "NODE"
-
-
-def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> PostgresView:
-    """Return the view of a service's replicated database."""
-    group = state.postgres[service]
-    lags = {node: reports[group.primary].lags.get(copy) for copy, node in streaming_copies(group, reports).items()}
-    unknown = PostgresReport(group=group.id)
-    members = (
-        PostgresMemberView(
-            slot=slot,
-            node=node,
-            node_name=_names(state, [node]),
-            role=reports.get(node, unknown).role,
-            is_synchronous=node in group.synchronous.values(),
-            lag_bytes=lags.get(node),
-            problem=reports.get(node, unknown).problem,
-            is_streaming=reports.get(node, unknown).is_streaming,
-        )
-        for node, slot in sorted(group.members.items(), key=lambda pair: pair[1])
-    )
-    return PostgresView(
-        primary=group.primary,
-        epoch=group.epoch,
-        members=tuple(members),
-        accepts_writes=accepts_writes(group, reports),
-        can_fail_over=can_fail_over(group, reports),
-        problem=describe_problem(state, service, reports),
-        unreplicated=unreplicated(group, reports),
-    )
-
-
-def _lacking_proof(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
-    if not group.is_protected:
-        return "no standby is known to have the latest commits"
-    absent = _names(state, absent_witnesses(group, reports))
-    return f"the latest commits may be on no standby but that on {absent}, which is not available"
-
-
-def _names(state: ClusterState, nodes: Iterable[NodeId]) -> str:
-    return " or ".join(state.nodes[one].name if one in state.nodes else "a removed node" for one in nodes)

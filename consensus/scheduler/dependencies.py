@@ -2,12 +2,12 @@
 
 import msgspec
 
-from consensus.postgres.health import accepts_writes, reports_of
 from consensus.scheduler.allocation_health import has_finished, is_ready
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.job_results import recorded_results
 from consensus.scheduler.run_overlap import run_ahead_of
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.replicated_data.lookup import group_of_service
 from orca.model.allocation import DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, ServiceName, display_name, service_id
@@ -73,10 +73,10 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
             DependencyCondition.HEALTHY: ready >= max(1, other.replicas),
             DependencyCondition.COMPLETED: len(completed) >= max(1, other.replicas),
         }
-        if (group := situation.state.postgres.get(needed)) is not None:  # it works without some of its replicas
-            reports = reports_of(group, situation.copies[needed], situation.statuses.get, situation.places.sites)
-            is_up = any(one.node == group.primary and is_ready(one) for _, one in seen)
-            met[DependencyCondition.HEALTHY] = is_up and accepts_writes(group, reports)
+        if (group := group_of_service(situation.state, needed)) is not None:  # it works without some of its replicas
+            is_up = any(status.node == group.owner and is_ready(status) for _, status in seen)
+            is_writable = group.accepts_writes(situation.statuses.get, situation.places.sites)
+            met[DependencyCondition.HEALTHY] = is_up and is_writable
         if not met[dependency.condition]:
             return UnmetDependency(needed, f"waiting for {display_name(needed)} to be {dependency.condition.value}")
     return None

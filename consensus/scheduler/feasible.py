@@ -12,6 +12,7 @@ from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId, ServiceId, service_id
 from orca.model.node import NodeFacts
 from orca.model.placement_constraint import attribute_of, parse_constraint, shown_attribute
+from orca.model.replication import replicates_itself
 from orca.model.spec import Protocol, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 
@@ -172,8 +173,8 @@ def check_availability(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility |
     node = site.facts
     if not node.accepts_work:
         return Infeasibility(node.refusal or "is not accepting new work")
-    if spec.postgres is not None and node.subnet_problem:
-        return Infeasibility(f"has no cluster addresses, which `postgres` needs: {node.subnet_problem}")
+    if replicates_itself(spec) and node.subnet_problem:
+        return Infeasibility(f"has no cluster addresses, which replication needs: {node.subnet_problem}")
     for runtime in node.runtimes:
         if runtime.kind is spec.runtime:
             if runtime.is_available:

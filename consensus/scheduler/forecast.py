@@ -19,6 +19,7 @@ from consensus.state.commands import CommitPlan, PutServices
 from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.revisions import add_revision, next_revision
 from consensus.state.host_ties import choose_home
+from consensus.state.replicated_data.lookup import group_of_service
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name
 from orca.model.plan_view import PlacementPreview
@@ -92,7 +93,7 @@ class Forecast:
 
     def placements(self, service: ServiceId) -> tuple[PlacementPreview, ...]:
         """Return the nodes of a service's new replicas, and why any cannot be placed."""
-        if (group := self.state.postgres.get(service)) is not None:  # its rollout depends on the servers' reports
+        if (group := group_of_service(self.state, service)) is not None:  # its rollout depends on the members' reports
             nodes = [self._observed.nodes[one] for one in sorted(group.members) if one in self._observed.nodes]
             return tuple(PlacementPreview(node=one.id, copies=1, node_name=one.name) for one in nodes)
         record, replicas, found = self.state.services[service], self.replicas(service), []

@@ -7,6 +7,7 @@ from consensus.scheduler.planner import placement_blocker
 from consensus.scheduler.update_order import effective_order
 from consensus.state.cluster import ServiceRecord
 from consensus.state.host_ties import home_of, host_tie
+from consensus.state.replicated_data.lookup import group_of_service
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, display_name, singleton_lease
@@ -166,8 +167,8 @@ def _explain_pending_move(
 
 
 def _explain_no_taker(situation: SchedulingContext, record: ServiceRecord, one: Allocation, reason: str) -> str:
-    if (group := situation.state.postgres.get(record.id)) is not None:
-        is_primary = one.node == group.primary
+    if (group := group_of_service(situation.state, record.id)) is not None:
+        is_primary = one.node == group.owner
         return f"it stops once {'a standby has taken over' if is_primary else 'another standby has every commit'}"
     node = situation.state.nodes.get(one.node)
     if node is None or node.drain is None or not pinned_volumes(record.spec, one.slot):

@@ -11,13 +11,13 @@ import msgspec
 
 from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext, build_context
+from consensus.scheduler.data_controller import DataController
+from consensus.scheduler.data_controllers import CONTROLLERS, controller_of
 from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
 from consensus.scheduler.global_services import reconcile_global
 from consensus.scheduler.job_results import Statuses, current_results
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement_repair import repair_placement
-from consensus.scheduler.postgres_members import ending_groups
-from consensus.scheduler.postgres_replicas import reconcile_postgres
 from consensus.scheduler.preemption import PREEMPTIONS_PER_PLAN_MAX, find_preemption, plan_evictions
 from consensus.scheduler.rank import choose_nodes
 from consensus.scheduler.rebalance import Balance, balance
@@ -29,8 +29,8 @@ from consensus.scheduler.volumes import bounds_after, volume_bounds
 from consensus.state.backup_queries import restore_hold
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate
-from consensus.state.postgres_records import PostgresGroup
 from consensus.state.records import JobResult, RevisionRecord
+from consensus.state.replicated_data.lookup import GroupRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import describe_losses
 from orca import compat
@@ -69,7 +69,7 @@ class _Draft(msgspec.Struct, kw_only=True):
     """Mounted by the replicas in `placements`."""
     results: dict[ServiceId, tuple[JobResult, ...]] = {}
     moves: list[Move] = []
-    postgres: dict[ServiceId, PostgresGroup | None] = {}
+    groups: dict[DataController, dict[ServiceId, GroupRecord]] = {}
     repair_at_ms: WallMs | None = None
 
     def size(self) -> int:
@@ -116,9 +116,8 @@ class Planner:
             fleet,
             may_go=lambda record, one: _can_move(situation, record, one),
         )
-        if ending := ending_groups(situation):  # on its own, because it changes where volumes are
-            command = CommitPlan(base=state.revision, at_ms=now_ms, postgres=dict.fromkeys(ending))
-            return Plan(command=command, blocked={}, wake_at_ms=None)
+        if (ending := _end_groups(situation)) is not None:
+            return Plan(command=ending, blocked={}, wake_at_ms=None)
         draft = _Draft(forgets=list(leftovers(state, beliefs.statuses)))
         for service in sorted(state.services, key=lambda name: _planning_order(state.services[name])):
             if draft.size() >= changes_max:
@@ -138,7 +137,7 @@ class Planner:
             if rest is not None:
                 self._idle[service] = rest
                 draft.wakes += [] if rest.until_ms is None else [rest.until_ms]
-        is_empty = not (draft.size() or draft.rollouts or draft.results or draft.postgres)
+        is_empty = not (draft.size() or draft.rollouts or draft.results or draft.groups)
         balanced = balance(situation, fleet) if is_empty and not draft.wakes else Balance()
         is_empty = is_empty and not (balanced.moves or balanced.is_over)
         draft.wakes += [at_ms for at_ms in (balanced.wake_at_ms, draft.repair_at_ms) if at_ms is not None]
@@ -153,9 +152,10 @@ class Planner:
             moves=(*draft.moves, *balanced.moves),
             is_balanced=balanced.is_over,
             results=draft.results,
-            postgres=draft.postgres,
             upcoming=_announce(situation, fleet, draft.placements, ids),
         )
+        for controller, groups in draft.groups.items():
+            command = controller.with_groups(command, groups)
         wake_at_ms = min(draft.wakes, default=None)
         return Plan(command=None if is_empty else command, blocked=draft.blocked, wake_at_ms=wake_at_ms)
 
@@ -163,7 +163,7 @@ class Planner:
         """Return the cache key for a service's needs, apart from its record and the time; None if unknown."""
         versions, replicas = beliefs.status_versions, situation.state.allocation_table
         specs = (one.spec for one in (record.current, serving_revision(record)) if one and not one.spec.is_job)
-        if versions is None or _is_database(situation, record) or any(map(situation.colocation.applies_to, specs)):
+        if versions is None or _has_controller(situation, record) or any(map(situation.colocation.applies_to, specs)):
             return None
         project = record.spec.project
         others = [service_id(project, one.service) for one in record.spec.depends_on]
@@ -191,8 +191,7 @@ class Planner:
         inputs: _Inputs | None,
     ) -> _IdleService | None:
         """Add the changes that `record` needs to `draft`; return a cache entry if there are none."""
-        need = _reconcile(situation, record, ids)
-        draft.postgres |= {} if need.group is None else {record.id: need.group}
+        need = _reconcile(situation, record, ids, draft)
         room = max(0, changes_max - draft.size())
         again: list[Allocation] = []
         lack = Blocker()
@@ -232,20 +231,33 @@ class Planner:
         changes = need.slots or need.base_slots or need.stops or need.forgets or record.id in draft.results
         acts = changes or obstacle.reason or need.is_moving or update is not None
         is_steady = (need.is_settled or record.rollout.state is RolloutState.FAILED) and not changes and update is None
-        is_repairing = is_steady and not _is_database(situation, record) and _plan_repair(situation, record, draft)
+        is_repairing = is_steady and not _has_controller(situation, record) and _plan_repair(situation, record, draft)
         if acts or is_repairing or inputs is None:
             return None
         return _IdleService(record, inputs, min(wakes, default=None))
 
 
-def _is_database(situation: SchedulingContext, record: ServiceRecord) -> bool:
-    return record.spec.postgres is not None or record.id in situation.state.postgres
+def _reconcile(situation: SchedulingContext, record: ServiceRecord, ids: IdSource, draft: _Draft) -> ReconcileResult:
+    """Return what the service needs, and add any change to its group to `draft`."""
+    if (controller := controller_of(situation.state, record)) is None:
+        return reconcile_global(situation, record) if record.spec.is_global else reconcile(situation, record)
+    need = controller.reconcile(situation, record, ids)
+    if need.group is not None:
+        draft.groups.setdefault(controller, {})[record.id] = need.group
+    return need
 
 
-def _reconcile(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -> ReconcileResult:
-    if _is_database(situation, record):
-        return reconcile_postgres(situation, record, ids)
-    return reconcile_global(situation, record) if record.spec.is_global else reconcile(situation, record)
+def _end_groups(situation: SchedulingContext) -> CommitPlan | None:
+    """Return a plan that only ends groups, because that changes where volumes are."""
+    for controller in CONTROLLERS:
+        if ending := controller.ending_groups(situation):
+            plan = CommitPlan(base=situation.state.revision, at_ms=situation.now_ms)
+            return controller.with_groups(plan, dict.fromkeys(ending))
+    return None
+
+
+def _has_controller(situation: SchedulingContext, record: ServiceRecord) -> bool:
+    return controller_of(situation.state, record) is not None
 
 
 def _plan_repair(situation: SchedulingContext, record: ServiceRecord, draft: _Draft) -> bool:

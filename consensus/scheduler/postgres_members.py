@@ -6,11 +6,12 @@ from itertools import count
 from msgspec.structs import replace
 
 from consensus.postgres.failover import Reports, faulty_members, primary_report, streaming_copies
+from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import AllowedNodes, misplacement
 from consensus.scheduler.rank import choose_nodes
-from consensus.state.postgres_queries import lost_members, machine_of
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
+from consensus.state.postgres_deploy_checks import machine_of
+from consensus.state.replicated_data.postgres import lost_members
 from consensus.state.volume_groups import owners
 from orca.clock_rng_ids import IdSource
 from orca.model.ids import NodeId, ServiceId

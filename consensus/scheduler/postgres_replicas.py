@@ -3,7 +3,8 @@
 from msgspec.structs import replace
 
 from consensus.postgres import failover
-from consensus.postgres.health import accepts_writes, describe_problem, reports_of, unreplicated
+from consensus.postgres.group import GroupPhase, PostgresGroup
+from consensus.postgres.health import accepts_writes, reports_of, unreplicated
 from consensus.scheduler.allocation_health import is_healthy, is_terminal, next_healthy_at
 from consensus.scheduler.context import SchedulingContext, earliest, next_change
 from consensus.scheduler.dependencies import pending_prerequisite, unmet_dependency
@@ -16,9 +17,10 @@ from consensus.scheduler.postgres_members import (
     rebuild_times,
 )
 from consensus.scheduler.reconcile import ReconcileResult, reconcile
-from consensus.state.postgres_queries import is_turning_on, lost_members
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
+from consensus.state.postgres_deploy_checks import is_turning_on
 from consensus.state.records import RevisionRecord, ServiceRecord
+from consensus.state.replicated_data.postgres import lost_members
+from consensus.state.replicated_data.postgres_status import describe_problem
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
 from consensus.state.volume_queries import describe_losses
 from orca.clock_rng_ids import IdSource

@@ -21,8 +21,8 @@ from consensus.scheduler.serving_revision import expected_slots, serving_revisio
 from consensus.scheduler.staged_rollout import Stage, desired_new_replicas, keeps_old_until_ms, stage_of
 from consensus.scheduler.update_order import allowed_surge, effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.postgres_records import PostgresGroup
 from consensus.state.records import RevisionRecord
+from consensus.state.replicated_data.lookup import GroupRecord
 from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import Allocation, AllocationStatus, Phase
 from orca.model.core_api_view import RolloutState
@@ -62,7 +62,7 @@ class ReconcileResult(msgspec.Struct, frozen=True, kw_only=True):
     better: dict[int, NodeId] = {}
     is_between_steps: bool = False
     """Another plan follows within a second, so bookkeeping is not worth a commit of its own."""
-    group: PostgresGroup | None = None
+    group: GroupRecord | None = None
     """The changed group of a replicated database."""
 
 

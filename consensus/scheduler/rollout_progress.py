@@ -18,6 +18,7 @@ from orca.model.allocation import AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import display_name
 from orca.model.job_derivation import is_healthy_on_completion, is_run
+from orca.model.replication import replication_refusal
 from orca.model.spec import DependencyCondition, RestartPolicy
 from orca.model.units import WallMs, format_duration
 
@@ -181,8 +182,8 @@ def _fatal_failure(situation: SchedulingContext, record: ServiceRecord) -> str:
         # One that failed under an earlier restart policy is about to be replaced.
         if status.phase is Phase.FAILED and record.spec.restart.policy is not RestartPolicy.ALWAYS:
             return f"{name} failed: {status.reason}"
-        if status.postgres is not None and status.postgres.is_refused:
-            return f"{name} cannot start: {status.postgres.problem}"
+        if refusal := replication_refusal(status):
+            return f"{name} cannot start: {refusal}"
         if _is_crash_looping(status, record):
             return f"{name} keeps crashing: {status.reason}"
     return ""

@@ -13,6 +13,7 @@ import numpy.typing as npt
 from consensus.scheduler.feasible import FREE_MIN, AllowedNodes, Usage
 from consensus.scheduler.node_snapshot import NodeSnapshot
 from orca.model.placement_constraint import Constraint, Operator, attribute_of, parse_constraint
+from orca.model.replication import replicates_itself
 from orca.model.spec import PlacementStrategy, RuntimeKind, ServiceSpec
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
@@ -78,7 +79,7 @@ class Columns:
     def _feasible_mask(self, spec: ServiceSpec, bounds: AllowedNodes | None) -> Mask:
         placement, resources = spec.placement, spec.resources
         mask = self._runtime_mask(spec.runtime).copy()
-        if spec.postgres is not None:
+        if replicates_itself(spec):
             mask &= np.array([not one.facts.subnet_problem for one in self._sites], dtype=np.bool_)
         if placement.node is not None:
             named = (Constraint(kind, Operator.IN, (placement.node,)) for kind in ("name", "id"))

@@ -2,7 +2,7 @@
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import choose_target, describe_move, host_conflict
-from consensus.state.postgres_queries import replicating_service
+from consensus.state.replicated_data.lookup import replicating_service
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.volume_groups import VolumeGroup, groups_on
 from consensus.state.volume_links import move_conflict

@@ -13,13 +13,15 @@ from collections.abc import Sequence
 
 from consensus.scheduler.feasible import AllowedNodes
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_queries import replicating_service
+from consensus.state.replicated_data.interface import MemberGroup
+from consensus.state.replicated_data.lookup import group_of_volumes
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_queries import data_nodes
 from consensus.state.volume_sharing import Sharing, common_volumes, homes_of, is_split, main_node, sharing_of
 from orca.model.allocation import Allocation, DesiredStatus
-from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.ids import NodeId, display_name
 from orca.model.job_derivation import is_run
+from orca.model.replication import replicates_itself
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes, written_volumes
 from orca.model.volume_use import is_database_volume, uses_replica_number
@@ -27,8 +29,8 @@ from orca.model.volume_use import is_database_volume, uses_replica_number
 
 def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedNodes | None:
     """Return the nodes that have the data of replica `slot` of `spec`, or None if it may start anywhere."""
-    if state.postgres and (owner := replicating_service(state, [one.id for one in local_volumes(spec, slot)])):
-        return _member_bounds(state, owner, spec, slot)
+    if (group := group_of_volumes(state, [volume.id for volume in local_volumes(spec, slot)])) is not None:
+        return _member_bounds(group, spec, slot)
     for volume in _new_volumes(state, spec, slot) if slot else ():
         if sharing_of(state, spec, volume) is Sharing.EXCLUSIVE:
             return AllowedNodes(frozenset(), f"cannot run a second server for the database in volume {volume.label}")
@@ -84,7 +86,7 @@ def bounds_after(
 
 def _new_volumes(state: ClusterState, spec: ServiceSpec, slot: int) -> list[Volume]:
     """Return the named volumes and binds to which replica `slot` has no recorded writes."""
-    if spec.is_global or spec.postgres is not None:
+    if spec.is_global or replicates_itself(spec):
         return []
     return [
         volume
@@ -108,14 +110,14 @@ def _tracked_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: Vo
     return nodes
 
 
-def _member_bounds(state: ClusterState, owner: ServiceId, spec: ServiceSpec, slot: int) -> AllowedNodes:
+def _member_bounds(group: MemberGroup, spec: ServiceSpec, slot: int) -> AllowedNodes:
     """A copy of a replicated database is opened only by its member, and the primary's also by a one-off run."""
-    group, name = state.postgres[owner], display_name(owner)
-    if spec.id == owner and spec.postgres is not None:
+    name = display_name(group.service)
+    if group.is_member(spec):
         nodes = frozenset(node for node, own in group.members.items() if own == slot)
         return AllowedNodes(nodes, "does not have this member's copy", ignores_cordon=True)
     if is_run(spec):
-        return AllowedNodes(frozenset({group.primary}), f"does not have the primary of {name}")
+        return AllowedNodes(frozenset({group.owner}), f"does not have the primary of {name}")
     return AllowedNodes(frozenset(), f"cannot open the data of {name} until that has a primary; deploy it again first")
 
 

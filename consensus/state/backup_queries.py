@@ -3,6 +3,7 @@
 import msgspec
 
 from consensus.state.cluster import ClusterState
+from consensus.state.replicated_data.lookup import group_of_volumes
 from consensus.state.repository_records import Verification
 from consensus.state.volume_records import VolumeRecord
 from orca.model.ids import NodeId, ServiceId
@@ -19,8 +20,9 @@ class VolumeBackup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def primary_of(state: ClusterState, volume: str) -> NodeId | None:
-    """Return the node whose copy counts if Postgres replicates the volume."""
-    return next((group.primary for group in state.postgres.values() if volume in group.volumes), None)
+    """Return the node whose copy counts if a service replicates the volume itself."""
+    group = group_of_volumes(state, (volume,))
+    return None if group is None else group.owner
 
 
 def is_standby_copy(state: ClusterState, volume: str, node: NodeId) -> bool:

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from consensus.postgres.group import PostgresGroup
 from consensus.state.allocation_table import AllocationTable
-from consensus.state.postgres_records import PostgresGroup
 from consensus.state.public_address_records import FloatingIpRecord, ZoneRecord
 from consensus.state.records import (
     AlertMarkRecord,

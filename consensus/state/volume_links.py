@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from consensus.state.cluster import ClusterState
+from consensus.state.replicated_data.lookup import member_groups
 from consensus.state.volume_writers import engine_name_of, held_data, linked_writers
 from orca.model.ids import NodeId, ServiceId, display_name
 
@@ -34,13 +35,13 @@ def move_conflict(state: ClusterState, volumes: Iterable[str], source: NodeId) -
 
 def relink_conflict(state: ClusterState, volume: str, path: str, engine_name: str | None) -> str:
     """Return why `volume` must not get this path or Docker name: it could be given a standby's outdated copy."""
-    for service, group in state.postgres.items():
+    for group in member_groups(state):
         for own in filter(state.volumes.__contains__, group.volumes):
             is_same = path == state.volumes[own].path if path else engine_name == engine_name_of(state, own)
             if engine_name is not None if own == volume else is_same:
                 return (
-                    f"volume {own} has a copy on each member of the replicated database {display_name(service)}; "
-                    "give this service a path or volume name of its own, and copy the data with `pg_dump` if needed"
+                    f"volume {own} has a copy on each member of the replicated database {display_name(group.service)}; "
+                    "give this service a path or volume name of its own, and copy the data with a dump if needed"
                 )
     return ""
 

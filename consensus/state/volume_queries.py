@@ -4,7 +4,7 @@ import msgspec
 
 from consensus.state.backup_queries import is_being_restored, restore_hold
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_queries import has_every_commit
+from consensus.state.replicated_data.lookup import group_of_service, member_groups, replicated_data
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import barred_nodes, standbys_of
 from consensus.state.volume_records import VolumeLocation
@@ -39,9 +39,11 @@ def data_nodes(state: ClusterState, spec: ServiceSpec, slot: int, volume: Volume
 
 def losses_of(state: ClusterState, spec: ServiceSpec) -> list[Loss]:
     """Return the lost data that keeps replicas of `spec` from starting."""
-    found, group = [], state.postgres.get(spec.id)
-    # A lost standby is rebuilt, and a lost primary is replaced if a standby has its commits.
-    for slot in slots_of(spec) if group is None else [] if group.is_protected else [group.members[group.primary]]:
+    found, slots = [], list(slots_of(spec))
+    if (group := group_of_service(state, spec.id)) is not None:
+        # A lost standby is rebuilt, and a lost owner is replaced if a standby has its writes.
+        slots = [] if group.survives_owner() else [group.members[group.owner]]
+    for slot in slots:
         for volume in local_volumes(spec, slot):
             record = state.volumes.get(volume.id)
             if record is None or not (lost := record.lost):
@@ -83,15 +85,17 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
     if hold := restore_hold(state, spec.id):
         return hold
     losses, lost = losses_of(state, spec), f"data is lost: {'; '.join(facts)}"
-    if spec.id in state.postgres:
-        force = f"`orca switchover {display_name(spec.id)} --to NODE --accept-loss`"
+    if (group := group_of_service(state, spec.id)) is not None:
+        force = f"`{group.takeover_command(losses[0].volume.id)}`"
         return f"{lost}, and no standby is known to have the latest commits. Go on without them: {force}"
     accept = f"`orca start {display_name(spec.id)} --accept-empty`"
     is_present = all(one.location.node in state.nodes for one in losses)
     for loss in losses:
-        if any(one.data_at_ms for one in standbys_of(state, (loss.volume.id,), loss.location.node)):
-            keep = f". If you put the right files there yourself, {accept} keeps them" if is_present else ""
-            return f"{lost}. Start from its standby, losing later writes: `orca volume promote {loss.volume.id}`{keep}"
+        for replicated in replicated_data(state, (loss.volume.id,), loss.location.node):
+            if replicated.successors(state.nodes):
+                keep = f". If you put the right files there yourself, {accept} keeps them" if is_present else ""
+                command = replicated.takeover_command(loss.volume.id)
+                return f"{lost}. Start from its standby, losing later writes: `{command}`{keep}"
     other = "with whatever is there now, which deletes nothing" if is_present else "without the data"
     return f"{lost}. Restore it with `orca backup restore FILE --on NODE`, or start {other}: {accept}"
 
@@ -142,9 +146,9 @@ def volumes_on(state: ClusterState, node: NodeId) -> dict[str, list[ServiceId]]:
     A replicated database's volume is left out if the other members have all of its commits.
     """
     found: dict[str, dict[ServiceId, None]] = {}
-    groups = (one for one in state.postgres.values() if node in one.members)
+    groups = (group for group in member_groups(state) if node in group.members)
     replicated = {
-        name for one in groups if has_every_commit(state, one, one.members.keys() - {node}) for name in one.volumes
+        name for group in groups if group.has_every_write(group.members.keys() - {node}) for name in group.volumes
     }
     for record in state.volumes.values():
         for home in record.homes:

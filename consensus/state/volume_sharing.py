@@ -7,10 +7,12 @@ import enum
 from collections.abc import Iterator
 
 from consensus.state.cluster import ClusterState
+from consensus.state.replicated_data.lookup import group_of_service
 from consensus.state.volume_groups import owners
 from consensus.state.volume_records import VolumeHome, VolumeRecord
 from orca.model.ids import NodeId, display_name
 from orca.model.job_derivation import is_run
+from orca.model.replication import replicates_itself
 from orca.model.spec import ServiceSpec
 from orca.model.storage import Volume, VolumeKind, local_volumes, pinned_volumes, volume_label
 from orca.model.volume_use import expects_one_host, is_database_volume, uses_replica_number
@@ -29,7 +31,8 @@ class Sharing(enum.Enum):
 
 def sharing_of(state: ClusterState, spec: ServiceSpec, volume: Volume) -> Sharing:
     """Return how the replicas of `spec` use a volume that they write to."""
-    if volume.kind is VolumeKind.IMAGE or spec.is_global or spec.postgres is not None or spec.id in state.postgres:
+    is_replicated = replicates_itself(spec) or group_of_service(state, spec.id) is not None
+    if volume.kind is VolumeKind.IMAGE or spec.is_global or is_replicated:
         return Sharing.SEPARATE
     is_one_per_node = spec.placement.copies_per_node_max == 1
     if is_database_volume(spec, volume) and not spec.is_job:

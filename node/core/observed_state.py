@@ -11,7 +11,7 @@ from consensus.scheduler.observed_state import ObservedState
 from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
-from orca.model.postgres import PostgresRole
+from orca.model.replication import serves_as_owner
 from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
 
@@ -77,8 +77,7 @@ class ObservedTable:
         A database's primary is kept until its node returns: it gets traffic for as long as no standby replaces it.
         """
         status = self._statuses.get(allocation)
-        is_primary = status is not None and status.postgres is not None and status.postgres.role is PostgresRole.PRIMARY
-        if status is not None and is_primary and status.node in self._departed:
+        if status is not None and serves_as_owner(status) and status.node in self._departed:
             self._expired.add(allocation)
             return
         self._expired.discard(allocation)

@@ -6,7 +6,8 @@ from consensus.scheduler.feasible import check_static_fit
 from consensus.scheduler.node_snapshot import snapshot_nodes
 from consensus.state.backup_queries import restore_hold, volume_backups
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
+from consensus.state.replicated_data.lookup import group_of_service, replicated_data
+from consensus.state.transfer_queries import active_moves, barred_nodes
 from consensus.state.volume_groups import owners
 from consensus.state.volume_queries import data_nodes, slots_of
 from consensus.state.volume_records import VolumeRecord
@@ -22,12 +23,12 @@ from orca.model.storage import local_volumes
 def recovery_advice(state: ClusterState, service: ServiceRecord, alive: Mapping[NodeId, NodeFacts]) -> str:
     """Return sentences about the first node whose data `service` waits for; empty if it waits for none.
 
-    A replicated database reports its own problem; see `consensus.postgres.health`.
+    A replicated database reports its own problem.
     """
     spec = service.spec
     if not alive or service.is_stopped or service.results or spec.is_global or is_run(spec):
         return ""
-    if spec.id in state.postgres or restore_hold(state, spec.id):
+    if group_of_service(state, spec.id) is not None or restore_hold(state, spec.id):
         return ""
     for node, volumes in _unavailable(state, spec, alive).items():
         moves = active_moves(state, [volume.id for volume in volumes])
@@ -60,15 +61,17 @@ def _advice(
         opening = f"The data of {labels} is missing on {name}; if its disk is not mounted, mount it. Otherwise"
     else:
         opening = f"The data of {labels} was on the removed node {name}. To go on,"
-    standbys = standbys_of(state, [volume.id for volume in volumes], node)
-    for standby in standbys:
-        if standby.data_at_ms is not None and standby.target in state.nodes:
-            volume = next(volume.id for volume in volumes if volume.id in standby.volume_ids)
-            source = f" --from {name}" if len(standbys_of(state, (volume,))) > 1 else ""
-            wait = "" if standby.target in alive else f" once {standby.target_name} is back"
+    copied = replicated_data(state, [volume.id for volume in volumes], node)
+    for replicated in copied:
+        for standby in replicated.successors(state.nodes):
+            volume = next(volume.id for volume in volumes if volume.id in replicated.volumes)
+            wait = "" if standby.node in alive else f" once {standby.node_name} is back"
+            lost = "may lose the latest writes"
+            if standby.data_at_ms is not None:
+                lost = f"loses every write after {format_time(standby.data_at_ms)}"
             return (
-                f"{opening} run `orca volume promote {volume}{source}`{wait}, which starts from the standby on "
-                f"{standby.target_name} and loses every write after {format_time(standby.data_at_ms)}."
+                f"{opening} run `{replicated.takeover_command(volume)}`{wait}, which starts from the standby on "
+                f"{standby.node_name} and {lost}."
             )
     if is_down:
         opening += f", only if it is gone for good, give up all of its volumes with `orca nodes rm {name} --force`, and"

@@ -19,7 +19,7 @@ from consensus.state.handlers.quotas import quota_violation
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.services import has_same_secrets, pruned_by, quota_changes_of_deploy
 from consensus.state.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
-from consensus.state.postgres_queries import deploy_conflict
+from consensus.state.postgres_deploy_checks import deploy_conflict
 from consensus.state.records import RevisionRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of

@@ -7,6 +7,7 @@ of which change no route. Detecting that nothing changed takes 1 ms.
 import msgspec
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.replicated_data.lookup import member_groups
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
 from node.ingress.route_builder import is_served, routed_service, takes_requests
@@ -53,9 +54,10 @@ class RouteCache:
             self._seen.clear()
         is_other, self._is_first = self._is_first, False
         versions = beliefs.view().status_versions or {}
+        replicated = {group.service for group in member_groups(state)}
         for name, record in state.services.items():
             replicas, statuses = state.allocation_table.version_of(name), versions.get(name, 0)
-            seen = None if name in state.postgres else self._seen.get(name)  # its primary may have changed
+            seen = None if name in replicated else self._seen.get(name)  # its owner may have changed
             if seen is None or seen.record is not record or (seen.copies, seen.statuses) != (replicas, statuses):
                 self._seen[name] = _Seen(record, replicas, statuses)
                 is_other |= self._rebuild(state, record, beliefs)

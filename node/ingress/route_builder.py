@@ -5,7 +5,7 @@ from collections.abc import Container, Mapping
 
 from consensus.scheduler.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.postgres_queries import takes_traffic
+from consensus.state.replicated_data.lookup import takes_traffic
 from node.core.zones import zone_of
 from node.proxy.limits import WAKE_S
 from node.proxy.route_table import Preview, RoutedService, Target

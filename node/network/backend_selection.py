@@ -7,7 +7,7 @@ import msgspec
 
 from consensus.scheduler.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.postgres_queries import takes_traffic
+from consensus.state.replicated_data.lookup import takes_traffic
 from node.core.zones import zone_of
 from orca.clock_rng_ids import Rng
 from orca.model.allocation import AllocationStatus, DesiredStatus

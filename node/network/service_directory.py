@@ -5,6 +5,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.replicated_data.lookup import group_of_service
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
 from node.network.address_leases import AddressLeases
@@ -225,7 +226,7 @@ class Directory:
     ) -> tuple[str, ...]:
         spec = record.spec
         is_alone = len(self._state().allocation_table.of_service(record.id)) == 1 and needs_exclusive_data(spec)
-        if len(ready) != 1 or not (is_alone or record.id in self._state().postgres):
+        if len(ready) != 1 or not (is_alone or group_of_service(self._state(), record.id) is not None):
             return ()
         if (container := running.get(ready[0].allocation)) is not None:
             return tuple(container.addresses.values())

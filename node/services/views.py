@@ -5,10 +5,10 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from consensus.postgres.health import postgres_view, reports_of
 from consensus.scheduler.global_services import expected_replicas
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.replicated_data.lookup import group_of_service
 from consensus.state.volume_queries import describe_losses
 from consensus.state.volume_sharing import split_warnings
 from node.core.credential_masking import masked
@@ -120,11 +120,7 @@ def service_view(
         spec.restart.may_finish and bool(wanted or gone) and all(one.phase is Phase.COMPLETED for one in wanted)
     )
     is_job = spec.is_job or has_finished
-    postgres = None
-    if (group := state.postgres.get(record.id)) is not None and record.replicas:
-        reports = reports_of(group, in_order, statuses.get, state.nodes if alive is None else alive)
-        postgres = postgres_view(state, record.id, reports)
-    return ServiceView(
+    view = ServiceView(
         id=record.id,
         project=spec.project,
         name=spec.name,
@@ -157,10 +153,12 @@ def service_view(
         blocked=blocked,
         has_lost_data=bool(lost),
         lease=lease_view(state, record.id),
-        postgres=postgres,
         recovery=recovery_advice(state, record, alive or {}),
         warnings=tuple(split_warnings(state, spec)),
     )
+    if (group := group_of_service(state, record.id)) is not None and record.replicas:
+        return group.with_status(view, statuses.get, state.nodes if alive is None else alive)
+    return view
 
 
 def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:

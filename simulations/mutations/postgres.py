@@ -5,11 +5,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from consensus import owner_election
 from consensus.postgres import failover
+from consensus.postgres.group import PostgresGroup
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers import plans
 from consensus.state.handlers.postgres import dissolve_group
-from consensus.state.postgres_records import PostgresGroup
 from node.app_data.postgres import member
 from node.app_data.postgres.protocol import Observation
 from node.app_data.postgres.startup_check import StartupCheck
@@ -23,7 +24,7 @@ class ElectsTheFirstToReport:
     """Promotes a standby before all witnesses have reported."""
 
     @staticmethod
-    def put(_group: PostgresGroup, finals: Mapping[str, WalPosition]) -> bool:
+    def put(_witnesses: object, finals: Mapping[str, WalPosition]) -> bool:
         """Accept any report as proof."""
         return bool(finals)
 
@@ -32,7 +33,7 @@ class IgnoresPositions:
     """Promotes any witness instead of the one with the most WAL."""
 
     @staticmethod
-    def put(_group: PostgresGroup, finals: Mapping[str, WalPosition], _unfit: object) -> str:
+    def put(_witnesses: object, finals: Mapping[str, WalPosition], _preferred: object, _unfit: object) -> str:
         """Choose by name."""
         return min(finals)
 
@@ -96,8 +97,8 @@ class KeepsTheFirstSlot:
 
 
 BUGS: Final = (
-    NodeBug(part=ElectsTheFirstToReport, place=failover, name="_is_proven", put=ElectsTheFirstToReport.put),
-    NodeBug(part=IgnoresPositions, place=failover, name="_choose", put=IgnoresPositions.put),
+    NodeBug(part=ElectsTheFirstToReport, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
+    NodeBug(part=IgnoresPositions, place=owner_election, name="_most_current", put=IgnoresPositions.put),
     NodeBug(part=ReportsWhileConnected, place=member, name="_is_fenced", put=ReportsWhileConnected.put),
     NodeBug(part=DropsWitnessesEarly, place=failover, name="_synchronize", put=DropsWitnessesEarly.put),
     NodeBug(part=StaysProtectedAlone, place=failover, name="_go_alone", put=StaysProtectedAlone.put),

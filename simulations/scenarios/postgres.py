@@ -11,9 +11,9 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.postgres.failover import streaming_copies
-from consensus.postgres.health import describe_problem
 from consensus.state.commands import DrainNode, PutServices, RemoveService, SpecEntry, UndrainNode
 from consensus.state.commands.postgres import SwitchPrimary
+from consensus.state.replicated_data.postgres_status import describe_problem
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceName
 from orca.model.postgres import PostgresSpec, Priority

@@ -16,8 +16,8 @@ from pathlib import Path
 import trio
 
 from consensus.postgres import failover
+from consensus.postgres.group import PostgresGroup
 from consensus.postgres.health import accepts_writes
-from consensus.state.postgres_records import PostgresGroup
 from node.app_data.postgres.container import SUPERVISOR_FILES, script
 from node.app_data.postgres.member import Surroundings
 from node.app_data.postgres.member_loop import MemberLoop

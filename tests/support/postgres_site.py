@@ -2,11 +2,11 @@
 
 import pytest
 
-from consensus.postgres.health import describe_problem
 from consensus.state.commands import (
     PutServices,
     SpecEntry,
 )
+from consensus.state.replicated_data.postgres_status import describe_problem
 from orca.model.postgres import PostgresSpec
 from orca.model.spec import MountSpec
 from simulations.postgres.cluster import Cluster

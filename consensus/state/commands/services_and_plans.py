@@ -4,9 +4,9 @@ from typing import ClassVar, TypeAlias
 
 import msgspec
 
+from consensus.postgres.group import PostgresGroup
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from consensus.state.commands.credentials import EncryptedEntry
-from consensus.state.postgres_records import PostgresGroup
 from consensus.state.records import JobResult
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState

@@ -6,7 +6,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers.deploy_jobs import end_jobs, settle_waiting
 from consensus.state.handlers.revisions import add_revision, set_stopped
 from consensus.state.handlers.secret_versions import restore_versions
-from consensus.state.postgres_queries import deploy_conflict, is_turning_on
+from consensus.state.postgres_deploy_checks import deploy_conflict, is_turning_on
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.releases import follower_targets
 from consensus.state.schema_gates import SchemaGate

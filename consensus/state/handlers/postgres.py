@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
+from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.postgres import PostgresCommand, ResetReplication
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.volume_cleanup import add_leftovers
-from consensus.state.postgres_queries import lost_members
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
+from consensus.state.replicated_data.postgres import lost_members
 from consensus.state.transfer_records import Cleanup
 from consensus.state.volume_groups import owners, reference
 from orca.model.allocation import DesiredStatus

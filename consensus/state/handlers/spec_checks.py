@@ -9,7 +9,7 @@ from consensus.state.commands import (
 from consensus.state.handlers.results_and_validation import (
     CommandRejected,
 )
-from consensus.state.postgres_queries import deploy_conflict
+from consensus.state.postgres_deploy_checks import deploy_conflict
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import (
     secret_names,

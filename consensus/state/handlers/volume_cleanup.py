@@ -18,7 +18,12 @@ from consensus.state.handlers.results_and_validation import (
     touch_plans,
 )
 from consensus.state.handlers.volumes import forget_copy
-from consensus.state.postgres_queries import replicating_service, transfer_conflict
+from consensus.state.replicated_data.interface import MemberGroup
+from consensus.state.replicated_data.lookup import (
+    group_of_service,
+    group_of_volumes,
+    transfer_conflict,
+)
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
@@ -26,7 +31,7 @@ from consensus.state.volume_groups import allocations_using, outermost, owners, 
 from consensus.state.volume_links import removal_conflict
 from consensus.state.volume_records import VolumeRecord
 from orca.model.allocation import DesiredStatus
-from orca.model.ids import NodeId, ServiceId, StateRevision, display_name
+from orca.model.ids import NodeId, StateRevision, display_name
 from orca.model.storage import volumes_of
 from orca.model.units import WallMs
 
@@ -95,8 +100,8 @@ def _remove(state: ClusterState, command: RemoveVolume) -> None:
     check_text("the volume", command.volume, length_max=TEXT_MAX)
     check_transfer_id(state, command.removal)
     _check_unused(state, command.volume)
-    if (service := replicating_service(state, (command.volume,))) is not None:
-        _remove_replicated(state, service, command)
+    if (group := group_of_volumes(state, (command.volume,))) is not None:
+        _remove_replicated(state, group, command)
     record = state.volumes.pop(command.volume, None)
     volume = VolumeRef(id=command.volume) if record is None else reference(record)
     for move in [one for one in state.volume_moves.values() if one.volume_ids == {volume.id}]:
@@ -143,14 +148,17 @@ def _copy_conflict(state: ClusterState, record: VolumeRecord, node: NodeId) -> s
     return ""
 
 
-def _remove_replicated(state: ClusterState, service: ServiceId, command: RemoveVolume) -> None:
-    """The group ends with the primary's last volume: until then, it must be known which copy that is."""
-    group, record = state.postgres[service], state.volumes.get(command.volume)
+def _remove_replicated(state: ClusterState, group: MemberGroup, command: RemoveVolume) -> None:
+    """The group ends with the owner's last volume: until then, it must be known which copy that is."""
+    record = state.volumes.get(command.volume)
     if record is not None and (record.path or record.engine_name):  # its files stay, and a deploy could find any copy
-        for node in (one for one in group.seeded if one != group.primary):
-            add_leftovers(state, command.removal, (reference(record),), node, Cleanup.SET_ASIDE, command.at_ms)
-    if not any(one != command.volume and group.primary in owners(state.volumes.get(one)) for one in group.volumes):
-        del state.postgres[service]
+        for standby in group.standbys():
+            if standby.is_complete:
+                volumes = (reference(record),)
+                add_leftovers(state, command.removal, volumes, standby.node, Cleanup.SET_ASIDE, command.at_ms)
+    others = (volume for volume in group.volumes if volume != command.volume)
+    if not any(group.owner in owners(state.volumes.get(volume)) for volume in others):
+        group.forget()
 
 
 def _check_unused(state: ClusterState, volume: str) -> None:
@@ -164,7 +172,7 @@ def _check_unused(state: ClusterState, volume: str) -> None:
     }
     hint = "remove the service, or deploy it without the volume"
     for one in () if users else state.allocations.values():
-        if one.desired is DesiredStatus.STOPPED and one.service in state.postgres:
+        if one.desired is DesiredStatus.STOPPED and group_of_service(state, one.service) is not None:
             continue
         if any(mounted.id == volume for mounted in volumes_of(state.spec_of(one), one.slot)):
             users.add(one.service)

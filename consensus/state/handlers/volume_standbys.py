@@ -23,7 +23,7 @@ from consensus.state.handlers.results_and_validation import (
     touch_plans,
 )
 from consensus.state.handlers.volume_cleanup import add_leftovers, check_transfer_id
-from consensus.state.postgres_queries import transfer_conflict
+from consensus.state.replicated_data.lookup import transfer_conflict
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standby_conflict, standbys_of
 from consensus.state.transfer_records import Cleanup, StandbyRecord
 from consensus.state.volume_groups import VolumeGroup, added_volumes, group_of, owners

@@ -17,7 +17,7 @@ from consensus.state.commands import (
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
-from consensus.state.postgres_queries import replicating_service
+from consensus.state.replicated_data.lookup import replicating_service
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
 from consensus.state.volume_links import relink_conflict

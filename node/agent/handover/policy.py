@@ -4,10 +4,11 @@ from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
 from consensus.postgres.failover import Reports
-from consensus.postgres.health import accepts_writes, postgres_view
+from consensus.postgres.group import GroupPhase
+from consensus.postgres.health import accepts_writes
 from consensus.raft import PeerProgress
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_records import GroupPhase
+from consensus.state.replicated_data.postgres_status import postgres_view
 from orca.model.ids import NodeId, ServiceId
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.postgres import PostgresRole

@@ -4,7 +4,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass
 
 from consensus.state.commands.postgres import ResetReplication
-from consensus.state.postgres_queries import lost_members, replicating_service
+from consensus.state.replicated_data.lookup import replicating_service
+from consensus.state.replicated_data.postgres import lost_members
 from node.core.proposer import Log
 from node.core.request_to_command import raise_if_rejected
 from orca.clock_rng_ids import Clock

@@ -3,9 +3,10 @@
 from dataclasses import dataclass
 
 from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_copies
-from consensus.postgres.health import describe_problem, reports_of
+from consensus.postgres.health import reports_of
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
+from consensus.state.replicated_data.postgres_status import describe_problem
 from node.api.permissions import ADMIN, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoQuery, route
 from node.core.observed_state import ObservedTable

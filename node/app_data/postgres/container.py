@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.postgres_records import PostgresGroup
+from consensus.postgres.group import PostgresGroup
 from node.runtime.image_identity import LocalImage
 from orca.errors import NotAvailableError
 from orca.model.spec import ContainerImage, ServiceSpec

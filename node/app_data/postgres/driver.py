@@ -10,8 +10,8 @@ import trio
 from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
+from consensus.postgres.group import PostgresGroup
 from consensus.postgres.health import reports_of
-from consensus.state.postgres_records import PostgresGroup
 from node.app_data.postgres.member import Decision, Surroundings
 from node.app_data.postgres.member_loop import MemberLoop
 from node.core.observed_state_watch import WatchedObservedTable

@@ -4,9 +4,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from consensus.postgres.failover import Reports, is_switching_over
-from consensus.postgres.health import accepts_writes, describe_problem, is_unseen
+from consensus.postgres.group import GroupPhase
+from consensus.postgres.health import accepts_writes, is_unseen
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_records import GroupPhase
+from consensus.state.replicated_data.postgres_status import describe_problem
 from node.core.event_identity import EventDraft
 from orca.model.core_api_view import RolloutState
 from orca.model.event import EventKind, NodeEvent, Severity

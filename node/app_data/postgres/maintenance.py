@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
+from consensus.postgres.group import GroupPhase, PostgresGroup
 from node.app_data.postgres.protocol import Action, Chore, Observation
 from node.app_data.postgres.server_health import RECOVERED_BYTES
 from orca.model.postgres import PostgresReport

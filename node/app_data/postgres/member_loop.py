@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.postgres_records import PostgresGroup
+from consensus.postgres.group import PostgresGroup
 from node.app_data.postgres.container import SESSION_FILES, script
 from node.app_data.postgres.member import Decision, Member, Surroundings, unseen
 from node.app_data.postgres.observer import Observer

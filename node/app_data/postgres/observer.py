@@ -10,7 +10,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.state.postgres_records import PostgresGroup
+from consensus.postgres.group import PostgresGroup
 from node.app_data.postgres import statements
 from node.app_data.postgres.maintenance import RESERVE_BYTES
 from node.app_data.postgres.member import Decision

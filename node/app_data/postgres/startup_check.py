@@ -7,7 +7,7 @@ stopped, and a standby takes over.
 from typing import Final
 
 from consensus.postgres.failover import Reports
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
+from consensus.postgres.group import GroupPhase, PostgresGroup
 from node.app_data.postgres.protocol import Contact, Observation
 from orca.model.postgres import WalPosition
 

@@ -14,7 +14,7 @@ from consensus.state.commands.volume_transfers import (
 from consensus.state.declared_standbys import declaring_service
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.volume_standbys import require_copyable
-from consensus.state.postgres_queries import transfer_conflict
+from consensus.state.replicated_data.lookup import transfer_conflict
 from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import move_message
 from consensus.state.cluster import ClusterState
+from consensus.state.replicated_data.lookup import group_of_volumes
 from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
 from consensus.state.volume_links import removal_conflict
@@ -71,8 +72,8 @@ def _locations(
         transfers = (*active_moves(state, (record.id,)), *standbys_of(state, (record.id,)))
         holders = {node for one in transfers for node in (one.source, one.target)} | {one.node for one in leftovers}
         nodes += sorted(set(found) - holders)
-    groups = (one for one in state.postgres.values() if record.id in one.volumes)
-    roles = {node: "primary" if node == one.primary else "standby" for one in groups for node in one.members}
+    group = group_of_volumes(state, (record.id,))
+    roles = {} if group is None else dict.fromkeys(group.members, "standby") | {group.owner: "primary"}
     views = []
     for node in dict.fromkeys(nodes):
         location, saved = record.location(node), state.known_backups.volumes.get(f"{record.id}@{node}")

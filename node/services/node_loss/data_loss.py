@@ -6,34 +6,27 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from consensus.scheduler.data_controller import REPAIR_FIX
+from consensus.scheduler.data_controllers import replication_advice
 from consensus.state.backup_queries import volume_backups
-from consensus.state.postgres_queries import has_every_commit
+from consensus.state.replicated_data.lookup import group_of_volumes, replicated_data
 from consensus.state.transfer_queries import standbys_of
 from consensus.state.volume_queries import has_moved_away
-from node.services.node_loss.replicated_postgres import REPAIR_FIX
 from node.services.node_loss.scenario import Scenario
 from orca.model.event import Severity
 from orca.model.ids import NodeId
-from orca.model.image_pin import image_of
-from orca.model.image_reference import parse_reference
 from orca.model.node import NodeAvailability
 from orca.model.node_loss_view import LossImpact, LossTopic
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes, volume_label
 from orca.model.units import format_duration
 
-POSTGRES_FIX: Final = "replicate it: set `postgres: {standbys: 2}`, in Compose under `x-orca`"
 _BACKUP_FIX: Final = "back up to a place outside the cluster: `orca backup repository URL`"
 
 
 class _Copy(NamedTuple):
     at_ms: int
     name: str
-
-
-def is_postgres(spec: ServiceSpec) -> bool:
-    """Return whether `spec` runs an image named `postgres`, from any registry."""
-    return bool(image_of(spec)) and parse_reference(image_of(spec)).repository.rpartition("/")[2] == "postgres"
 
 
 def standby_fix(scenario: Scenario, volume: str) -> str:
@@ -50,10 +43,10 @@ def standby_fix(scenario: Scenario, volume: str) -> str:
 def data_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     """Yield the volumes, standbys and backups on the node."""
     for (volume, path), writers in _volumes(scenario).items():
-        group = next((one for one in scenario.state.postgres.values() if volume in one.volumes), None)
+        group = group_of_volumes(scenario.state, (volume,))
         if group is None or scenario.node not in group.members:
             yield _lost_volume(scenario, volume, path, writers)
-        elif not has_every_commit(scenario.state, group, scenario.remaining):
+        elif not group.has_every_write(scenario.remaining):
             lost = _lost_volume(scenario, volume, path, writers)
             message = f"may have commits that no other member has; at worst it {lost.message}"
             yield replace(lost, message=message, fix=REPAIR_FIX)
@@ -97,8 +90,8 @@ def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[Servi
     if copies:
         age_s = max(1, math.ceil((scenario.facts.now_ms - max(copies).at_ms) / 1000))
         message = f"loses the writes of the last {format_duration(age_s)}, the age of {max(copies).name}"
-    if any(map(is_postgres, writers)):
-        fix = POSTGRES_FIX
+    if advice := next(filter(None, map(replication_advice, writers)), ""):
+        fix = advice
     elif not writers:
         fix = f"no service uses it; save it with `orca backup volume {volume} FILE`, or remove it"
     elif any(one.is_global for one in writers):
@@ -123,12 +116,15 @@ def _copies(scenario: Scenario, volume: str) -> tuple[list[_Copy], list[str]]:
     """Return the copies that outlive the node, and why others do not count."""
     state = scenario.state
     copies, caveats = [], []
-    for standby in standbys_of(state, (volume,), scenario.node):
-        name = f"its standby on {standby.target_name}"
-        if standby.data_at_ms is not None and standby.target in scenario.remaining:
-            copies.append(_Copy(standby.data_at_ms, name))
-        else:
-            caveats.append(f"{name} is {'incomplete' if standby.data_at_ms is None else 'down'}")
+    for replicated in replicated_data(state, (volume,), scenario.node):
+        for standby in replicated.standbys():
+            name = f"its standby on {standby.node_name}"
+            if not standby.is_complete:
+                caveats.append(f"{name} is incomplete")
+            elif standby.node not in scenario.remaining:
+                caveats.append(f"{name} is down")
+            elif standby.data_at_ms is not None:
+                copies.append(_Copy(standby.data_at_ms, name))
     backups = volume_backups(state, volume, scenario.node)
     for backup in backups:
         if backup.held_by is not None and backup.held_by not in scenario.remaining:

@@ -6,15 +6,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from consensus.scheduler.data_controller import NodeLoss
+from consensus.scheduler.data_controllers import controller_of, replication_advice
 from consensus.scheduler.feasible import misplacement
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import home_of, host_tie
-from consensus.state.transfer_queries import standbys_of
+from consensus.state.replicated_data.lookup import group_of_service, replicated_data
 from consensus.state.volume_queries import data_nodes
 from node.core.service_references import dependencies_of
-from node.services.node_loss.data_loss import POSTGRES_FIX, is_postgres, standby_fix
-from node.services.node_loss.recovery_time import replacement_s
-from node.services.node_loss.replicated_postgres import write_outage
+from node.services.node_loss.data_loss import standby_fix
+from node.services.node_loss.recovery_time import detection_s, replacement_s
 from node.services.node_loss.scenario import Replicas, Scenario
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, display_name, service_id
@@ -56,12 +57,13 @@ def service_impacts(scenario: Scenario, dependents: Dependents) -> Iterator[Loss
         yield from _lost_content(scenario, spec)
         if not scenario.keeps_quorum and (stopped := _without_quorum(spec, replicas, record.is_stopped)):
             found[record.id] = stopped
-        elif (group := scenario.state.postgres.get(record.id)) is not None:
-            if record.replicas and scenario.node in group.members:
-                outage = write_outage(scenario, spec, group)
+        elif (group := group_of_service(scenario.state, record.id)) is not None:
+            controller = controller_of(scenario.state, record)
+            if controller is not None and record.replicas and scenario.node in group.members:
+                outage = controller.write_outage(_node_loss(scenario), spec)
                 serving = _impact(spec, Severity.INFO, f"loses a standby and keeps serving: {outage.reason}")
                 found[record.id] = _down(spec, *outage) if outage.seconds else serving
-            if scenario.node == group.primary:
+            if scenario.node == group.owner:
                 yield from _lost_ports(scenario, spec, replicas)
         elif replicas.lost and spec.is_job:
             message = "is interrupted, and any new attempt starts from the beginning"
@@ -73,6 +75,18 @@ def service_impacts(scenario: Scenario, dependents: Dependents) -> Iterator[Loss
                 yield _lack_of_room(scenario, spec, replicas)
     _spread_outages(found, dependents)
     yield from found.values()
+
+
+def _node_loss(scenario: Scenario) -> NodeLoss:
+    return NodeLoss(
+        state=scenario.state,
+        observed=scenario.facts.observed,
+        remaining=scenario.remaining,
+        keeps_quorum=scenario.keeps_quorum,
+        detection_s=detection_s(scenario),
+        replanned=scenario.forecast.state,
+        fleet=scenario.forecast.planner.fleet,
+    )
 
 
 def _impact(
@@ -162,13 +176,11 @@ def _tie(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> tuple[str
 
 def _data_tie(scenario: Scenario, spec: ServiceSpec, volume: Volume) -> tuple[str, str]:
     reason, fix = f"volume {volume.label} is on {scenario.name}", standby_fix(scenario, volume.id)
-    if any(
-        one.data_at_ms and one.target in scenario.remaining
-        for one in standbys_of(scenario.state, (volume.id,), scenario.node)
-    ):
-        reason = f"its standby waits for `orca volume promote {volume.id}`"
-        fix = f"if {scenario.name} is lost, run that command; it loses the writes since the standby's last refresh"
-    return reason, POSTGRES_FIX if is_postgres(spec) else fix
+    for replicated in replicated_data(scenario.state, (volume.id,), scenario.node):
+        if replicated.successors(scenario.remaining):
+            reason = f"its standby waits for `{replicated.takeover_command(volume.id)}`"
+            fix = f"if {scenario.name} is lost, run that command; it loses the writes since the standby's last refresh"
+    return reason, replication_advice(spec) or fix
 
 
 def _lack_of_room(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> LossImpact:

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.postgres.group import GroupPhase
 from consensus.state.commands import (
     CordonNode,
     RemoveNode,
@@ -12,7 +13,6 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.postgres import ResetReplication
 from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.postgres_records import GroupPhase
 from consensus.state.volume_groups import owners
 from orca.model.node import NodeAddresses
 from orca.model.postgres import PostgresSpec, Priority

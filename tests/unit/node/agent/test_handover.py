@@ -8,9 +8,9 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.raft import PeerProgress
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
 from consensus.state.records import NodeRecord
 from node.agent.handover.driver import HANDOVER_S, Handover
 from node.agent.handover.policy import DatabaseStep, database_step, next_leader, staying_nodes

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.postgres.group import GroupPhase
 from consensus.raft.config import RaftConfig
-from consensus.state.postgres_records import GroupPhase
 from consensus.state.records import BackupRecord, BackupsRecord, SavedVolume
 from consensus.state.transfer_records import StandbyRecord, VolumeRef
 from consensus.state.volume_queries import volumes_on

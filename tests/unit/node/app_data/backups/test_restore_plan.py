@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.postgres.group import PostgresGroup
 from consensus.scheduler.node_snapshot import snapshot_node
 from consensus.state.backup_queries import copy_name
 from consensus.state.commands import AdmitNode, ConfirmVolume, RaiseSchema, RemoveNode
@@ -11,7 +12,6 @@ from consensus.state.commands.backups import (
     RecordRestoreProgress,
     SetBackupRepository,
 )
-from consensus.state.postgres_records import PostgresGroup
 from consensus.state.records import BackupsRecord
 from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
 from consensus.state.volume_records import VolumeHome, VolumeRecord

@@ -1,16 +1,15 @@
-"""Queries about replicated databases: who owns a volume, who gets traffic, and which changes would endanger one."""
+"""Find the deploys that would endanger a replicated Postgres database, or that it could not run."""
 
 import re
 from collections.abc import Collection, Sequence
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_records import GroupPhase, PostgresGroup
 from consensus.state.records import NodeRecord, ServiceRecord
+from consensus.state.replicated_data.lookup import replicating_service
 from consensus.state.transfer_queries import active_moves, standbys_of
-from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
-from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.ids import ServiceId, display_name
 from orca.model.image_pin import image_of
 from orca.model.job_derivation import is_run
 from orca.model.postgres import Priority, describe_major_change
@@ -21,19 +20,6 @@ MAJOR_MIN: Final = 15
 _MAJOR_IN_TAG: Final = re.compile(r"(?:^|/)postg(?:res|is):(9|[1-3]\d)\b|:[^/]*\bpg([1-3]\d)\b")
 
 
-def replicating_service(state: ClusterState, volumes: Collection[str]) -> ServiceId | None:
-    """Return the service, possibly a removed one, whose group has copies of one of `volumes`."""
-    return next((name for name, group in state.postgres.items() if any(one in volumes for one in group.volumes)), None)
-
-
-def takes_traffic(state: ClusterState, allocation: Allocation) -> bool:
-    """Return whether a ready replica may get its service's connections: of a replicated database, only the primary."""
-    group = state.postgres.get(allocation.service)
-    if group is None or state.spec_of(allocation).postgres is None:
-        return True
-    return allocation.node == group.primary and group.phase in {GroupPhase.SERVING, GroupPhase.STEPPING_DOWN}
-
-
 def is_turning_on(record: ServiceRecord) -> bool:
     """Return whether the service's unfinished rollout adds replication to a server that ran without."""
     if record.spec.postgres is None or record.rollout.state is RolloutState.COMPLETED:
@@ -41,30 +27,10 @@ def is_turning_on(record: ServiceRecord) -> bool:
     return record.base is not None and record.base.spec.postgres is None
 
 
-def lost_members(state: ClusterState, group: PostgresGroup) -> set[NodeId]:
-    """Return the members whose node was removed or whose volume is gone."""
-    lost = {node for one in group.volumes if one in state.volumes for node in state.volumes[one].lost}
-    return {node for node in group.members if node in lost or node not in state.nodes}
-
-
-def has_every_commit(state: ClusterState, group: PostgresGroup, nodes: Collection[NodeId]) -> bool:
-    """Return whether the copies on `nodes` are known to include every acknowledged commit."""
-    intact = (group.members.keys() - lost_members(state, group)).intersection(nodes)
-    return group.primary in intact or (group.is_protected and intact.issuperset(group.witnesses.values()))
-
-
 def machine_of(node: NodeRecord) -> str:
     """Return what the nodes on one host have in common. They share its disk and its fate."""
     host = node.addresses.mesh.rpartition(":")[0].strip("[]")
     return "localhost" if host.startswith("127.") or host == "::1" else host or node.id
-
-
-def transfer_conflict(state: ClusterState, volumes: Collection[str]) -> str:
-    """Return why `volumes` can be neither moved nor given a standby; empty if no group replicates them."""
-    if (service := replicating_service(state, volumes)) is None:
-        return ""
-    name = display_name(service)
-    return f"Postgres replicates the volume of {name}; to move its primary, run `orca switchover {name}`"
 
 
 def deploy_conflict(state: ClusterState, specs: Sequence[ServiceSpec], leaving: Collection[ServiceId]) -> str:

@@ -4,7 +4,6 @@ import enum
 
 import msgspec
 
-from consensus.state.records import Record
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 
@@ -18,7 +17,9 @@ class GroupPhase(enum.Enum):
     ELECTING = "electing"
 
 
-class PostgresGroup(Record, frozen=True, kw_only=True):
+class PostgresGroup(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True, gc=False
+):
     """The servers that hold copies of one database. Like its volumes, it outlives its service."""
 
     id: str

@@ -1,0 +1,77 @@
+"""Elect the next owner of replicated data, so that no acknowledged write is lost. No I/O and no clock.
+
+The owner acknowledges a write only once a standby has it. The *witnesses* are all copies that may be the only standby
+with such a write. An election has a version. Each witness stores that version, refuses the old owner from then on, and
+only then reports its final position. Once all have done so, the old owner can acknowledge nothing, whether or not it is
+reachable, and the witness with the highest position has every acknowledged write.
+
+A position is any ordered value, such as the end of a log or the number of a snapshot.
+"""
+
+from collections.abc import Container, Mapping
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+
+from orca.model.ids import NodeId
+
+
+class _Ordered(Protocol):
+    def __lt__(self, other: Any, /) -> bool: ...
+
+
+Position = TypeVar("Position", bound=_Ordered)
+
+
+class FinalReport(NamedTuple, Generic[Position]):
+    """The `position` of `copy` after its node stored `version`. A replaced or rewound copy gets another name."""
+
+    copy: str
+    version: int
+    position: Position
+
+
+class Winner(NamedTuple):
+    """The copy that takes over, and the witnesses that remain as its standbys."""
+
+    copy: str
+    node: NodeId
+    standbys: dict[str, NodeId]
+
+
+def elect_owner(
+    witnesses: Mapping[str, NodeId],
+    version: int,
+    reports: Mapping[NodeId, FinalReport[Position]],
+    *,
+    oldest: Position,
+    preferred: NodeId | None = None,
+    unfit: Container[NodeId] = (),
+) -> Winner | None:
+    """Return the winner of the election `version`; None while no copy is proved to have every acknowledged write.
+
+    The caller must know that each such write is on one of the `witnesses`. A position below `oldest` dates from before
+    the last owner, and cannot win. `preferred` and `unfit` only decide between equal positions.
+    """
+    positions = {
+        copy: report.position
+        for copy, node in sorted(witnesses.items())
+        if (report := reports.get(node)) is not None and (report.copy, report.version) == (copy, version)
+    }
+    if not _is_complete(witnesses, positions) or max(positions.values()) < oldest:
+        return None
+    winner = _most_current(witnesses, positions, preferred, unfit)
+    return Winner(winner, witnesses[winner], {copy: witnesses[copy] for copy in positions if copy != winner})
+
+
+def _is_complete(witnesses: Mapping[str, NodeId], positions: Mapping[str, Position]) -> bool:
+    return bool(positions) and positions.keys() == witnesses.keys()
+
+
+def _most_current(
+    witnesses: Mapping[str, NodeId],
+    positions: Mapping[str, Position],
+    preferred: NodeId | None,
+    unfit: Container[NodeId],
+) -> str:
+    return max(
+        positions, key=lambda copy: (positions[copy], witnesses[copy] == preferred, witnesses[copy] not in unfit)
+    )

@@ -1,0 +1,59 @@
+"""Find the replicated data of a service or volume. This is the only module that lists the kinds."""
+
+from collections.abc import Collection
+from typing import TypeAlias
+
+from consensus.postgres.group import PostgresGroup
+from consensus.state.cluster import ClusterState
+from consensus.state.replicated_data.file_standby import FileStandby
+from consensus.state.replicated_data.interface import MemberGroup, ReplicatedData
+from consensus.state.replicated_data.postgres import PostgresDatabase
+from consensus.state.transfer_queries import standbys_of
+from orca.model.allocation import Allocation
+from orca.model.ids import NodeId, ServiceId, display_name
+
+GroupRecord: TypeAlias = PostgresGroup
+"""What the state stores about a `MemberGroup`."""
+
+
+def member_groups(state: ClusterState) -> list[MemberGroup]:
+    """Return all groups, including those of removed services."""
+    return [PostgresDatabase(state, service) for service in state.postgres]
+
+
+def group_of_service(state: ClusterState, service: ServiceId) -> MemberGroup | None:
+    """Return the group of a service that replicates its own data."""
+    return PostgresDatabase(state, service) if service in state.postgres else None
+
+
+def group_of_volumes(state: ClusterState, volumes: Collection[str]) -> MemberGroup | None:
+    """Return the group that has copies of one of `volumes`."""
+    return next((group for group in member_groups(state) if any(name in volumes for name in group.volumes)), None)
+
+
+def replicated_data(state: ClusterState, volumes: Collection[str], owner: NodeId) -> list[ReplicatedData]:
+    """Return everything that keeps copies of what `owner` writes to any of `volumes`."""
+    found: list[ReplicatedData] = [FileStandby(state, record) for record in standbys_of(state, volumes, owner)]
+    if (group := group_of_volumes(state, volumes)) is not None and group.owner == owner:
+        found.append(group)
+    return found
+
+
+def replicating_service(state: ClusterState, volumes: Collection[str]) -> ServiceId | None:
+    """Return the service, possibly a removed one, whose group has copies of one of `volumes`."""
+    group = group_of_volumes(state, volumes)
+    return None if group is None else group.service
+
+
+def takes_traffic(state: ClusterState, allocation: Allocation) -> bool:
+    """Return whether a ready replica may get its service's connections. Of a group, only the owner does."""
+    group = group_of_service(state, allocation.service)
+    return group is None or group.takes_traffic(allocation)
+
+
+def transfer_conflict(state: ClusterState, volumes: Collection[str]) -> str:
+    """Return why `volumes` can be neither moved nor given a standby; empty if no group replicates them."""
+    if (service := replicating_service(state, volumes)) is None:
+        return ""
+    name = display_name(service)
+    return f"{name} replicates that volume itself; to move its primary, run `orca switchover {name}`"

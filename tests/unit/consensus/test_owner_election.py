@@ -1,0 +1,43 @@
+"""The election of the next owner of replicated data, here with snapshot numbers as positions."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from consensus.owner_election import FinalReport, Winner, elect_owner
+
+WITNESSES = {"copy-a": "a", "copy-b": "b"}
+VERSION = 7
+
+
+def reports(**positions):
+    return {node: FinalReport(f"copy-{node}", VERSION, position) for node, position in positions.items()}
+
+
+@given(st.integers(0, 3), st.integers(0, 3), st.sampled_from([None, "a", "b"]), st.sets(st.sampled_from("ab")))
+def test_no_preference_outweighs_a_higher_position(a, b, preferred, unfit):
+    found = reports(a=a, b=b)
+    winner = elect_owner(WITNESSES, VERSION, found, oldest=0, preferred=preferred, unfit=unfit)
+    assert found[winner.node].position == max(a, b)
+    assert {winner.copy: winner.node, **winner.standbys} == WITNESSES
+
+
+@pytest.mark.parametrize(
+    "other",
+    [{}, {"b": FinalReport("copy-b", VERSION - 1, 9)}, {"b": FinalReport("replaced", VERSION, 9)}],
+    ids=["silent", "earlier election", "another copy"],
+)
+def test_nobody_wins_until_every_witness_has_reported(other):
+    assert elect_owner(WITNESSES, VERSION, reports(a=5) | other, oldest=0) is None
+
+
+def test_nobody_wins_without_witnesses_or_with_copies_from_before_the_last_owner():
+    assert elect_owner({}, VERSION, reports(a=5), oldest=0) is None
+    assert elect_owner(WITNESSES, VERSION, reports(a=5, b=4), oldest=6) is None
+
+
+def test_ties_go_to_the_preferred_and_then_to_a_fit_witness_but_never_to_another_node():
+    found = reports(a=5, b=5, c=9)
+    expected = Winner("copy-b", "b", {"copy-a": "a"})
+    assert elect_owner(WITNESSES, VERSION, found, oldest=0, preferred="b", unfit={"b"}) == expected
+    assert elect_owner(WITNESSES, VERSION, found, oldest=0, preferred="c", unfit={"a"}) == expected
