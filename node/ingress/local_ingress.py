@@ -16,9 +16,9 @@ from node.ingress.interface_addresses import InterfaceAddress, list_addresses
 from node.ingress.route_builder import is_served
 from node.ingress.route_publisher import RoutePublisher
 from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.rpc import ask_all, exchange
 from node.mesh.stream_purpose import Purpose
 from node.proxy.ingress_startup import IngressListeners
-from orca.errors import OrcaError
 from orca.model.ids import NodeId
 from orca.model.ingress_facts import IngressFacts
 
@@ -111,15 +111,11 @@ class LocalIngress:
             ready = [one for one in statuses if one.is_ready and one.node in observed.nodes]
             if not any(one.node in reached or self._routes.is_direct(one.allocation) for one in ready):
                 needs.add(frozenset(sorted({one.node for one in ready})[:3]))
-
-        async def probe(node: NodeId) -> None:
-            with trio.move_on_after(CHECK_S), suppress(OrcaError):
-                async with self._cluster.mesh.connect(node, Purpose.INGRESS_PROBE) as frames:
-                    await frames.receive()
-                    reached.add(node)
-
-        async with trio.open_nursery() as nursery:
-            for node in {node for nodes in needs for node in nodes}:
-                nursery.start_soon(probe, node)
+        responses = await ask_all(
+            {node for nodes in needs for node in nodes},
+            lambda node: exchange(self._cluster.mesh, node, Purpose.INGRESS_PROBE, None, CHECK_S),
+            CHECK_S,
+        )
+        reached.update(responses)
         missing = {node for nodes in needs if not nodes & reached for node in nodes}
         return sorted(observed.nodes[node].name for node in missing if node in observed.nodes)

@@ -11,6 +11,9 @@ the committed log for non-voters, blobs, images, node facts that gossip cannot c
 (`node.cluster.membership.serf_backend`), forwarded API calls and proxy tunnels. `session` multiplexes streams as a
 state machine without I/O, `connection` runs it on trio, and `tls_socket` is the transport below it.
 
+**Requests.** `rpc` has the protocols with one request and one response, and asks all nodes at once or one after the
+other. `chunk_stream` puts a deadline on each step of a long transfer. Other protocols use `Mesh.connect` directly.
+
 **One connection per pair.** It is dialed on demand (`peer`). If both sides dial simultaneously, the connection dialed
 by the smaller node id wins once it has proved alive; the other accepts no new streams and closes after its last one. A
 restarted peer is recognized by its `boot` id, and its old connection is closed immediately.

@@ -1,7 +1,6 @@
 """Have every node confirm that it no longer sends to replicas or subnets that have left the cluster state."""
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -12,9 +11,9 @@ from consensus.state.schema_gates import SchemaGate
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import ask_all, exchange
 from node.mesh.stream_purpose import Purpose
 from node.proxy.cluster_drain import AppliedLog
-from orca.errors import OrcaError
 from orca.model.ids import LogIndex, NodeId
 
 CONFIRM_S: Final = 3.0
@@ -47,25 +46,17 @@ class StaleRoutes:
 
     async def drop_everywhere(self) -> list[str]:
         """Ask all admitted nodes, alive or not. Return the sorted names of those that have not confirmed."""
-        request = _Request(after=self._log.applied_index)
-        silent = dict(self._state().nodes)
+        request = msgspec.msgpack.encode(_Request(after=self._log.applied_index))
+        records, own = tuple(self._state().nodes.values()), self._mesh.node
 
-        async def ask(node: NodeId) -> None:
-            with suppress(OrcaError):
-                if await (self._drop() if node == self._mesh.node else self._ask_peer(node, request)):
-                    del silent[node]
+        async def ask(node: NodeId) -> bool:
+            if node == own:
+                return await self._drop()
+            return await exchange(self._mesh, node, Purpose.STALE_ROUTES, request, CONFIRM_S) == _CONFIRMED
 
-        with trio.move_on_after(CONFIRM_S):
-            async with trio.open_nursery() as nursery:
-                for one in tuple(silent.values()):
-                    if one.schema >= SchemaGate.ROUTE_CONFIRMATION or one.id == self._mesh.node:
-                        nursery.start_soon(ask, one.id)
-        return sorted(one.name or one.id for one in silent.values())
-
-    async def _ask_peer(self, node: NodeId, request: _Request) -> bool:
-        async with self._mesh.connect(node, Purpose.STALE_ROUTES) as frames:
-            await frames.send((msgspec.msgpack.encode(request),))
-            return await frames.receive() == _CONFIRMED
+        able = [record.id for record in records if record.schema >= SchemaGate.ROUTE_CONFIRMATION or record.id == own]
+        confirmed = await ask_all(able, ask, CONFIRM_S)
+        return sorted(record.name or record.id for record in records if not confirmed.get(record.id))
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Handle one peer's request. Raises PeerProtocolError or RuntimeUnavailableError."""

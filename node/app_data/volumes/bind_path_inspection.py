@@ -5,12 +5,11 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 import msgspec
-import trio
 
 from node.app_data.volumes.mounts import EngineVolumes
 from node.mesh.driver import Mesh
-from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
 from node.runtime.bind_source_inspection import PathInfo, PathKind, inspect_path
 from orca.errors import OrcaError
@@ -35,33 +34,15 @@ class PathSurvey:
     ) -> None:
         self._engine = engine
         self._node = node
-        self._mesh = mesh
         self._others = others
-
-    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
-        """Respond to one request."""
-        with trio.move_on_after(TIMEOUT_S):
-            paths = _read_request(await frames.receive(), peer)
-            await frames.send((msgspec.msgpack.encode(await self._inspect_all(paths)),))
+        self._rpc = Rpc(mesh, Purpose.STORAGE, self._inspect_all, _read_request, _read_response, timeout_s=TIMEOUT_S)
+        self.serve = self._rpc.serve
 
     async def run(self, paths: Sequence[str]) -> Findings:
         """Return the state of `paths` on every node that responds in time."""
-        findings: Findings = {}
+        return await self._rpc.call_all((self._node, *self._others()), list(paths))
 
-        async def ask(node: NodeId) -> None:
-            with suppress(OrcaError):  # the caller reports which nodes are absent
-                async with self._mesh.connect(node, Purpose.STORAGE) as frames:
-                    await frames.send((msgspec.msgpack.encode(paths),))
-                    findings[node] = _read_response(await frames.receive(), node)
-
-        with trio.move_on_after(TIMEOUT_S):
-            async with trio.open_nursery() as nursery:
-                for node in self._others():
-                    nursery.start_soon(ask, node)
-                findings[self._node] = await self._inspect_all(paths)
-        return findings
-
-    async def _inspect_all(self, keys: Sequence[str]) -> dict[str, PathInfo]:
+    async def _inspect_all(self, _peer: NodeId, keys: list[str]) -> dict[str, PathInfo]:
         found = {key: await inspect_path(key) for key in keys if key.startswith("/") and "\0" not in key}
         with suppress(OrcaError):
             for key in (key for key in keys if not key.startswith("/")):

@@ -11,10 +11,10 @@ from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import owners, reference
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import disk_usage
-from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
-from orca.errors import ConflictError, OrcaError, RuntimeUnavailableError
+from orca.errors import ConflictError, RuntimeUnavailableError
 from orca.model.ids import NodeId
 
 SIZES_S: Final = 4.0
@@ -53,33 +53,16 @@ class VolumeInventory:
     def __init__(self, context: TransferContext, others: Callable[[], Iterable[NodeId]]) -> None:
         self._context = context
         self._others = others
-
-    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
-        """Respond to one request."""
-        with trio.move_on_after(TIMEOUT_S):
-            request = _read_request(await frames.receive(), peer)
-            await frames.send((msgspec.msgpack.encode(await self._list(request)),))
+        self._rpc = Rpc(
+            context.mesh, Purpose.VOLUME_LIST, self._list, _read_request, _read_response, timeout_s=TIMEOUT_S
+        )
+        self.serve = self._rpc.serve
 
     async def collect(self, request: InventoryRequest) -> Inventory:
         """Return the volumes of every node that responds in time."""
-        found: Inventory = {}
+        return await self._rpc.call_all((self._context.node, *self._others()), request)
 
-        async def ask(node: NodeId) -> None:
-            with suppress(OrcaError):  # the caller reports which nodes are absent
-                if node == self._context.node:
-                    found[node] = await self._list(request)
-                    return
-                async with self._context.mesh.connect(node, Purpose.VOLUME_LIST) as frames:
-                    await frames.send((msgspec.msgpack.encode(request),))
-                    found[node] = _read_response(await frames.receive(), node)
-
-        with trio.move_on_after(TIMEOUT_S):
-            async with trio.open_nursery() as nursery:
-                for node in (self._context.node, *self._others()):
-                    nursery.start_soon(ask, node)
-        return found
-
-    async def _list(self, request: InventoryRequest) -> dict[str, FoundVolume]:
+    async def _list(self, _peer: NodeId, request: InventoryRequest) -> dict[str, FoundVolume]:
         context, state = self._context, self._context.state
         deadline = trio.current_time() + SIZES_S
         exact = {one.engine_name for one in state.volumes.values() if one.engine_name}

@@ -14,8 +14,9 @@ import trio
 from node.core.listen_addresses import join_host_port
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.rpc import ask_all, exchange
 from node.mesh.stream_purpose import Purpose
-from orca.errors import NodeUnreachableError, OrcaError
+from orca.errors import NodeUnreachableError
 from orca.model.ids import NodeId
 
 DIAL_S: Final = 2.5
@@ -76,21 +77,13 @@ class DialBack:
         """Return "" if any peer connects, the problem if all that respond fail, and None if none responds."""
         connected = {status.node for status in self._mesh.peers() if status.round_trip_s is not None}
         peers = sorted(self._peers(), key=lambda peer: peer not in connected)[:PEERS_MAX]
-        results: list[bytes] = []
-
-        async def ask(peer: NodeId, scope: trio.CancelScope) -> None:
-            try:
-                async with self._mesh.connect(peer, Purpose.DIAL_BACK) as frames:
-                    results.append(await frames.receive())
-            except OrcaError:
-                return  # it is away, or runs a release without this check
-            if _CONNECTED in results:
-                scope.cancel()
-
-        with trio.move_on_after(CHECK_S) as scope:
-            async with trio.open_nursery() as nursery:
-                for peer in peers:
-                    nursery.start_soon(ask, peer, scope)
+        responses = await ask_all(  # a release without this check does not respond
+            peers,
+            lambda peer: exchange(self._mesh, peer, Purpose.DIAL_BACK, None, CHECK_S),
+            CHECK_S,
+            until=lambda response: response == _CONNECTED,
+        )
+        results = responses.values()
         if _CONNECTED in results:
             return ""
         reasons = [result.decode(errors="replace")[:_REASON_CHARACTERS_MAX] for result in results if result]

@@ -1,12 +1,9 @@
 """PKI requests between nodes over the mesh: certificate renewal, gossip keys and leaving the cluster."""
 
-import random
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Iterable
 from typing import Final, TypeVar
 
 import structlog
-import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import LeaveNode
@@ -31,9 +28,10 @@ from node.cluster.replication.voter_controller import VoterController
 from node.core.request_to_command import raise_if_rejected
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.rpc import ask_any, exchange
 from node.mesh.stream_purpose import Purpose
 from orca.clock_rng_ids import Clock, IdSource
-from orca.errors import NodeUnreachableError, NotAvailableError, NotLeaderError, OrcaError, PeerProtocolError
+from orca.errors import NotAvailableError, NotLeaderError, OrcaError, PeerProtocolError
 from orca.model.ids import NodeId, RequestId
 
 T = TypeVar("T", bound=Message)
@@ -125,46 +123,37 @@ class PkiRpc:
 
     async def renew(self, csr: bytes) -> bytes:
         """Request a certificate from any member that can sign. Raises NotAvailableError if none does."""
-        answer, _ = await self._call_any(RenewRequest(csr=csr), Renewed)
+        _, answer = await self._call_any(RenewRequest(csr=csr), Renewed)
         return answer.certificate
 
     async def gossip_keys(self, version: int) -> GossipKeys:
         """Fetch the gossip keys from a peer that has at least `version`."""
-        found, peer = await self._call_any(KeysRequest(), GossipKeys, fits=lambda keys: keys.version >= version)
+        peer, found = await self._call_any(KeysRequest(), GossipKeys, fits=lambda keys: keys.version >= version)
         _log.info("fetched gossip keys from peer", peer=peer, version=found.version)
         return found
 
     async def call(self, peer: NodeId, request: Message, kind: type[T]) -> T:
         """Send a request to `peer` and return the response. Raises its rejection or NodeUnreachableError."""
-        with trio.move_on_after(CALL_TIMEOUT_S):
-            async with self._connected(peer) as frames:
-                await frames.send((encode_message(request),))
-                answer = decode_message(await frames.receive())
-            if isinstance(answer, ErrorResponse):
-                raise error_of(answer)
-            if not isinstance(answer, kind):
-                raise PeerProtocolError(f"expected {kind.__name__} from {peer}; install the same release on both nodes")
-            return answer
-        raise NodeUnreachableError(f"{peer} did not respond within {CALL_TIMEOUT_S:g} s")
-
-    @asynccontextmanager
-    async def _connected(self, peer: NodeId) -> AsyncIterator[FrameStream]:
-        async with self._mesh.connect(peer, Purpose.TRUST) as frames:
-            yield frames
+        response = decode_message(
+            await exchange(self._mesh, peer, Purpose.TRUST, encode_message(request), CALL_TIMEOUT_S)
+        )
+        if isinstance(response, ErrorResponse):
+            raise error_of(response)
+        if not isinstance(response, kind):
+            raise PeerProtocolError(f"expected {kind.__name__} from {peer}; install the same release on both nodes")
+        return response
 
     async def _call_any(
         self, request: Message, kind: type[T], fits: Callable[[T], bool] = lambda _: True
-    ) -> tuple[T, NodeId]:
-        peers = [peer for peer in self._others() if peer != self._node]
-        random.shuffle(peers)
-        reasons = []
-        for peer in peers:
-            try:
-                answer = await self.call(peer, request, kind)
-            except OrcaError as error:
-                reasons.append(f"{peer}: {error.message}")
-                continue
-            if fits(answer):
-                return answer, peer
-            reasons.append(f"{peer}: has no newer version")
-        raise NotAvailableError("no other node could serve the request: " + ("; ".join(reasons[:5]) or "none is alive"))
+    ) -> tuple[NodeId, T]:
+        async def ask(peer: NodeId) -> T:
+            response = await self.call(peer, request, kind)
+            if not fits(response):
+                raise NotAvailableError("has no newer version")
+            return response
+
+        return await ask_any(
+            (peer for peer in self._others() if peer != self._node),
+            ask,
+            lambda reasons: "no other node could serve the request: " + ("; ".join(reasons[:5]) or "none is alive"),
+        )

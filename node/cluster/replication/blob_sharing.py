@@ -1,18 +1,20 @@
 """Fetch blobs (modules and files) by digest from any node that has them, or ask a node to keep them."""
 
-import random
+import math
 import re
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 import structlog
 import trio
 
+from node.mesh.chunk_stream import ChunkStream
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.rpc import ask_any, exchange
 from node.mesh.stream_purpose import Purpose
 from node.store.blobs import BlobStore
-from orca.errors import NodeUnreachableError, NotAvailableError, NotFoundError, OrcaError, PeerProtocolError
+from orca.errors import NotFoundError, PeerProtocolError
 from orca.model.ids import BlobDigest, NodeId
 
 _log = structlog.get_logger("orca.group")
@@ -37,9 +39,10 @@ class BlobSharing:
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Serve one request: a digest, whose blob is sent in chunks and then an empty frame, or `keep` and digests."""
         text = (await frames.receive()).decode("ascii", "replace")
+        stream = ChunkStream(frames, peer, CHUNK_TIMEOUT_S)
         if text.startswith(_KEEP):
             await self._keep(peer, [_digest(one, peer) for one in text.removeprefix(_KEEP).split(" ")])
-            await self._send(frames, peer, _FOUND)
+            await stream.send(_FOUND)
             return
         digest = _digest(text, peer)
         if not self._blobs.has(digest):
@@ -47,9 +50,9 @@ class BlobSharing:
             return
         await frames.send((_FOUND,))
         async with await trio.open_file(self._blobs.path(digest), "rb") as file:
-            while piece := await file.read(CHUNK_BYTES):
-                await self._send(frames, peer, piece)
-        await self._send(frames, peer, b"")
+            while chunk := await file.read(CHUNK_BYTES):
+                await stream.send(chunk)
+        await stream.send(b"")
 
     async def _keep(self, peer: NodeId, digests: Iterable[BlobDigest]) -> None:
         for digest in digests:
@@ -62,24 +65,15 @@ class BlobSharing:
         Raises the node's error, or NodeUnreachableError.
         """
         for start in range(0, len(digests), _KEEP_DIGESTS_MAX):
-            async with self._mesh.connect(node, Purpose.CONTENT) as frames:
-                await frames.send(((_KEEP + " ".join(digests[start : start + _KEEP_DIGESTS_MAX])).encode(),))
-                if await frames.receive() != _FOUND:
-                    raise PeerProtocolError(f"{node} did not confirm the blobs")
+            request = _KEEP + " ".join(digests[start : start + _KEEP_DIGESTS_MAX])
+            if await exchange(self._mesh, node, Purpose.CONTENT, request.encode(), math.inf) != _FOUND:
+                raise PeerProtocolError(f"{node} did not confirm the blobs")
 
     async def is_on(self, node: NodeId, digest: BlobDigest) -> bool:
         """Return whether `node` has a blob, by beginning to fetch it. Raises NodeUnreachableError."""
         if node == self._mesh.node:
             return self._blobs.has(digest)
-        async with self._mesh.connect(node, Purpose.CONTENT) as frames:
-            await frames.send((digest.encode(),))
-            return await self._receive_chunk(frames, node) == _FOUND
-
-    async def _send(self, frames: FrameStream, peer: NodeId, piece: bytes) -> None:
-        with trio.move_on_after(CHUNK_TIMEOUT_S) as scope:
-            await frames.send((piece,))
-        if scope.cancelled_caught:
-            raise NodeUnreachableError(f"{peer} stopped reading")
+        return await exchange(self._mesh, node, Purpose.CONTENT, digest.encode(), CHUNK_TIMEOUT_S) == _FOUND
 
     async def ensure(self, digests: Iterable[BlobDigest], *, source: NodeId | None = None) -> None:
         """Fetch any of `digests` that are missing, from `source` or else any node.
@@ -100,34 +94,21 @@ class BlobSharing:
                     done.set()
 
     async def _fetch(self, digest: BlobDigest, source: NodeId | None) -> None:
-        others = [source] if source else sorted(self._others(), key=lambda _node: random.random())
-        reasons = []
-        for node in others:
-            try:
-                await self._fetch_from(node, digest)
-            except OrcaError as error:
-                reasons.append(f"{node}: {error.message}")
-            else:
-                _log.info("fetched blob", digest=digest, source=node)
-                return
-        words = "; ".join(reasons) or "no other node is known"
-        raise NotAvailableError(f"blob {digest} is not available on any reachable node ({words})")
+        def describe(reasons: list[str]) -> str:
+            details = "; ".join(reasons) or "no other node is known"
+            return f"blob {digest} is not available on any reachable node ({details})"
+
+        sources = [source] if source else self._others()
+        node, _ = await ask_any(sources, lambda node: self._fetch_from(node, digest), describe)
+        _log.info("fetched blob", digest=digest, source=node)
 
     async def _fetch_from(self, node: NodeId, digest: BlobDigest) -> None:
         async with self._mesh.connect(node, Purpose.CONTENT) as frames:
             await frames.send((digest.encode(),))
-            if await self._receive_chunk(frames, node) != _FOUND:
+            stream = ChunkStream(frames, node, CHUNK_TIMEOUT_S)
+            if await stream.receive() != _FOUND:
                 raise NotFoundError("it does not have the blob")
-            await self._blobs.put(self._receive_chunks(frames, node), digest)
-
-    async def _receive_chunks(self, frames: FrameStream, node: NodeId) -> AsyncIterator[bytes]:
-        while piece := await self._receive_chunk(frames, node):
-            yield piece
-
-    async def _receive_chunk(self, frames: FrameStream, node: NodeId) -> bytes:
-        with trio.move_on_after(CHUNK_TIMEOUT_S):
-            return await frames.receive()
-        raise NodeUnreachableError(f"{node} stalled during the transfer")
+            await self._blobs.put(stream.chunks(), digest)
 
 
 def _digest(text: str, peer: NodeId) -> BlobDigest:

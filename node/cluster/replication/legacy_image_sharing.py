@@ -6,7 +6,6 @@ that the requester's allocations use.
 This protocol goes by name and serves revisions without a pin; `node.workloads.images.peer_rpc` copies pinned images.
 """
 
-import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol
@@ -16,12 +15,14 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
+from node.mesh.chunk_stream import ChunkStream
 from node.mesh.driver import Handler, Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import ask_any
 from node.mesh.stream_purpose import Purpose
 from node.runtime.interface import Progress
-from orca.errors import ForbiddenError, NodeUnreachableError, NotFoundError, OrcaError
+from orca.errors import ForbiddenError, NotAvailableError, NotFoundError
 from orca.model.allocation import DesiredStatus, PrepareProgress
 from orca.model.ids import NodeId
 from orca.model.spec import ContainerImage
@@ -92,22 +93,18 @@ class ImageSharing:
 
     async def borrow(self, image: str, progress: Progress) -> str | None:
         """Fetch `image` from a peer. Return None on success, else the reasons (empty if there are no peers)."""
-        reasons = []
-        for node in sorted(self._others(), key=lambda _node: random.random()):
-            try:
-                await self._fetch(node, image, progress)
-            except OrcaError as error:
-                reasons.append(f"{node}: {error.message}")
-            else:
-                _log.info("fetched image from peer", image=image, peer=node)
-                return None
-        return "; ".join(reasons)
+        try:
+            node, _ = await ask_any(self._others(), lambda node: self._fetch(node, image, progress), "; ".join)
+        except NotAvailableError as error:
+            return error.message
+        _log.info("fetched image from peer", image=image, peer=node)
+        return None
 
     async def _fetch(self, node: NodeId, image: str, progress: Progress) -> None:
         own = await self._images.platform()
         async with self._mesh.connect(node, Purpose.IMAGE) as frames:
             await frames.send((image.encode(),))
-            platform = read_found(await _receive(frames, node), node).platform
+            platform = read_found(await ChunkStream(frames, node, CHUNK_TIMEOUT_S).receive(), node).platform
             if platform != own:
                 raise NotFoundError(
                     f"its image is for {platform}, not {own}" if platform else "it does not have the image"
@@ -118,31 +115,19 @@ class ImageSharing:
 
 async def send_archive(frames: FrameStream, peer: NodeId, chunks: AsyncIterator[bytes]) -> None:
     """Send an image's tar, then an empty frame. Raises NodeUnreachableError."""
+    stream = ChunkStream(frames, peer, CHUNK_TIMEOUT_S)
     async for chunk in chunks:
-        await _send(frames, peer, chunk)
-    await _send(frames, peer, b"")
+        await stream.send(chunk)
+    await stream.send(b"")
 
 
 async def receive_archive(frames: FrameStream, node: NodeId, progress: Progress) -> AsyncGenerator[bytes, None]:
     """Yield what `send_archive` sends. Raises NodeUnreachableError."""
-    size = 0
-    while chunk := await _receive(frames, node):
+    stream, size = ChunkStream(frames, node, CHUNK_TIMEOUT_S), 0
+    while chunk := await stream.receive():
         size += len(chunk)
         progress(PrepareProgress(step=f"copying from {node}", current=size))
         yield chunk
-
-
-async def _send(frames: FrameStream, peer: NodeId, chunk: bytes) -> None:
-    with trio.move_on_after(CHUNK_TIMEOUT_S):
-        await frames.send((chunk,))
-        return
-    raise NodeUnreachableError(f"{peer} stopped reading")
-
-
-async def _receive(frames: FrameStream, node: NodeId) -> bytes:
-    with trio.move_on_after(CHUNK_TIMEOUT_S):
-        return await frames.receive()
-    raise NodeUnreachableError(f"{node} stalled during the transfer")
 
 
 def authorize_peer(state: ClusterState, peer: NodeId, image: str) -> None:

@@ -17,6 +17,7 @@ from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import ask_all, exchange
 from node.mesh.stream_purpose import Purpose
 from orca.clock_rng_ids import Clock, IdSource, Rng
 from orca.errors import ConflictError, NotAvailableError, OrcaError, PeerProtocolError, StoreFullError
@@ -125,24 +126,18 @@ class QuorumRecovery:
 
     async def _query_peers(self, nodes: Iterable[NodeId]) -> dict[NodeId, RecoveryStatus]:
         """Return the log status of the nodes that respond in time."""
-        answers: dict[NodeId, RecoveryStatus] = {}
         limiter = trio.CapacityLimiter(QUERIES_MAX)
 
-        async def ask(node: NodeId) -> None:
+        async def ask(node: NodeId) -> RecoveryStatus:
             async with limiter:
                 try:
-                    async with self._mesh.connect(node, Purpose.STANDING) as frames:
-                        standing = read_log_status(await frames.receive(), node)
+                    payload = await exchange(self._mesh, node, Purpose.STANDING, None, STATUS_TIMEOUT_S)
+                    return read_log_status(payload, node)
                 except OrcaError as error:
                     _log.info("failed to query a node's log status", node=node, reason=error.message)
-                    return
-                answers[node] = standing
+                    raise
 
-        with trio.move_on_after(STATUS_TIMEOUT_S):
-            async with trio.open_nursery() as nursery:
-                for node in nodes:
-                    nursery.start_soon(ask, node)
-        return answers
+        return await ask_all(nodes, ask, STATUS_TIMEOUT_S)
 
     async def _begin_epoch(self, number: int) -> None:
         command = BeginEpoch(

@@ -26,6 +26,7 @@ from consensus.feed import (
 from consensus.raft import EntriesLearned, SnapshotLearned
 from node.cluster.replication.state_staleness import Freshness
 from node.core.wakeup import Wakeup
+from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
 from orca.clock_rng_ids import Clock
@@ -99,10 +100,7 @@ class StateFeed:
         while True:
             message = cursor.next(source)
             if message is not None:
-                with trio.move_on_after(SILENCE_S) as scope:
-                    await frames.send((encode_feed(message),))
-                if scope.cancelled_caught:
-                    raise NodeUnreachableError(f"{peer} stopped reading")
+                await ChunkStream(frames, peer, SILENCE_S).send(encode_feed(message))
                 continue
             await frames.send((encode_feed(self._current()),))
             with trio.move_on_after(CURRENT_INTERVAL_S):

@@ -1,12 +1,10 @@
 """Serve secrets to nodes without the data key. A worker gets only the values that it needs."""
 
-import random
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Final
 
 import msgspec
 import structlog
-import trio
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.spec_credentials import KEY_PREFIX
@@ -15,16 +13,9 @@ from node.cluster.secrets.resolver import SecretFetcher, SecretValues
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import Rpc, ask_any
 from node.mesh.stream_purpose import Purpose
-from orca.errors import (
-    ErrorBody,
-    ForbiddenError,
-    NotAvailableError,
-    OrcaError,
-    PeerProtocolError,
-    from_body,
-    to_body,
-)
+from orca.errors import ErrorBody, ForbiddenError, OrcaError, PeerProtocolError
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId
 from orca.model.image_pin import image_of
@@ -123,22 +114,30 @@ class SecretSharing(SecretFetcher):
     ) -> None:
         self._create_if_due = create_if_due
         self._state = state
-        self._mesh = mesh
         self._members = members
         self._values = values
+        self._rpc = Rpc(
+            mesh,
+            Purpose.SECRETS,
+            self._handle,
+            read_request,
+            read_response,
+            timeout_s=RESPONSE_TIMEOUT_S,
+            refusal=lambda error: SecretResponse(error=error),
+        )
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Serve one request from `peer`, which the mesh has authenticated."""
-        request = read_request(await frames.receive(), peer)
+        await self._rpc.serve(peer, frames)
+
+    async def _handle(self, peer: NodeId, request: SecretRequest) -> SecretResponse:
         try:
             if self._create_if_due is not None and len(request.secrets) == 1:
                 await self._create_if_due(request.secrets[0])  # a worker cannot create a credential key
-            answer = SecretResponse(values=self._open(peer, request))
+            return SecretResponse(values=self._open(peer, request))
         except OrcaError as error:
             _log.warning("denied secrets to peer", peer=peer, reason=error.message)
-            answer = SecretResponse(error=to_body(error))
-        with trio.move_on_after(RESPONSE_TIMEOUT_S):
-            await frames.send((msgspec.msgpack.encode(answer),))
+            raise
 
     def _open(self, peer: NodeId, request: SecretRequest) -> dict[SecretId, bytes]:
         assert self._values is not None, "only a node with `values` serves secrets"
@@ -156,26 +155,14 @@ class SecretSharing(SecretFetcher):
         """Fetch the secrets that the ingress needs for `service`."""
         return await self._fetch_from_any(SecretRequest(service=service, secrets=secrets))
 
-    async def _fetch_from_any(self, asked: SecretRequest) -> Mapping[SecretId, bytes]:
-        reasons = []
-        request, secrets = msgspec.msgpack.encode(asked), asked.secrets
-        for node in sorted(self._members(), key=lambda _node: random.random()):
-            try:
-                return await self._fetch_from(node, request, secrets)
-            except OrcaError as error:
-                reasons.append(f"{node}: {error.message}")
-        raise NotAvailableError("; ".join(reasons) or "no other node with the data key is alive")
-
-    async def _fetch_from(
-        self, node: NodeId, request: bytes, secrets: tuple[SecretId, ...]
-    ) -> Mapping[SecretId, bytes]:
-        with trio.move_on_after(RESPONSE_TIMEOUT_S):
-            async with self._mesh.connect(node, Purpose.SECRETS) as frames:
-                await frames.send((request,))
-                answer = read_response(await frames.receive(), node)
-            if answer.error is not None:
-                raise from_body(answer.error)
-            if not set(secrets) <= set(answer.values):
+    async def _fetch_from_any(self, request: SecretRequest) -> Mapping[SecretId, bytes]:
+        async def fetch(node: NodeId) -> Mapping[SecretId, bytes]:
+            response = await self._rpc.call(node, request)
+            if not set(request.secrets) <= set(response.values):
                 raise PeerProtocolError(f"{node} returned only some of the secrets")
-            return answer.values
-        raise NotAvailableError(f"no response within {RESPONSE_TIMEOUT_S:g} s")
+            return response.values
+
+        _, values = await ask_any(
+            self._members(), fetch, lambda reasons: "; ".join(reasons) or "no other node with the data key is alive"
+        )
+        return values

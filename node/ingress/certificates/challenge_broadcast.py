@@ -11,6 +11,7 @@ from node.ingress.acme import ChallengeResponse
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import exchange
 from node.mesh.stream_purpose import Purpose
 from node.proxy.acme_challenges import AcmeChallenges
 from orca.errors import OrcaError
@@ -40,16 +41,10 @@ class ChallengeBroadcast:
                 nursery.start_soon(self._send, node, payload)
 
     async def _send(self, node: NodeId, payload: bytes) -> None:
-        reason = "it did not respond in time"
-        with trio.move_on_after(RESPONSE_TIMEOUT_S):
-            try:
-                async with self._mesh.connect(node, Purpose.PROOFS) as frames:
-                    await frames.send((payload,))
-                    await frames.receive()
-                    return
-            except OrcaError as error:
-                reason = error.message
-        _log.warning("failed to publish ACME challenge response on peer", peer=node, reason=reason)
+        try:
+            await exchange(self._mesh, node, Purpose.PROOFS, payload, RESPONSE_TIMEOUT_S)
+        except OrcaError as error:
+            _log.warning("failed to publish ACME challenge response on peer", peer=node, reason=error.message)
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Publish a challenge response for `peer`, which the mesh has authenticated."""

@@ -15,8 +15,8 @@ from consensus.state.records import LeaseRecord
 from node.cluster.setup import ClusterServices
 from node.core.listen_addresses import split_host_port
 from node.ingress.floating_ip.tenure import LEASE_MS, RELOAD_LEASE_MS
-from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import Rpc, ask_all
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError, NotLeaderError, OrcaError
 from orca.model.ids import LeaseName, NodeId
@@ -61,6 +61,10 @@ class FloatingLeases:
         self._cluster = cluster
         self._replica = cluster.replica
         self._promise = promise
+        self._rpc = Rpc(
+            cluster.mesh, Purpose.FLOATING_IP, self._handle, _read_request, _read_response, timeout_s=CALL_S
+        )
+        self.serve = self._rpc.serve
 
     def leases(self, address: str) -> list[LeaseRecord]:
         """Return the leases of an address in the local state."""
@@ -78,44 +82,24 @@ class FloatingLeases:
                 await regrouped.wait(regrouped.count)
             scope.cancel()
 
-        with trio.move_on_after(CALL_S) as scope:
+        with trio.CancelScope() as scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(cancel_on_election)
                 with suppress(OrcaError):
-                    answer = await self._call(leader, _Request(action, address, holder))
+                    answer = await self._rpc.call(leader, _Request(action, address, holder))
                 scope.cancel()
         return answer
 
     async def collect_promises(self, address: str) -> bool:
         """Return whether every other node promises not to take the address, or is known not to run."""
         nodes = dict(self._replica.state.nodes)
-        missing = nodes.keys() - {self._node}
+        others, request = sorted(nodes.keys() - {self._node}), _Request(Action.PROMISE, address)
 
-        async def ask(node: NodeId) -> None:
-            with suppress(OrcaError):
-                if await _is_refused(nodes[node].addresses.mesh) or await self._call(
-                    node, _Request(Action.PROMISE, address)
-                ):
-                    missing.discard(node)
+        async def ask(node: NodeId) -> bool:
+            return await _is_refused(nodes[node].addresses.mesh) or await self._rpc.call(node, request)
 
-        with trio.move_on_after(PROMISES_S):
-            async with trio.open_nursery() as nursery:
-                for node in sorted(missing):
-                    nursery.start_soon(ask, node)
-        return not missing
-
-    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
-        """Serve one request from `peer`, which the mesh has authenticated."""
-        with trio.move_on_after(CALL_S):
-            answer = await self._handle(peer, _read_request(await frames.receive(), peer))
-            await frames.send((msgspec.msgpack.encode(answer),))
-
-    async def _call(self, node: NodeId, request: _Request) -> bool:
-        if node == self._node:
-            return await self._handle(node, request)
-        async with self._cluster.mesh.connect(node, Purpose.FLOATING_IP) as frames:
-            await frames.send((msgspec.msgpack.encode(request),))
-            return _read_response(await frames.receive(), node)
+        promises = await ask_all(others, ask, PROMISES_S)
+        return all(promises.get(node, False) for node in others)
 
     async def _handle(self, peer: NodeId, request: _Request) -> bool:
         address, proposer = request.address, self._cluster.proposer

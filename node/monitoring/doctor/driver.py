@@ -11,11 +11,12 @@ from gossip.swim_and_serf_messages import Address
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import exchange
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.checks import fault_tolerance, find_problems
 from node.monitoring.doctor.gossip_probe import dial, ping_tcp, ping_udp
 from orca.clock_rng_ids import Clock
-from orca.errors import NodeUnreachableError, OrcaError, PeerProtocolError
+from orca.errors import OrcaError, PeerProtocolError
 from orca.model.core_api_view import Observation
 from orca.model.doctor import DoctorReply, LinkKind, LinkView, NodeExamination, NodeReport
 from orca.model.ids import NodeId
@@ -152,24 +153,17 @@ class Doctor:
                 found.append(msgspec.structs.replace(seen, problem=error.message))
 
     async def _fetch(self, way: ProbeTarget, seen: NodeExamination) -> NodeExamination:
-        with trio.move_on_after(REPORT_S):
-            async with self._mesh.connect(way.node, Purpose.DOCTOR) as frames:
-                await frames.send((_REPORT,))
-                payload = await frames.receive()
-                received_ms = self._clock.wall()
-            report = read_report(payload, way.node)
-            if report.node != way.node:
-                raise PeerProtocolError(f"received the report of a different node, {report.node}")
-            # The report was timestamped just before it was sent, so the error is at most the return trip.
-            trip_ms = next((one.round_trip_s for one in self._mesh.peers() if one.node == way.node), None)
-            error_ms = round(1000 if trip_ms is None else trip_ms * 1000) + 5
-            return msgspec.structs.replace(
-                seen,
-                report=report,
-                clock_offset_ms=int(report.at_ms - received_ms),
-                clock_error_ms=error_ms,
-            )
-        raise NodeUnreachableError(f"no report within {REPORT_S:g}s")
+        payload = await exchange(self._mesh, way.node, Purpose.DOCTOR, _REPORT, REPORT_S)
+        received_ms = self._clock.wall()
+        report = read_report(payload, way.node)
+        if report.node != way.node:
+            raise PeerProtocolError(f"received the report of a different node, {report.node}")
+        # The report was timestamped just before it was sent, so the error is at most the return trip.
+        trip_s = next((peer.round_trip_s for peer in self._mesh.peers() if peer.node == way.node), None)
+        error_ms = round(1000 if trip_s is None else trip_s * 1000) + 5
+        return msgspec.structs.replace(
+            seen, report=report, clock_offset_ms=int(report.at_ms - received_ms), clock_error_ms=error_ms
+        )
 
 
 def _rounded(rtt_ms: float | None) -> float | None:

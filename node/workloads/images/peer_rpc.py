@@ -1,8 +1,7 @@
 """Query other nodes about images and copy pinned images between nodes: server and client of `Purpose.PINNED_IMAGE`."""
 
-import random
 from collections.abc import Callable, Iterable
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from typing import Final, TypeAlias, assert_never
 
 import msgspec
@@ -14,13 +13,21 @@ from node.cluster.replication.legacy_image_sharing import UPLOADS_MAX, receive_a
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
+from node.mesh.rpc import ask_all, ask_any, exchange
 from node.mesh.stream_purpose import Purpose
 from node.runtime.interface import Progress
 from node.workloads.images.pin_policy import Candidate, Evidence
 from node.workloads.images.retention import may_fetch
 from node.workloads.images.tag_resolution import ImageLookup, ImageQuery, query_of
 from node.workloads.images.transfer_layer_deduplication import without_base_layers
-from orca.errors import ForbiddenError, NodeUnreachableError, NotFoundError, OrcaError, RuntimeUnavailableError
+from orca.errors import (
+    ForbiddenError,
+    NodeUnreachableError,
+    NotAvailableError,
+    NotFoundError,
+    OrcaError,
+    RuntimeUnavailableError,
+)
 from orca.model.ids import AllocationId, LogIndex, NodeId
 from orca.model.image_pin import ImagePin, image_of
 
@@ -109,23 +116,18 @@ class ImagePeers:
 
         One match settles a `FindImage`, so it does not wait for a host that has just died.
         """
-        found: dict[NodeId, Candidate | None] = {}
 
-        async def ask_one(node: NodeId) -> None:
-            with trio.move_on_after(RESPONSE_S), suppress(OrcaError):
-                if node == self.node:
-                    found[node] = await self._respond(question)
-                else:
-                    async with self._mesh.connect(node, Purpose.PINNED_IMAGE) as frames:
-                        await frames.send((msgspec.msgpack.encode(question),))
-                        found[node] = read_response(await frames.receive(), node).found
-            if isinstance(question, FindImage) and found.get(node) is not None:
-                nursery.cancel_scope.cancel()
+        async def ask_node(node: NodeId) -> Candidate | None:
+            if node == self.node:
+                return await self._respond(question)
+            request = msgspec.msgpack.encode(question)
+            return read_response(
+                await exchange(self._mesh, node, Purpose.PINNED_IMAGE, request, RESPONSE_S), node
+            ).found
 
-        async with trio.open_nursery() as nursery:
-            for node in nodes:
-                nursery.start_soon(ask_one, node)
-        return [one for node in sorted(found) if (one := found[node]) is not None]
+        is_search = isinstance(question, FindImage)
+        found = await ask_all(nodes, ask_node, RESPONSE_S, until=lambda match: is_search and match is not None)
+        return [match for node in sorted(found) if (match := found[node]) is not None]
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Handle one request."""
@@ -189,16 +191,16 @@ class ImagePeers:
         try:
             if await self._lookup.has(image, pin):
                 return None
-            reasons = []
-            for node in sorted(self.others(), key=lambda _: random.random()):
-                try:
-                    await self._download(node, image, pin, progress, is_backup=is_backup)
-                except OrcaError as error:
-                    reasons.append(f"{node}: {error.message}")
-                else:
-                    _log.info("fetched image from peer", image=image, digest=pin.digest, peer=node)
-                    return None
-            return "; ".join(reasons)
+            try:
+                node, _ = await ask_any(
+                    self.others(),
+                    lambda node: self._download(node, image, pin, progress, is_backup=is_backup),
+                    "; ".join,
+                )
+            except NotAvailableError as error:
+                return error.message
+            _log.info("fetched image from peer", image=image, digest=pin.digest, peer=node)
+            return None
         finally:
             self._downloads.pop(pin.fingerprint).set()
 

@@ -5,30 +5,22 @@ from typing import Final, TypeVar
 import trio
 
 from consensus.driver import ReplicaDriver
-from consensus.state.cluster import Outcome
 from node.core.request_to_command import raise_if_rejected
 from node.mesh.driver import Mesh
-from node.mesh.length_prefixed_stream import FrameStream
+from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
-from node.workloads.singletons.lease_claims_and_commands import LeaseCommand, command_of, response_of
+from node.workloads.singletons.lease_claims_and_commands import command_of, response_of
 from node.workloads.singletons.messages import (
     LeaseGiven,
     LeaseRefused,
     LeaseRequest,
     LeaseResponse,
     LeasesKept,
-    encode,
     read_request,
     read_response,
 )
 from orca.clock_rng_ids import Clock
-from orca.errors import (
-    NotLeaderError,
-    OrcaError,
-    PeerProtocolError,
-    from_body,
-    to_body,
-)
+from orca.errors import NotLeaderError, PeerProtocolError
 from orca.model.ids import NodeId
 
 RESPONSE_TIMEOUT_S: Final = 5.0
@@ -38,11 +30,19 @@ T = TypeVar("T", LeaseGiven, LeasesKept)
 class LeaseRpc:
     """Lease RPC server and client."""
 
-    def __init__(self, node: NodeId, replica: ReplicaDriver, mesh: Mesh, clock: Clock) -> None:
-        self._node = node
+    def __init__(self, replica: ReplicaDriver, mesh: Mesh, clock: Clock) -> None:
         self._replica = replica
-        self._mesh = mesh
         self._clock = clock
+        self._rpc = Rpc(
+            mesh,
+            Purpose.LEASES,
+            self._handle,
+            read_request,
+            read_response,
+            timeout_s=RESPONSE_TIMEOUT_S,
+            refusal=lambda error: LeaseRefused(error=error),
+        )
+        self.serve = self._rpc.serve
 
     async def call(self, question: LeaseRequest, kind: type[T], *, timeout_s: float) -> T:
         """Send a request to the leader. Raises its rejection, NotLeaderError, NodeUnreachableError, TooSlowError."""
@@ -50,30 +50,10 @@ class LeaseRpc:
         if leader is None:
             raise NotLeaderError("no leader is available to grant a lease")
         with trio.fail_after(timeout_s):
-            answer = await self._send(leader, question)
-        if isinstance(answer, LeaseRefused):
-            raise from_body(answer.error)
-        if not isinstance(answer, kind):
+            response = await self._rpc.call(leader, question)
+        if not isinstance(response, kind):
             raise PeerProtocolError(f"{leader} sent an unexpected lease response")
-        return answer
-
-    async def _send(self, leader: NodeId, question: LeaseRequest) -> LeaseResponse:
-        if leader == self._node:
-            return await self._handle(self._node, question)
-        async with self._mesh.connect(leader, Purpose.LEASES) as frames:
-            await frames.send((encode(question),))
-            return read_response(await frames.receive(), leader)
-
-    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
-        """Serve one request from `peer`, which the mesh has authenticated."""
-        question = read_request(await frames.receive(), peer)
-        answer: LeaseResponse
-        try:
-            answer = await self._handle(peer, question)
-        except OrcaError as error:
-            answer = LeaseRefused(error=to_body(error))
-        with trio.move_on_after(RESPONSE_TIMEOUT_S):
-            await frames.send((encode(answer),))
+        return response
 
     async def _handle(self, peer: NodeId, question: LeaseRequest) -> LeaseResponse:
         clock_ms = self._replica.lease_time_ms()
@@ -81,10 +61,7 @@ class LeaseRpc:
             raise NotLeaderError(
                 "this node is not the leader, or was only just elected, and cannot grant leases; try again"
             )
-        order = command_of(self._replica.state, peer, question, clock_ms, self._clock.wall())
-        return response_of(question, await self._propose(order))
-
-    async def _propose(self, command: LeaseCommand) -> Outcome:
+        command = command_of(self._replica.state, peer, question, clock_ms, self._clock.wall())
         outcome = await self._replica.propose(command, deadline_s=RESPONSE_TIMEOUT_S)
         raise_if_rejected(outcome)
-        return outcome
+        return response_of(question, outcome)

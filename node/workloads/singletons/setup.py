@@ -34,6 +34,6 @@ def make_singletons(
         from node.runtime.docker.engine_connection import engine_address
 
         engine, labels = engine_address(config.docker_url or None).url, instance_filter(identity.cluster, identity.node)
-    rpc = LeaseRpc(identity.node, replica, mesh, clock)
+    rpc = LeaseRpc(replica, mesh, clock)
     deadlines = Deadlines(directory, engine, tuple(labels))
     return Singletons(identity.node, boot_clock, rpc, deadlines, changed=changed)
