@@ -4,8 +4,8 @@ from typing import Final
 
 from gossip.facts.config import FactsConfig
 from gossip.facts.frames import Delta
-from gossip.facts.token_bucket import TokenBucket
 from gossip.facts.writer_state import WriterState
+from orca._token_bucket import TokenBucket
 from orca.model.units import Instant
 
 REQUEST_INTERVAL_S: Final = 0.5
@@ -35,7 +35,7 @@ class InputLimiter:
         bucket = self._reading.get(peer)
         if bucket is None:
             bucket = self._reading[peer] = TokenBucket(self._config.frames_per_s, self._config.frames_burst, now)
-        return bucket.take(1, now)
+        return bucket.take(now)
 
     def may_request(self, writer: str, now: Instant) -> bool:
         """Return whether to request a writer's missing updates, rather than wait for the previous request."""
@@ -46,7 +46,7 @@ class InputLimiter:
 
     def may_raise(self, now: Instant) -> bool:
         """Return whether the rate limit allows raising the local incarnation again."""
-        return self._raising.take(1, now)
+        return self._raising.take(now)
 
     def is_blocked(self, writer: str, now: Instant) -> bool:
         """Return whether the writer recently exceeded a limit."""
@@ -69,7 +69,7 @@ class InputLimiter:
         bucket = self._accepting.get(state.writer)
         if bucket is None:
             bucket = self._accepting[state.writer] = TokenBucket(config.accept_per_s, config.accept_burst, now)
-        if not bucket.take(max(1, len(delta.items)), now):
+        if not bucket.take(now, max(1, len(delta.items))):
             self.drop("writer_rate")
             return None
         following = state.after(delta, now)

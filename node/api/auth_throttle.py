@@ -3,6 +3,7 @@
 from ipaddress import IPv6Address, ip_address
 from typing import Final
 
+from orca._token_bucket import TokenBucket
 from orca.model.units import Instant
 
 BURST: Final = 10
@@ -12,24 +13,6 @@ BURST_IN_ALL: Final = 200
 REFILL_IN_ALL_PER_S: Final = 20.0
 ADDRESSES_MAX: Final = 4096
 _PREFIX_BITS: Final = 64
-
-
-class _Bucket:
-    """A token bucket that allows `burst` at once and `per_s` on average."""
-
-    __slots__ = ("at", "level")
-
-    def __init__(self, burst: float, now: Instant) -> None:
-        self.level = burst
-        self.at = now
-
-    def take(self, burst: float, per_s: float, now: Instant) -> bool:
-        self.level = min(burst, self.level + (now - self.at) * per_s)
-        self.at = now
-        if self.level < 1:
-            return False
-        self.level -= 1
-        return True
 
 
 class FailureLimiter:
@@ -42,8 +25,8 @@ class FailureLimiter:
 
     def __init__(self, now: Instant, *, addresses_max: int = ADDRESSES_MAX) -> None:
         self._addresses_max = addresses_max
-        self._buckets: dict[str, _Bucket] = {}
-        self._all = _Bucket(BURST_IN_ALL, now)
+        self._buckets: dict[str, TokenBucket] = {}
+        self._all = TokenBucket(REFILL_IN_ALL_PER_S, BURST_IN_ALL, now)
         self.failures = 0
         """Failures within the limit since startup."""
         self.refused = 0
@@ -55,14 +38,14 @@ class FailureLimiter:
     def fail(self, address: str, now: Instant) -> bool:
         """Count a failure from `address`; return False if it is over the limit."""
         key = _network(address)
-        bucket = self._buckets.pop(key, None) or _Bucket(BURST, now)
+        bucket = self._buckets.pop(key, None) or TokenBucket(REFILL_PER_S, BURST, now)
         self._buckets[key] = bucket  # most recently used last
         if len(self._buckets) > self._addresses_max:
             del self._buckets[next(iter(self._buckets))]
-        is_told = bucket.take(BURST, REFILL_PER_S, now) and self._all.take(BURST_IN_ALL, REFILL_IN_ALL_PER_S, now)
-        self.failures += is_told
-        self.refused += not is_told
-        return is_told
+        is_within_limit = bucket.take(now) and self._all.take(now)
+        self.failures += is_within_limit
+        self.refused += not is_within_limit
+        return is_within_limit
 
 
 def _network(address: str) -> str:

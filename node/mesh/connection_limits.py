@@ -3,35 +3,8 @@
 from collections import OrderedDict, deque
 from typing import Final, Generic, TypeVar
 
+from orca._token_bucket import TokenBucket
 from orca.model.units import Instant
-
-
-class TokenBucket:
-    """A token bucket with a rate per second and a burst size."""
-
-    def __init__(self, rate_per_s: float, burst: float, now: Instant) -> None:
-        self._rate_per_s = rate_per_s
-        self._burst = burst
-        self._tokens = burst
-        self._filled_at = now
-
-    def take(self, now: Instant, kept: float = 0.0) -> bool:
-        """Take a token if that leaves the fraction `kept` of the burst in reserve; return whether it did."""
-        self._fill(now)
-        if self._tokens < 1 + kept * self._burst:
-            return False
-        self._tokens -= 1
-        return True
-
-    def is_full(self, now: Instant) -> bool:
-        """Return whether the bucket has refilled completely."""
-        self._fill(now)
-        return self._tokens >= self._burst
-
-    def _fill(self, now: Instant) -> None:
-        self._tokens = min(self._burst, self._tokens + max(0.0, now - self._filled_at) * self._rate_per_s)
-        self._filled_at = now
-
 
 ADDRESSES_MAX: Final = 4096
 

@@ -3,8 +3,7 @@
 from ipaddress import IPv4Address, ip_address
 from typing import Final
 
-import msgspec
-
+from orca._token_bucket import TokenBucket
 from orca.model.units import Instant
 
 ADDRESS_BURST: Final = 10.0
@@ -13,13 +12,6 @@ ADDRESS_PER_S: Final = 1 / 6
 TOTAL_BURST: Final = 200.0
 TOTAL_PER_S: Final = 20.0
 ADDRESSES_MAX: Final = 1_024
-
-
-class _Bucket(msgspec.Struct, gc=False):
-    """A token bucket and the time of its last refill."""
-
-    left: float
-    at: Instant
 
 
 class JoinThrottle:
@@ -31,8 +23,8 @@ class JoinThrottle:
     """
 
     def __init__(self) -> None:
-        self._addresses: dict[str, _Bucket] = {}
-        self._total = _Bucket(TOTAL_BURST, Instant(0.0))
+        self._addresses: dict[str, TokenBucket] = {}
+        self._total = TokenBucket(TOTAL_PER_S, TOTAL_BURST, 0.0)
         self.failures = 0
         """Failed attempts since startup."""
         self.refused = 0
@@ -43,8 +35,7 @@ class JoinThrottle:
         bucket = self._addresses.get(_group(address))
         if bucket is None:
             return 0.0
-        own = _wait(bucket, now, ADDRESS_BURST, ADDRESS_PER_S)
-        waited = max(own, _wait(self._total, now, TOTAL_BURST, TOTAL_PER_S))
+        waited = max(bucket.wait_s(now), self._total.wait_s(now))
         self.refused += waited > 0
         return waited
 
@@ -52,30 +43,15 @@ class JoinThrottle:
         """Record an invalid token from `address`."""
         self.failures += 1
         group = _group(address)
-        bucket = self._addresses.pop(group, None) or _Bucket(ADDRESS_BURST, now)
-        _take(bucket, now, ADDRESS_BURST, ADDRESS_PER_S)
-        _take(self._total, now, TOTAL_BURST, TOTAL_PER_S)
+        bucket = self._addresses.pop(group, None) or TokenBucket(ADDRESS_PER_S, ADDRESS_BURST, now)
+        bucket.charge(now)
+        self._total.charge(now)
         if len(self._addresses) >= ADDRESSES_MAX:
             del self._addresses[next(iter(self._addresses))]
         self._addresses[group] = bucket
 
     def __len__(self) -> int:
         return len(self._addresses)
-
-
-def _refill(bucket: _Bucket, now: Instant, burst: float, per_s: float) -> None:
-    bucket.left = min(burst, bucket.left + max(0.0, now - bucket.at) * per_s)
-    bucket.at = now
-
-
-def _wait(bucket: _Bucket, now: Instant, burst: float, per_s: float) -> float:
-    _refill(bucket, now, burst, per_s)
-    return 0.0 if bucket.left >= 1.0 else (1.0 - bucket.left) / per_s
-
-
-def _take(bucket: _Bucket, now: Instant, burst: float, per_s: float) -> None:
-    _refill(bucket, now, burst, per_s)
-    bucket.left = max(0.0, bucket.left - 1.0)
 
 
 def _group(address: str) -> str:

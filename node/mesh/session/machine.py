@@ -2,7 +2,6 @@
 
 from typing import Final, assert_never
 
-from node.mesh.connection_limits import TokenBucket
 from node.mesh.session.control_messages import (
     Hello,
     Opening,
@@ -59,6 +58,7 @@ from node.mesh.session.receive_window import DataCoalescer, ReceiveWindow
 from node.mesh.session.send_scheduler import SendScheduler
 from node.mesh.session.stream_admission import StreamAdmission, check_peer_limits
 from node.mesh.session.streams import Stream
+from orca._token_bucket import TokenBucket
 from orca.errors import PeerProtocolError
 from orca.model.units import Instant
 

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from node.mesh.connection_limits import TokenBucket
 from node.mesh.session.control_messages import Hello
 from node.mesh.session.framing import Priority
 from node.mesh.session.limits import Limits
+from orca._token_bucket import TokenBucket
 from orca.errors import PeerProtocolError
 from orca.model.units import Instant
 
@@ -20,9 +20,9 @@ def check_peer_limits(theirs: Hello, open_now: int, opens: TokenBucket, now: Ins
     kept = RESERVED_SHARE if gives_way else 0.0
     if open_now >= theirs.streams_max * (1 - kept):
         return f"the peer's limit of {open_now} open streams is reached"
-    return (
-        "" if opens.take(now, kept) else f"the peer's limit of {theirs.opens_per_s} new streams per second is reached"
-    )
+    if not opens.take(now, reserved_share=kept):
+        return f"the peer's limit of {theirs.opens_per_s} new streams per second is reached"
+    return ""
 
 
 class StreamAdmission:

@@ -16,7 +16,7 @@ import trio
 
 from node.proxy.buffered_socket import BufferedSocket, SecureSocket
 from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
-from node.proxy.http2.frame_limiter import FrameLimiter
+from node.proxy.http2.frame_limiter import frame_limiter
 from node.proxy.http2.send_queue import SendQueue
 from node.proxy.http2.stream import Stream
 from node.proxy.shared_state import ProxyState
@@ -52,7 +52,7 @@ class Http2Connection:
         self._outbox = SendQueue(self._frames, self._wire)
         self._streams: dict[int, Stream] = {}
         self._kept: list[BufferedSocket] = []
-        self._frame_limiter = FrameLimiter(traffic.clock.now())
+        self._frame_limiter = frame_limiter(traffic.clock.now())
         self._idle_scope = trio.CancelScope()
         self._is_over = False
 
@@ -159,7 +159,7 @@ class Http2Connection:
 
     def _count_overhead_frame(self) -> bool:
         """Count an overhead frame; if there are too many, send GOAWAY and return False."""
-        if self._frame_limiter.spend(self._traffic.clock.now()):
+        if self._frame_limiter.take(self._traffic.clock.now()):
             return True
         self._frames.close_connection(h2.errors.ErrorCodes.ENHANCE_YOUR_CALM)
         self._outbox.wake()

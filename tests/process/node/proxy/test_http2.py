@@ -15,7 +15,7 @@ import trio
 
 from node.proxy.errors import BadHeadError
 from node.proxy.header_parser import Field
-from node.proxy.http2.frame_limiter import FRAMES_MAX, FRAMES_PER_S, FrameLimiter
+from node.proxy.http2.frame_limiter import FRAMES_MAX, FRAMES_PER_S, frame_limiter
 from node.proxy.http2.header_translation import request_bytes
 from node.proxy.limits import ProxyLimits
 from tests.process.node.proxy.tls_world import TlsPeer, connect, show
@@ -405,7 +405,7 @@ def test_ambiguous_request_is_never_converted_to_a_head(fields: tuple[Field, ...
 
 
 def test_frame_allowance_refills_over_time() -> None:
-    allowance = FrameLimiter(0.0)
-    assert [allowance.spend(0.0) for _ in range(FRAMES_MAX + 1)] == [True] * FRAMES_MAX + [False]
-    assert allowance.spend(1 / FRAMES_PER_S)
-    assert not allowance.spend(1 / FRAMES_PER_S)
+    allowance = frame_limiter(0.0)
+    assert [allowance.take(0.0) for _ in range(FRAMES_MAX + 1)] == [True] * FRAMES_MAX + [False]
+    assert allowance.take(1 / FRAMES_PER_S)
+    assert not allowance.take(1 / FRAMES_PER_S)

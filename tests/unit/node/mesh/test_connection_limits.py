@@ -1,22 +1,7 @@
 """Limits on unauthenticated connections, on virtual time."""
 
-from node.mesh.connection_limits import ADDRESSES_MAX, AddressRates, PendingConnections, TokenBucket
+from node.mesh.connection_limits import ADDRESSES_MAX, AddressRates, PendingConnections
 from orca.model.units import Instant
-
-
-def test_bucket_gives_its_burst_and_then_its_rate() -> None:
-    bucket = TokenBucket(2, 3, Instant(0))
-    assert [bucket.take(Instant(0)) for _ in range(4)] == [True, True, True, False]
-    assert not bucket.take(Instant(0.4))
-    assert bucket.take(Instant(0.5))
-    assert not bucket.is_full(Instant(1.5))
-    assert bucket.is_full(Instant(2))
-
-
-def test_clock_that_steps_back_gives_nothing() -> None:
-    bucket = TokenBucket(1, 1, Instant(10))
-    assert bucket.take(Instant(10))
-    assert not bucket.take(Instant(5))
 
 
 def test_one_address_does_not_consume_the_budget_of_another() -> None:
