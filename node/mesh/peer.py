@@ -1,6 +1,5 @@
 """Per-peer state: its connections, one of them active, and its queue of Raft messages."""
 
-import math
 from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
@@ -12,6 +11,7 @@ from node.mesh.connection import Connection
 from node.mesh.session import Ping
 from node.mesh.streams import MeshStream
 from orca import compat
+from orca._backoff import Backoff
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.framing import encode_frame
 from orca.model.ids import NodeId
@@ -20,8 +20,7 @@ _log = structlog.get_logger("orca.mesh")
 LINK_MESSAGES_MAX: Final = 4096
 LINK_BYTES_MAX: Final = 32 * 2**20
 LINK_BATCH_BYTES: Final = 256 * 1024
-RETRY_FIRST_S: Final = 0.05
-RETRY_MAX_S: Final = 2.0
+RETRY: Final = Backoff(first_s=0.05, max_s=2.0)
 CONNECT_TIMEOUT_S: Final = 3.0
 
 Dial = Callable[[NodeId], Awaitable[Connection]]
@@ -215,9 +214,8 @@ class RaftLink:
         if not self._failures:
             _log.info("peer is unreachable", peer=self._peer.node, reason=why)
         self._failures += 1
-        longest = min(RETRY_MAX_S, RETRY_FIRST_S * math.pow(2, min(self._failures, 10)))
         self._unreachable(self._peer.node)
-        with trio.move_on_after(self._jitter(longest)):
+        with trio.move_on_after(self._jitter(RETRY.delay_s(self._failures))):
             await self._peer.wait_connected()  # an incoming connection ends the backoff
         self._waiting.clear()
         self._waiting_bytes = 0

@@ -31,6 +31,7 @@ from gossip.rpc.driver import RpcClient, connect
 from gossip.rpc.external_agent.member_diff import by_name, diff_members
 from gossip.rpc.reply_codec import Stats
 from gossip.swim_and_serf_messages import Address, CoordinatePayload
+from orca._backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.errors import (
     ForbiddenError,
@@ -45,8 +46,7 @@ REFRESH_S: Final = 30.0
 """Maximum interval between member list reads, because no event reports that a member is leaving."""
 REFRESH_PAUSE_S: Final = 0.05
 REFRESH_SHARE: Final = 10.0
-RETRY_S: Final = 0.5
-RETRY_MAX_S: Final = 15.0
+RETRY: Final = Backoff(first_s=0.5, max_s=15.0, jitter=(0.5, 1.0))
 QUERIES_MAX: Final = 64
 """The limit on concurrent outgoing queries."""
 _QUERY_BITS: Final = 40
@@ -146,7 +146,7 @@ class SerfMembership:
             finally:
                 self._client = None
             if not self._has_left:
-                await trio.sleep(min(RETRY_MAX_S, RETRY_S * 2 ** min(failures, 16)) * self._rng.uniform(0.5, 1.0))
+                await trio.sleep(RETRY.delay_s(failures, self._rng.random()))
 
     async def _follow(self, task_status: trio.TaskStatus[None]) -> None:
         """Follow one connection until it fails."""

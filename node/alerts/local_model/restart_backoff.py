@@ -2,11 +2,12 @@
 
 from typing import Final
 
+from orca._backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
 
 FIRST_S: Final = 1.0
-MOST_S: Final = 300.0
+_RESTART: Final = Backoff(first_s=FIRST_S, max_s=300.0, jitter=(0.9, 1.1))
 
 
 class RestartBackoff:
@@ -29,7 +30,6 @@ class RestartBackoff:
 
     def record_crash(self, now: Instant, reason: str) -> None:
         """Record a crash and double the delay."""
-        wait_s = min(MOST_S, FIRST_S * 2.0 ** min(self._deaths, 10))
+        self._not_before = Instant(now + _RESTART.delay_s(self._deaths, self._rng.random()))
         self._deaths += 1
         self.reason = reason
-        self._not_before = Instant(now + wait_s * self._rng.uniform(0.9, 1.1))

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from orca._backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
 
@@ -9,6 +10,7 @@ INTERVAL_S: Final = 10.0
 """The minimum time between messages to a channel. Notifications in between are batched."""
 RETRY_S: Final = 5.0
 RETRY_S_MAX: Final = 300.0
+_RETRY: Final = Backoff(first_s=RETRY_S, max_s=RETRY_S_MAX, jitter=(0.5, 1.0))
 
 
 class ChannelBackoff:
@@ -31,6 +33,5 @@ class ChannelBackoff:
 
     def failed(self, now: Instant) -> None:
         """Record a failed or unconfirmed delivery."""
-        pause_s = min(RETRY_S_MAX, RETRY_S * 2.0 ** min(self.failures, 10))
+        self._not_before = Instant(now + _RETRY.delay_s(self.failures, self._rng.random()))
         self.failures += 1
-        self._not_before = Instant(now + pause_s * (0.5 + self._rng.random() / 2))

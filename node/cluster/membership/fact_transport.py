@@ -4,7 +4,6 @@ The next digest or heartbeat makes up for a lost frame. So each peer has one con
 oldest frame when full, and unreachable peers are retried with backoff.
 """
 
-import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
@@ -15,6 +14,7 @@ import trio
 
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
+from orca._backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.errors import OrcaError
 from orca.model.ids import NodeId
@@ -23,9 +23,8 @@ _log = structlog.get_logger("orca.gossip")
 FRAMES_MAX: Final = 64
 """Queue length per peer. A frame is usually packet-sized, rarely up to 1 MiB."""
 SEND_TIMEOUT_S: Final = 5.0
-RETRY_FIRST_S: Final = 0.1
-RETRY_MAX_S: Final = 4.0
-"""Shorter than the timeout after which a silent node is considered failed."""
+RETRY: Final = Backoff(first_s=0.1, max_s=4.0, jitter=(0.5, 1.0))
+"""The limit is shorter than the timeout after which a silent node is considered failed."""
 
 Connect = Callable[[NodeId, Purpose], AbstractAsyncContextManager[FrameStream]]
 
@@ -71,8 +70,7 @@ class FactTransport:
                 _log.debug("failed to send facts to peer", peer=node, reason=str(error))
             failures += 1
             waiting.take()  # they would be stale by the time the peer is back
-            longest = min(RETRY_MAX_S, RETRY_FIRST_S * math.pow(2, min(failures, 10)))
-            await trio.sleep(self._rng.uniform(longest / 2, longest))
+            await trio.sleep(RETRY.delay_s(failures, self._rng.random()))
 
 
 class _FrameQueue:

@@ -1,7 +1,6 @@
 """The backend-independent membership service that the rest of the node uses."""
 
 import logging
-import math
 import random
 from collections.abc import Callable
 from typing import Final
@@ -62,6 +61,7 @@ from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
+from orca._backoff import Backoff
 from orca.clock_rng_ids import Clock
 from orca.config import GossipBackend, GossipSection
 from orca.errors import InvalidRequestError, NotAvailableError, OrcaError
@@ -79,8 +79,7 @@ _LEVELS: Final = {
     MessageLevel.WARNING: logging.WARNING,
 }
 _LIVE_STATUSES: Final = (MemberStatus.ALIVE, MemberStatus.LEAVING)
-SEED_RETRY_FIRST_S: Final = 0.5
-SEED_RETRY_MAX_S: Final = 15.0
+SEED_RETRY: Final = Backoff(first_s=0.5, max_s=15.0, jitter=(0.5, 1.0))
 KEY_LISTING_S: Final = 60.0
 HEARTBEAT: Final = b""
 """An empty frame, which only proves that its sender is alive."""
@@ -181,8 +180,7 @@ class Membership:
                 _log.info("joined the gossip pool", answered=joined)
                 return
             failures += 1
-            longest = min(SEED_RETRY_MAX_S, SEED_RETRY_FIRST_S * math.pow(2, min(failures, 8)))
-            await trio.sleep(random.uniform(longest / 2, longest))
+            await trio.sleep(SEED_RETRY.delay_s(failures, random.random()))
 
     # ----------------------------------------------------------------- notifications
 

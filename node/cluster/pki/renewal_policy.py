@@ -1,18 +1,17 @@
 """Decide when a node renews its certificate. No I/O."""
 
-import math
 from typing import Final
 
 import msgspec
 
+from orca._backoff import Backoff
 from orca.model.units import WallMs
 
 RENEW_AT: Final = 2 / 3
 """Fraction of the lifetime. It leaves a month to ride out a loss of quorum."""
 SPREAD: Final = 0.05
 """Jitter as a fraction of the lifetime, so that nodes that joined together renew at different times."""
-RETRY_FIRST_S: Final = 1.0
-RETRY_MAX_S: Final = 3600.0
+RETRY: Final = Backoff(first_s=1.0, max_s=3600.0, jitter=(0.5, 1.0))
 CLOCK_CHECK_S: Final = 60.0
 """Longest sleep between checks, because the wall clock may jump forward."""
 
@@ -42,5 +41,4 @@ def due_at_ms(life: Lifetime, chance: float, signing: str, signs_from_ms: float)
 
 def retry_s(failures: int, chance: float) -> float:
     """Return the backoff after `failures` consecutive failures (from 1), jittered by `chance`."""
-    longest = min(RETRY_MAX_S, RETRY_FIRST_S * math.pow(2, min(failures - 1, 20)))
-    return longest * (0.5 + chance / 2)
+    return RETRY.delay_s(failures - 1, chance)

@@ -6,12 +6,11 @@ from typing import Final
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers.acme_orders import ORDERS_MAX, is_claimed
 from node.proxy.route_table import normalize_host
+from orca._backoff import Backoff
 from orca.model.ids import ServiceId
 from orca.model.units import WallMs
 
-RETRY_FIRST_S: Final = 120.0
-RETRY_GROWTH: Final = 3.0
-RETRY_MAX_S: Final = 12 * 3600.0
+RETRY: Final = Backoff(first_s=120.0, max_s=12 * 3600.0, growth=3.0, jitter=(0.8, 1.2))
 """Backoff is 2, 6, 18, 54 minutes, up to 12 hours: Let's Encrypt allows five failures per name and hour."""
 _ADVICE: Final = {
     "dns": "point the domain at a node of this cluster",
@@ -70,8 +69,7 @@ def next_to_poll(state: ClusterState, last: str, now_ms: WallMs) -> str | None:
 
 def retry_after_s(failures: int, chance: float, asked_s: float) -> float:
     """Return the backoff after `failures` consecutive failures (from 1), at least the CA's `asked_s`."""
-    pause_s = min(RETRY_MAX_S, RETRY_FIRST_S * RETRY_GROWTH ** min(failures - 1, 10))
-    return max(asked_s, pause_s * (0.8 + chance * 0.4))
+    return max(asked_s, RETRY.delay_s(failures - 1, chance))
 
 
 def advice_on(kind: str) -> str:

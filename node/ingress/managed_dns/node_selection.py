@@ -4,10 +4,10 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from node.core.public_address.eligibility import Candidate, Rank
+from orca._backoff import Backoff
 from orca.model.ids import NodeId
 
-HOLD_S: Final = 5.0
-HOLD_S_MAX: Final = 300.0
+HOLD: Final = Backoff(first_s=5.0, max_s=300.0)
 FLAP_WINDOW_S: Final = 900.0
 ADDRESSES_MAX: Final = 8
 """Of each family, so that a response fits in a UDP packet."""
@@ -29,7 +29,7 @@ class FlapDamping:
             self._failures[node] = (min(self._count(node) + 1, 10), now)
         ranked = dict(found)
         for node, one in healthy.items():
-            hold_s = min(HOLD_S * 2 ** (count - 1), HOLD_S_MAX) if (count := self._count(node)) else 0.0
+            hold_s = HOLD.delay_s(count - 1) if (count := self._count(node)) else 0.0
             if now < self._healthy_from.setdefault(node, now + hold_s):
                 ranked[node] = one._replace(rank=Rank.RECOVERING)
         return ranked

@@ -1,10 +1,8 @@
 """Restart backoff for replicas that exit."""
 
+from orca._backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.config import ReconcilerConfig
-
-_JITTER = 0.1
-_DOUBLINGS_MAX = 30
 
 
 def backoff_s(tries: int, config: ReconcilerConfig, rng: Rng) -> float:
@@ -15,5 +13,4 @@ def backoff_s(tries: int, config: ReconcilerConfig, rng: Rng) -> float:
     """
     if tries <= 1:
         return 0.0
-    plain = config.backoff_first_s * float(2 ** min(tries - 2, _DOUBLINGS_MAX))
-    return min(plain, config.backoff_max_s) * rng.uniform(1 - _JITTER, 1 + _JITTER)
+    return Backoff(config.backoff_first_s, config.backoff_max_s, jitter=(0.9, 1.1)).delay_s(tries - 2, rng.random())
