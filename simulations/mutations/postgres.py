@@ -82,7 +82,7 @@ class TrustsItsDisk:
         """Return a check that is never updated with a standby's report."""
         check = StartupCheck()
         update = check.update
-        check.update = lambda group, seen, _peers, now: update(replace(group, witnesses={}), seen, {}, now)  # type: ignore[method-assign, assignment]
+        check.update = lambda group, seen, _peers, *rest: update(replace(group, witnesses={}), seen, {}, *rest)  # type: ignore[method-assign]
         return check
 
 

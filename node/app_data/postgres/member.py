@@ -149,7 +149,7 @@ class Member:
         self._stopped_at = None if seen.running else now if self._stopped_at is None else self._stopped_at
         self._health.update(seen, now)
         if self._leads(group) and seen.version <= group.version:
-            self._startup.update(group, seen, around.peers, now)
+            self._startup.update(group, seen, around.peers, now, around.is_current)
         # A server that has run without synchronous standbys waits for them only once its checkpointer knows of them.
         if group.is_protected or seen.running is None or seen.is_standby_data:
             self._may_skip_standbys = False
@@ -332,6 +332,8 @@ class Member:
             return "stopped for a change of primary"
         if role is PostgresRole.STOPPED and not (self._leads(group) or _shares_history(group, seen)):
             return "waiting for the primary"
+        if role is PostgresRole.STOPPED and self._leads(group) and not is_current:
+            return "waiting to learn whether it is still the primary"
         if role in {PostgresRole.STOPPED, PostgresRole.STARTING}:
             return "waiting for Postgres to respond"
         if role is PostgresRole.STANDBY:

@@ -9,10 +9,11 @@ from typing import Final
 from consensus.postgres.failover import Reports
 from consensus.postgres.group import GroupPhase, PostgresGroup
 from node.app_data.postgres.protocol import Contact, Observation
-from orca.model.postgres import WalPosition
+from orca.model.postgres import PostgresRole, WalPosition
 
 ANY_STANDBY_S: Final = 10.0
 ALL_STANDBYS_S: Final = 3.0
+STARTING_STANDBY_S: Final = 60.0
 
 
 class StartupCheck:
@@ -22,11 +23,15 @@ class StartupCheck:
         self.required: WalPosition | None = None
         self.is_behind = False
         self._stopped_at: float | None = None
+        self._current_at: float | None = None
         self._has_all = False
         self._has_any = False
+        self._is_one_starting = False
 
-    def update(self, group: PostgresGroup, seen: Observation, peers: Reports, now: float) -> None:
-        """Take in an observation of the group's primary."""
+    def update(self, group: PostgresGroup, seen: Observation, peers: Reports, now: float, is_current: bool) -> None:
+        """Take in an observation of the group's primary. `is_current` means that its node has reached the cluster."""
+        if is_current and self._current_at is None:
+            self._current_at = now
         if seen.is_standby_data and group.phase is not GroupPhase.PROMOTING:
             self.is_behind = True  # it is from before the promotion
         if seen.position is not None and self.required is not None and not seen.is_standby_data:
@@ -42,6 +47,7 @@ class StartupCheck:
         reports = [peers[node] for copy, node in group.witnesses.items() if node in peers and peers[node].copy == copy]
         positions = [report.position for report in reports if report.position is not None]
         self._has_all, self._has_any = len(positions) == len(group.witnesses), bool(positions)
+        self._is_one_starting = any(report.role is PostgresRole.STARTING for report in reports)
         for position in positions:
             if position.timeline == group.timeline and (self.required is None or position > self.required):
                 self.required = position
@@ -53,9 +59,17 @@ class StartupCheck:
         return seen.verified_wal is None or seen.verified_wal[0] != self.required
 
     def allows_start(self, seen: Observation, now: float) -> bool:
-        """Return whether the stopped server may start. It does not wait long for standbys, which may be gone."""
+        """Return whether the stopped server may start."""
         if seen.is_standby_data:
             return not self.is_behind  # it was elected for its WAL
-        waited_s = 0.0 if self._stopped_at is None else now - self._stopped_at
-        has_waited = self._has_all or waited_s >= (ALL_STANDBYS_S if self._has_any else ANY_STANDBY_S)
-        return has_waited and not self.is_behind and not self.needs_verification(seen)
+        return self._has_waited(now) and not self.is_behind and not self.needs_verification(seen)
+
+    def _has_waited(self, now: float) -> bool:
+        """The standbys may be gone, which only the cluster can tell. Until then, the server would get no traffic."""
+        stopped_at = now if self._stopped_at is None else self._stopped_at
+        if self._has_any:
+            return self._has_all or now - stopped_at >= ALL_STANDBYS_S
+        if self._has_all:
+            return True  # it has no standbys
+        limit_s = STARTING_STANDBY_S if self._is_one_starting else ANY_STANDBY_S
+        return self._current_at is not None and now - max(stopped_at, self._current_at) >= limit_s
