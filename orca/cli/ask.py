@@ -21,12 +21,13 @@ CONVERSATION: Final[ContextVar[list[str]]] = ContextVar("conversation")
     "ask",
     argument("words", nargs=-1, metavar="QUESTION", shell_complete=complete_target),
     more=(
-        'Example: orca ask "why is web slow?"\n\nEach statement cites its source (an event, metric, alert or '
+        "Each statement cites its source (an event, metric, alert or "
         "cluster state) and a command that shows more. Keywords or the node's language model choose what to "
         "look up; no internet access is used. In `orca shell`, a question may refer to the previous ones. "
         "If there is no answer, the command lists example questions and exits with code 3."
     ),
     is_plain=True,
+    examples=["orca ask 'why is web slow?'"],
 )
 async def ask_command(session: Session, words: tuple[str, ...]) -> int:
     """Answer a question."""

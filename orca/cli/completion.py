@@ -12,7 +12,12 @@ fish:  orca completion fish | source            in ~/.config/fish/config.fish
 """
 
 
-@subcommand("completion", argument("shell", type=click.Choice(["bash", "zsh", "fish"])), more=_HOW)
+@subcommand(
+    "completion",
+    argument("shell", type=click.Choice(["bash", "zsh", "fish"])),
+    more=_HOW,
+    examples=["orca completion bash"],
+)
 def completion_command(session: Session, shell: str) -> None:
     """Print the completion script for `shell`."""
     from asyncclick.shell_completion import get_completion_class

@@ -26,6 +26,7 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
         "Modes, times and links are kept. The image needs no tar or shell. Files outside a volume are lost when the "
         "replica is replaced."
     ),
+    examples=["orca cp web:/etc/nginx ./nginx"],
 )
 async def cp_command(session: Session, source: str, destination: str, *, keeps_owner: bool, follows_link: bool) -> None:
     """Copy files to or from a replica."""

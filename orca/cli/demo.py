@@ -34,6 +34,7 @@ CLEAN_S_MAX: Final = 90.0
         "Uses only the loopback address and a temporary directory. Docker is optional. --json prints answers, "
         "healed_s and status; with --keep it adds node (api, process, directory, and end, the cleanup command)."
     ),
+    examples=["orca demo --break"],
 )
 async def demo_command(
     session: Session, is_kept: bool, port: int | None, nodes: int, is_broken: bool, in_tls: bool

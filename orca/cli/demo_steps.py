@@ -202,7 +202,7 @@ class Demo:
             ("orca deploy service.toml", "or a compose.yaml; waits until healthy"),
             ("orca status, orca ps, orca logs web -f", "inspect it"),
             ("orca scale web=3, orca rollback web", "scale it or roll it back"),
-            ("orca --help", "list all commands"),
+            ("orca help", "list all commands"),
         ):
             self.say(f"  {command:<40} {why}")
 

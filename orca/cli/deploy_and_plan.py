@@ -96,6 +96,7 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any], 
     + "\n\nImages with a build section are built first. The command waits until every replica is healthy. If one "
     "fails, it prints the reason and the last log lines and exits with code 1; the old revision keeps "
     "serving.\n\nTo deploy with git push: git remote add orca orca::PROJECT",
+    examples=["orca deploy", "orca deploy -f compose.yaml -f production.yaml --prune"],
 )
 async def deploy_command(
     session: Session,
@@ -147,6 +148,7 @@ async def deploy_command(
     *_file_options(),
     option("--exit-code", "has_exit_code", is_flag=True, help="Exit with code 10 if there are changes."),
     more=_FILES + " The exit code is 1 if a replica cannot be placed.",
+    examples=["orca plan --exit-code"],
 )
 async def plan_command(session: Session, prune: bool, has_exit_code: bool, **values: Any) -> int:
     """Show what a deploy would change."""

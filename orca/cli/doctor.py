@@ -27,6 +27,7 @@ EXIT_FOUND: Final = 1
         "Exits with code 1 if it finds an error. With --if-lost, it reports instead what would be down and for how "
         "long, which data would be lost, and how to prevent that; a lasting outage or lost data is an error."
     ),
+    examples=["orca doctor", "orca doctor n2 --if-lost"],
 )
 async def doctor_command(session: Session, lost: str | None, predicts_loss: bool, shows_links: bool) -> int:
     """Diagnose the cluster."""

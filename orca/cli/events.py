@@ -46,6 +46,7 @@ if TYPE_CHECKING:
         "Events from all nodes are merged by time and deduplicated. Unreachable nodes are reported. --follow with "
         "--json prints one JSON object per line."
     ),
+    examples=["orca events web --since 30m"],
 )
 async def events_command(  # noqa: PLR0913, PLR0917 - one parameter per option
     session: Session,

@@ -27,6 +27,7 @@ STREAM_OPTIONS = (
         "JSON object per line: output chunks (stream, text), then exit_code."
     ),
     allow_interspersed_args=False,
+    examples=["orca exec -it web sh"],
 )
 async def exec_command(
     session: Session,

@@ -16,6 +16,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
         "digest; use --output to save their content too, for another cluster or for after `orca rm`. --json prints "
         "the specs as a body for POST /v1/deploys."
     ),
+    examples=["orca export shop/web > web.toml"],
 )
 async def export_command(session: Session, names: tuple[str, ...], project: str | None, output: str | None) -> None:
     """Print running specs as a service file."""

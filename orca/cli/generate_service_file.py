@@ -14,12 +14,13 @@ if TYPE_CHECKING:
     "generate",
     argument("words", nargs=-1, required=True, metavar="SENTENCE"),
     more=(
-        'Example: orca generate "redis with 2 GB and a volume" > service.toml\n\nAny image works; well-known images '
+        "Any image works; well-known images "
         "get defaults for port, health check, memory and volumes. The sentence can set replicas, memory, cores, "
         "port, domain, volume, schedule, singleton, GPU, KEY=value and a name. Assumptions appear as comments. "
         "Unrecognized words, required secrets and the plan (if a node is reachable) go to standard error. Nothing "
         "is deployed."
     ),
+    examples=["orca generate 'redis with 2 GB and a volume' > service.toml"],
 )
 async def generate_command(session: Session, words: tuple[str, ...]) -> None:
     """Print a service file for `orca deploy`."""

@@ -51,6 +51,7 @@ SETUP_OPTIONS: Final = (
         f"named by --context (default: {_DEFAULT_CONTEXT}). Running containers are not disturbed. Repeat the command "
         "after a failure, to change settings, or to get the context on another machine."
     ),
+    examples=["orca init root@203.0.113.5 root@203.0.113.6 root@203.0.113.7"],
 )
 def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     session: Session,
@@ -107,6 +108,7 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
         "the ingress ports stay open. A node that fails to start returns to its previous release, and the upgrade "
         "stops. Repeat the command to continue."
     ),
+    examples=["orca upgrade --timeout 5m"],
 )
 def upgrade_command(session: Session, hosts: tuple[str, ...], timeout_s: int, is_confirmed: bool) -> None:
     """Upgrade a cluster."""

@@ -12,6 +12,7 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
     option("--project", metavar="PROJECT", help="List only services of this project."),
     more="--quiet prints only the names.",
     is_plain=True,
+    examples=["orca ls --project shop"],
 )
 async def ls_command(session: Session, names: tuple[str, ...], project: str | None) -> None:
     """List services."""
@@ -44,6 +45,7 @@ async def ls_command(session: Session, names: tuple[str, ...], project: str | No
         "node with the same name."
     ),
     is_plain=True,
+    examples=["orca inspect shop/web"],
 )
 async def inspect_command(session: Session, names: tuple[str, ...], kind: str | None) -> None:
     """Print details as JSON."""

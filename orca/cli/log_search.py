@@ -6,6 +6,7 @@ from functools import partial
 from typing import TypeVar
 
 from orca.client import NodeClient
+from orca.commands.ambiguous_names import narrow
 from orca.commands.logs import read_logs
 from orca.commands.name_resolution import OneReplica, is_id_prefix, named_project, resolve_target, split_slot
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
@@ -131,7 +132,9 @@ async def _find_removed(client: NodeClient, text: str, unknown: NotFoundError) -
     known = {each for one in replicas.values() for each in (one, owner_of(one))}
     services = sorted(one for one in known if text in {one, split_service_id(one)[1]})
     if services:
-        return _Target(service=_only(text, [one for one in services if one == f"{DEFAULT_PROJECT}/{text}"] or services))
+        return _Target(
+            service=_only(text, [one for one in services if one == f"{DEFAULT_PROJECT}/{text}"] or narrow(services))
+        )
     if not scope and any(split_service_id(one)[0] == name for one in known):
         return _Target(project=ProjectName(name))
     if is_id_prefix(text) and (allocations := sorted(one for one in replicas if one.startswith(text))):

@@ -46,6 +46,7 @@ def since_ms_of(seconds: float | None) -> "WallMs | None":
         "--summarize groups lines that differ only in numbers, times, IDs and quoted text. --previous labels each line "
         "with the replica's revision and ID; the output of a replica that restarted in place is in its current log."
     ),
+    examples=["orca logs shop --follow", "orca logs web --since 2h --grep error"],
 )
 async def logs_command(  # noqa: PLR0913 - one parameter per option
     session: Session,

@@ -5,10 +5,10 @@ import os
 import sys
 from collections.abc import Sequence
 
-from orca.cli.subcommands import help_text
+from orca.cli.subcommands import full_help_text, help_text
 from orca.version import VERSION
 
-_HELP: "tuple[list[str], ...]" = ([], ["--help"], ["-h"], ["help"])
+_HELP: "tuple[list[str], ...]" = ([], ["--help"], ["-h"])
 
 
 def main() -> None:
@@ -55,6 +55,8 @@ def _static_output(given: list[str]) -> str:
         return ""
     if given in _HELP:
         return help_text()
+    if given == ["help"]:
+        return full_help_text()
     if given != ["--version"]:
         return ""
     from orca.build_commit import commit, describe

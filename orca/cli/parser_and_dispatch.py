@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
+from contextvars import copy_context
 from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -14,7 +15,7 @@ from orca.cli.console import Console, error_lines
 from orca.cli.context_completion import complete_context
 from orca.cli.interrupt import EXIT_INTERRUPTED, run_until_interrupt
 from orca.cli.piped_input import remedy_for, warn_of_unread_input
-from orca.cli.subcommands import ALIASES, HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text
+from orca.cli.subcommands import HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text, standard_form
 from orca.version import VERSION
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 EXIT_USAGE: Final = 2
 EXIT_BROKEN_PIPE: Final = 141
 CONTEXT_SETTINGS: Final = {"help_option_names": ["--help", "-h"], "max_content_width": 80}
-_EPILOG: Final = "Global options: --node ADDRESS, --json, --quiet. See `orca --help`."
+_EPILOG: Final = "Global options: --node ADDRESS, --json, --quiet. See `orca help`."
 
 
 class Session(NamedTuple):
@@ -170,7 +171,7 @@ class Command(click.Command):
         params: Sequence[click.Parameter],
         description: str,
         *,
-        examples: Sequence[str] = (),
+        examples: Sequence[str],
         is_plain: bool | Callable[..., bool] = False,
         confirm: str | Callable[..., str] = "",
         **settings: Any,
@@ -196,9 +197,8 @@ class Command(click.Command):
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the examples before the epilog."""
-        if self.examples:
-            with formatter.section("Examples"):
-                formatter.write("".join(f"  {example}\n" for example in self.examples))
+        with formatter.section("Examples"):
+            formatter.write("".join(f"  {example}\n" for example in self.examples))
         super().format_epilog(ctx, formatter)
 
     def _invocation(
@@ -290,7 +290,11 @@ class SubcommandGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command that `args` starts with. The error for an unknown one suggests others."""
-        args = [ALIASES.get(args[0], args[0]), *args[1:]]
+        args = standard_form(args)
+        if args[0] == "help" and len(args) > 1:
+            args = standard_form(args[1:])
+            if not ctx.resilient_parsing:
+                args.insert(1, "--help")  # at the end, `exec` and `run` would take it for part of their command
         if find_subcommand(args[0]) is None and not ctx.resilient_parsing and not args[0].startswith("-"):
             from orca.cli.suggestions import did_you_mean
 
@@ -333,7 +337,7 @@ def run_program(args: Sequence[str]) -> int:
                 code = int(parsed or 0)
             else:
                 console = parsed.session.console
-                code = _perform(parsed)
+                code = copy_context().run(_perform, parsed)
                 if code == 0 and parsed.input_remedy:
                     warn_of_unread_input(console, parsed.input_remedy)
             sys.stdout.flush()
@@ -357,18 +361,26 @@ def run_without_loop(coroutine: Coroutine[Any, Any, Any]) -> Any:
 
 def _perform(invocation: Invocation) -> int:
     from orca.client.ssh import MAY_PROMPT
+    from orca.commands.ambiguous_names import CHOOSER
 
     if invocation.question:
         from orca.cli.confirmation import confirm
 
         confirm(invocation.session.console, invocation.question)
     MAY_PROMPT.set(True)
+    CHOOSER.set(partial(_choose_by_directory, invocation.session.console, set()))
     if not invocation.needs_trio:
         result = invocation.perform()
         return int((run_without_loop(result) if isinstance(result, Coroutine) else result) or 0)
     import trio
 
     return trio.run(run_until_interrupt, invocation.perform)
+
+
+def _choose_by_directory(console: Console, reported: set[str], ids: Sequence[str]) -> str | None:
+    from orca.cli.directory_project import choose
+
+    return choose(console, reported, ids)
 
 
 def first_error(error: BaseException) -> BaseException:

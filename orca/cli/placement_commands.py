@@ -28,6 +28,7 @@ _NODE: Final = argument("name", metavar="NODE", shell_complete=complete_member)
         "Shows whether each node can take another replica, and why each replica is staying, waiting or moving. Any "
         "node can respond, using its own view of the cluster."
     ),
+    examples=["orca why web.2"],
 )
 async def why_command(session: Session, target: str) -> None:
     """Explain the scheduler's decisions."""
@@ -97,6 +98,7 @@ def show_why(reply: "WhyReply", console: "Console") -> None:
         "KEY=VALUE sets a label and KEY- removes one. Without arguments, the labels are listed. Labels set here "
         "override those in the node's configuration. Replicas that no longer match are moved, start-first."
     ),
+    examples=["orca label n1 disk=ssd zone-"],
 )
 async def label_command(session: Session, name: str, labels: tuple[str, ...]) -> None:
     """List or change a node's labels."""
@@ -138,6 +140,7 @@ def _show_labels(labels: "Mapping[str, str]", console: "Console") -> None:
     _NODE,
     option("--reason", default="", metavar="TEXT", help="Reason, shown by orca why."),
     more="Running replicas are not affected. Undo with `orca uncordon`.",
+    examples=["orca cordon n2 --reason 'failing disk'"],
 )
 async def cordon_command(session: Session, name: str, reason: str) -> None:
     """Mark a node as unschedulable."""
@@ -148,13 +151,18 @@ async def cordon_command(session: Session, name: str, reason: str) -> None:
     _print_result(reply, session.console, f"{reply.name} is cordoned; {len(reply.left)} replicas remain on it")
 
 
-@subcommand("uncordon", _NODE, more="Same as `orca undrain`.")
+@subcommand("uncordon", _NODE, more="Same as `orca undrain`.", examples=["orca uncordon n2"])
 async def uncordon_command(session: Session, name: str) -> None:
     """Mark a cordoned node as schedulable."""
     await _undrain(session, name)
 
 
-@subcommand("undrain", _NODE, more="Existing replicas do not move back; new replicas are placed as usual.")
+@subcommand(
+    "undrain",
+    _NODE,
+    more="Existing replicas do not move back; new replicas are placed as usual.",
+    examples=["orca undrain n2"],
+)
 async def undrain_command(session: Session, name: str) -> None:
     """Mark a drained node as schedulable."""
     await _undrain(session, name)
@@ -192,6 +200,7 @@ async def _undrain(session: Session, name: str) -> None:
         "replacement stops first, once another node can take it. Replicas with local volumes stay, unless "
         "--with-volumes is given, and jobs may run to completion. Remaining replicas are listed with the reason."
     ),
+    examples=["orca drain n2 --with-volumes --deadline 30m"],
 )
 async def drain_command(
     session: Session,

@@ -9,9 +9,10 @@ from orca.cli.parser_and_dispatch import Session, argument, subcommand
     argument("name", metavar="SERVICE|REPLICA", shell_complete=complete_target),
     argument("ports", metavar="[LOCAL_PORT:]PORT"),
     more=(
-        "Example: `orca forward db 5432` listens on 127.0.0.1:5432 and forwards each connection to a ready replica "
-        "of db. The port does not have to be declared in the service file. Press Ctrl-C to stop."
+        "Listens on 127.0.0.1 and forwards each connection to a ready replica. "
+        "The port does not have to be declared in the service file. Press Ctrl-C to stop."
     ),
+    examples=["orca forward db 5432", "orca forward web 8080:80"],
 )
 async def forward_command(session: Session, name: str, ports: str) -> None:
     """Forward a local port to a service."""

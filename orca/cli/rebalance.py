@@ -18,6 +18,7 @@ from orca.cli.parser_and_dispatch import Session, option, subcommand
         "a local volume or host port do not move. Without --always, rebalancing stops once no move improves the "
         "spread."
     ),
+    examples=["orca rebalance --dry-run"],
 )
 async def rebalance_command(session: Session, is_dry: bool, is_always: bool, is_never: bool) -> int:
     """Rebalance replicas."""

@@ -10,14 +10,22 @@ from orca.cli.service_lifecycle import names_argument, run_change, wait_options
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.client import NodeClient
-    from orca.commands.down import DownOutcome
+    from orca.commands.down import DownOutcome, VolumesDownOutcome
     from orca.commands.progress import Report
     from orca.model.core_api_view import ServiceView
+    from orca.model.volume_view import VolumeView
 
 _YES = option("--yes", "-y", "is_sure", is_flag=True, help="Do not prompt for confirmation.")
 
 
-@subcommand("rm", names_argument(), _YES, *wait_options(), more="Removes all of them or none. Volumes are kept.")
+@subcommand(
+    "rm",
+    names_argument(),
+    _YES,
+    *wait_options(),
+    more="Removes all of them or none. Volumes are kept.",
+    examples=["orca rm shop/web"],
+)
 async def rm_command(
     session: Session, names: Sequence[str], is_sure: bool, is_detached: bool, timeout_s: float | None
 ) -> int:
@@ -39,49 +47,96 @@ async def rm_command(
     "down",
     argument("name", metavar="PROJECT", shell_complete=complete_project),
     _YES,
+    option("--volumes", "-v", "with_volumes", is_flag=True, help="Also delete the project's volumes and their data."),
     option("--lock-id", "lock", default="", metavar="ID", help="ID of the project's deploy lock, if it is locked."),
     *wait_options(),
-    more="Lists the volumes and secrets that remain. The next deploy of the project uses them again.",
+    more=(
+        "Lists the volumes and secrets that remain. The next deploy of the project uses them again.\n\n"
+        "--volumes deletes the volumes that Orca created for the project, with their standbys. It keeps host paths, "
+        "secrets, backups, and Docker volumes that are external, adopted or have an exact name. If a volume cannot be "
+        "deleted, the command says why and exits with 1."
+    ),
+    examples=["orca down shop", "orca down shop --volumes --yes"],
 )
 async def down_command(
-    session: Session, name: str, is_sure: bool, lock: str, is_detached: bool, timeout_s: float | None
+    session: Session,
+    name: str,
+    *,
+    is_sure: bool,
+    with_volumes: bool,
+    lock: str,
+    is_detached: bool,
+    timeout_s: float | None,
 ) -> int:
-    """Remove a project's services."""
-    from orca.commands.down import find_project, remove_project
+    """Remove a project's services, and perhaps its volumes."""
+    from orca.commands.down import VolumesDownOutcome, find_project, remove_project, remove_project_and_volumes
+    from orca.commands.project_volumes import is_deletable
+    from orca.errors import InvalidRequestError
 
+    if with_volumes and is_detached:
+        raise InvalidRequestError("--volumes must wait until the replicas have stopped; remove --detach")
     async with session.client() as client:
         project, services = await find_project(client, name)
-    if services and not is_sure:
-        await _confirm(session, services)
+        listed = (await client.about_volumes.list(has_sizes=True)).volumes if with_volumes else ()
+    volumes = [volume for volume in listed if is_deletable(volume, project) and (volume.locations or volume.leftovers)]
+    if (services or volumes) and not is_sure:
+        await _confirm(session, services, volumes)
     outcomes: list[DownOutcome] = []
 
     async def change(client: "NodeClient", report: "Report") -> "DownOutcome":
-        outcomes.append(
-            await remove_project(client, project, report, lock=lock, is_detached=is_detached, timeout_s=timeout_s)
-        )
+        if with_volumes:
+            outcomes.append(await remove_project_and_volumes(client, project, report, lock=lock, timeout_s=timeout_s))
+        else:
+            outcomes.append(
+                await remove_project(client, project, report, lock=lock, is_detached=is_detached, timeout_s=timeout_s)
+            )
         return outcomes[0]
 
     code = await run_change(session, change)
-    if not session.console.as_json:
+    if isinstance(outcomes[0], VolumesDownOutcome):
+        _report_deletion(outcomes[0], session.console)
+    elif not session.console.as_json:
         _show_remains(outcomes[0], session.console)
     return code
 
 
-def _show_remains(outcome: "DownOutcome", console: "Console") -> None:
+def _report_deletion(outcome: "VolumesDownOutcome", console: "Console") -> None:
+    """Print what was deleted and what remains. Raises OrcaError if a volume that should be gone is not."""
+    from orca.cli.text_layout import clean
+    from orca.errors import OrcaError
+
+    if not console.as_json:
+        for volume in outcome.deleted:
+            console.line(clean(f"deleted volume {volume}"), "green")
+        _show_remains(outcome, console, is_after_deletion=True)
+    if outcome.not_deleted:
+        reasons = "; ".join(
+            f"volume {failure.volume} is not deleted: {failure.reason}" for failure in outcome.not_deleted
+        )
+        raise OrcaError(reasons, hint="`orca volume ls` shows what remains")
+
+
+def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deletion: bool = False) -> None:
     from orca.cli.text_layout import clean
 
     kept, project = outcome.kept, outcome.project
     if not outcome.changes:
         console.line(f"project {project} has no services")
     for volume in kept.volumes:
+        if not (volume.locations or volume.mounts or volume.path) and is_after_deletion:
+            continue  # only its deletion is pending, which the error reports
         nodes = ", ".join(one.node_name + (" (lost)" if one.lost_at_ms else "") for one in volume.locations)
         what = f"host path {volume.path}" if volume.path else f"volume {volume.id}"
+        if is_after_deletion and volume.docker_name:
+            what += f" (Docker volume {volume.docker_name})"
         standby = f", with a standby on {volume.standby.target}" if volume.standby else ""
         console.line(clean(f"kept {what}{f' on {nodes}' if nodes else ''}{standby}"))
     for secret in kept.secrets:
         console.line(f"kept secret {secret}")
     for setting in kept.settings:
         console.line(clean(f"kept {setting}"))
+    if is_after_deletion and (kept.volumes or kept.secrets):
+        return
     if kept.volumes or kept.secrets:
         console.out.flush()
         console.note(
@@ -93,18 +148,23 @@ def _show_remains(outcome: "DownOutcome", console: "Console") -> None:
         console.line(f"project {project} has no volumes or secrets")
 
 
-async def _confirm(session: Session, services: "Sequence[ServiceView]") -> None:
+async def _confirm(session: Session, services: "Sequence[ServiceView]", volumes: "Sequence[VolumeView]" = ()) -> None:
     """Prompt for confirmation. Raises InvalidRequestError unless the user agrees."""
     import sys
 
     import trio
 
+    from orca.cli.text_layout import clean
+    from orca.cli.volume_output import removal_line
     from orca.errors import InvalidRequestError
     from orca.model.ids import display_name
 
     if not sys.stdin.isatty() or session.console.as_json:
         raise InvalidRequestError("cannot prompt for confirmation; pass --yes to remove")
-    shown = ", ".join(f"{display_name(service.id)} ({service.ready} ready)" for service in services)
+    for volume in volumes:
+        session.console.problem(clean(removal_line(volume, (), is_set_aside=False)), "yellow")
+    names = [f"{display_name(service.id)} ({service.ready} ready)" for service in services]
+    shown = clean(", ".join((*names, *(f"volume {volume.id}" for volume in volumes))))
     answer = await trio.to_thread.run_sync(input, f"Remove {shown}? [y/N] ", abandon_on_cancel=True)
     if answer.strip().lower() not in ("y", "yes"):
         raise InvalidRequestError("aborted; nothing was removed")

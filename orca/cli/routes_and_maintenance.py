@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     argument("names", nargs=-1, metavar="[SERVICE]...", shell_complete=complete_service),
     more="Every node runs its own proxy; this shows the routes of the connected node.",
     is_plain=True,
+    examples=["orca routes web"],
 )
 async def routes_command(session: Session, names: tuple[str, ...]) -> None:
     """List routes."""

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
         "(stream, text), then exit_code."
     ),
     allow_interspersed_args=False,
+    examples=["orca run shop/web -- ./manage.py migrate", "orca run -it alpine sh"],
 )
 async def run_command(
     session: Session,

@@ -81,6 +81,7 @@ async def run_change(
     "scale",
     argument("wishes", nargs=-1, required=True, metavar="SERVICE=REPLICAS...", shell_complete=complete_service),
     *wait_options(),
+    examples=["orca scale web=3 api=2"],
 )
 async def scale_command(session: Session, wishes: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
     """Set replica counts."""
@@ -92,7 +93,7 @@ async def scale_command(session: Session, wishes: Sequence[str], is_detached: bo
     )
 
 
-@subcommand("stop", names_argument(), *wait_options())
+@subcommand("stop", names_argument(), *wait_options(), examples=["orca stop web"])
 async def stop_command(session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
     """Stop services."""
     from orca.commands.stop import stop_services
@@ -108,6 +109,7 @@ async def stop_command(session: Session, names: Sequence[str], is_detached: bool
     names_argument(),
     option("--accept-empty", is_flag=True, help="Discard lost volumes and start without their data."),
     *wait_options(),
+    examples=["orca start web"],
 )
 async def start_command(
     session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None, accept_empty: bool = False
@@ -123,7 +125,7 @@ async def start_command(
     )
 
 
-@subcommand("restart", names_argument(), *wait_options())
+@subcommand("restart", names_argument(), *wait_options(), examples=["orca restart web"])
 async def restart_command(session: Session, names: Sequence[str], is_detached: bool, timeout_s: float | None) -> int:
     """Replace all replicas."""
     from orca.commands.restart import restart_services
@@ -142,6 +144,7 @@ _ONE_SERVICE = argument("name", metavar="SERVICE", shell_complete=complete_servi
     _ONE_SERVICE,
     *wait_options(),
     more='Applies to services deployed with strategy = "canary" or "blue-green".',
+    examples=["orca promote web"],
 )
 async def promote_command(session: Session, name: str, is_detached: bool, timeout_s: float | None) -> int:
     """Promote a canary or blue-green rollout."""
@@ -153,7 +156,12 @@ async def promote_command(session: Session, name: str, is_detached: bool, timeou
     )
 
 
-@subcommand("pause", _ONE_SERVICE, more="Failed replicas are still replaced. Continue with: orca resume SERVICE")
+@subcommand(
+    "pause",
+    _ONE_SERVICE,
+    more="Failed replicas are still replaced. Continue with: orca resume SERVICE",
+    examples=["orca pause web"],
+)
 async def pause_command(session: Session, name: str) -> int:
     """Pause a rollout."""
     from orca.commands.promote_pause_resume import pause_service
@@ -161,7 +169,7 @@ async def pause_command(session: Session, name: str) -> int:
     return await run_change(session, lambda client, report: pause_service(client, name, report))
 
 
-@subcommand("resume", _ONE_SERVICE, *wait_options())
+@subcommand("resume", _ONE_SERVICE, *wait_options(), examples=["orca resume web"])
 async def resume_command(session: Session, name: str, is_detached: bool, timeout_s: float | None) -> int:
     """Resume a rollout."""
     from orca.commands.promote_pause_resume import resume_service
@@ -186,6 +194,7 @@ async def resume_command(session: Session, name: str, is_detached: bool, timeout
     more="The earlier spec is deployed as a new revision. List revisions with: orca history SERVICE\n\n"
     "For a project, every service that its last deploy changed goes back in one step, and those that it added are "
     "stopped. Data stays as it is. Write PROJECT/ if a service has the same name.",
+    examples=["orca rollback web --to 4", "orca rollback shop/"],
 )
 async def rollback_command(
     session: Session, name: str, revision: int | None, is_detached: bool, timeout_s: float | None

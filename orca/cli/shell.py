@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from orca.cli.ask import CONVERSATION
 from orca.cli.parser_and_dispatch import Session, make_group, option, report_error, run_without_loop, subcommand
-from orca.cli.subcommands import ALIASES, SUBCOMMANDS, help_text, is_read_only
+from orca.cli.subcommands import ALIASES, SUBCOMMANDS, command_list, is_read_only, standard_form
 
 if TYPE_CHECKING:
     from orca.repl.cluster_cache import ClusterCache
@@ -24,7 +24,7 @@ _HOW: Final = (
     "Enter any command without the leading `orca`. Tab completes services, replicas, nodes, revisions and "
     "secrets, `?` after a command or a space shows help, and Ctrl-R searches the history. A line that ends in `?` "
     "is passed to `ask`. `>` and `>>` write the output to a file.\n\n"
-    "\b\nExamples:\n"
+    "\b\nFor example:\n"
     "  watch status\n"
     "  logs web | grep error | tail 5\n"
     "  status --json | json services[].name\n"
@@ -37,7 +37,12 @@ _HOW: Final = (
 )
 
 
-@subcommand("shell", option("--command", "-c", metavar="LINE", help="Run one command line and exit."), more=_HOW)
+@subcommand(
+    "shell",
+    option("--command", "-c", metavar="LINE", help="Run one command line and exit."),
+    more=_HOW,
+    examples=["orca shell", "orca shell -c 'ps | grep web'"],
+)
 def shell_command(session: Session, command: str | None) -> int:
     """Start the shell."""
     from orca.repl.line_execution import Commands
@@ -150,12 +155,12 @@ def export_credentials(session: Session) -> None:
 
 def _help_of(words: Sequence[str]) -> str:
     if not words:
-        return help_text().partition("\nGlobal Options")[0].rstrip("\n")
+        return command_list()
     import asyncclick as click
 
     command: click.Command = make_group()
     context = None
-    for word in words:
+    for word in standard_form(words):
         found = command.get_command(click.Context(command), word) if isinstance(command, click.Group) else None
         if found is not None:
             command, context = found, click.Context(found, context, found.name, **found.context_settings)

@@ -14,6 +14,7 @@ STATS_INTERVAL_S = 2.0
     argument("name", required=False, metavar="[SERVICE|REPLICA|NODE]", shell_complete=complete_resource),
     more="A service is degraded if some replicas are not ready, or if an error alert is firing for it.",
     is_plain=True,
+    examples=["orca status", "orca status shop/web"],
 )
 async def status_command(session: Session, name: str | None) -> None:
     """Show the status of the cluster or of one resource."""
@@ -42,6 +43,7 @@ async def status_command(session: Session, name: str | None) -> None:
     option("--all", "-a", "with_ended", is_flag=True, help="Include stopped and completed replicas."),
     more="If a service has the name of a project, write the project as NAME/.",
     is_plain=True,
+    examples=["orca ps shop --all"],
 )
 async def ps_command(session: Session, names: tuple[str, ...], with_ended: bool) -> None:
     """List replicas."""
@@ -67,6 +69,7 @@ async def ps_command(session: Session, names: tuple[str, ...], with_ended: bool)
         "seven days. --watch with --json prints one JSON object per line."
     ),
     is_plain=True,
+    examples=["orca stats web --since 1h"],
 )
 async def stats_command(
     session: Session,
@@ -111,7 +114,12 @@ async def stats_command(
         _pause(STATS_INTERVAL_S)
 
 
-@subcommand("history", argument("name", metavar="SERVICE", shell_complete=complete_service), is_plain=True)
+@subcommand(
+    "history",
+    argument("name", metavar="SERVICE", shell_complete=complete_service),
+    is_plain=True,
+    examples=["orca history web"],
+)
 async def history_command(session: Session, name: str) -> None:
     """List revisions."""
     from orca.cli import response_tables
@@ -124,7 +132,9 @@ async def history_command(session: Session, name: str) -> None:
         response_tables.history(reply, session.console)
 
 
-@subcommand("version", more="An unreachable node is reported but is not an error.", is_plain=True)
+@subcommand(
+    "version", more="An unreachable node is reported but is not an error.", is_plain=True, examples=["orca version"]
+)
 async def version_command(session: Session) -> None:
     """Show the client and node versions."""
     from orca.cli import response_tables
@@ -166,6 +176,7 @@ async def version_command(session: Session) -> None:
         "before reaching the Raft log. Repeated records are merged into one line with a count."
     ),
     is_plain=True,
+    examples=["orca audit --since 7d --subject shop"],
 )
 async def audit_command(
     session: Session, actor: str | None, subject: str | None, since_s: float | None, limit: int

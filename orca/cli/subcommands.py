@@ -51,7 +51,7 @@ SUBCOMMANDS = (
     Subcommand("secrets", "Change", "orca.cli.secrets", "Manage secrets."),
     Subcommand("registry", "Change", "orca.cli.registry_login", "Manage image registry credentials for all nodes."),
     Subcommand("rm", "Change", "orca.cli.removal", "Remove services and their replicas."),
-    Subcommand("down", "Change", "orca.cli.removal", "Remove all services of a project, and keep its data."),
+    Subcommand("down", "Change", "orca.cli.removal", "Remove all services of a project, by default keeping its data."),
     Subcommand("nodes", "Nodes", "orca.cli.nodes_and_gossip", "List nodes, add servers, or remove a node permanently."),
     Subcommand("upgrade", "Nodes", "orca.cli.init_and_upgrade", "Upgrade every node to this build, one at a time."),
     Subcommand("label", "Nodes", "orca.cli.placement_commands", "List, set or remove node labels."),
@@ -137,10 +137,18 @@ ALIASES = {
     "certificate": "certs",
     "certificates": "certs",
     "registries": "registry",
+    "service": "ls",
+    "services": "ls",
     "list": "ls",
     "remove": "rm",
 }
 """Names that users guess, and the command that each stands for."""
+_SERVICE_COMMANDS = ("ls", "ps", "status", "inspect", "logs", "scale", "restart", "rollback", "stop", "start", "rm")
+"""Commands that may follow `orca service`, as in Docker."""
+
+_WIDTH = 80
+_INTRODUCTION = ("Usage: orca [OPTIONS] COMMAND", "", "A peer-to-peer orchestrator for containers and WebAssembly.")
+_MORE = "`orca COMMAND --help` shows a command's options and examples."
 
 FIRST_STEPS = (
     ("init USER@HOST...", "Turn servers into a cluster, over SSH."),
@@ -151,10 +159,10 @@ FIRST_STEPS = (
 )
 
 GROUPS = (
-    ("Start", "Setup Commands"),
-    ("Change", "Service Commands"),
-    ("Nodes", "Cluster Commands"),
-    ("Look", "Monitoring and Debugging Commands"),
+    ("Start", "Setup"),
+    ("Change", "Service"),
+    ("Nodes", "Cluster"),
+    ("Look", "Monitoring"),
 )
 
 GLOBAL_OPTIONS = (
@@ -165,7 +173,7 @@ GLOBAL_OPTIONS = (
     ("--json", "Print results (stdout) and errors (stderr) as JSON."),
     ("-q, --quiet", "Print only results, without progress."),
     ("--version", "Print the version and exit."),
-    ("-h, --help", "Show this help and exit."),
+    ("-h, --help", "Show help and exit."),
 )
 
 EXIT_CODES = (
@@ -175,10 +183,18 @@ EXIT_CODES = (
 )
 
 
+def standard_form(words: "Sequence[str]") -> list[str]:
+    """Return the command line `words` with the standard name of its command."""
+    first, *rest = words
+    if first in {"service", "services"} and rest and ALIASES.get(rest[0], rest[0]) in _SERVICE_COMMANDS:
+        first, *rest = rest
+    return [ALIASES.get(first, first), *rest]
+
+
 def is_read_only(words: "Sequence[str]") -> bool:
     """Return whether the command line `words` is read-only."""
-    name = ALIASES.get(words[0], words[0])
-    return name in READ_ONLY_COMMANDS or " ".join((name, *words[1:2])) in READ_ONLY_FORMS
+    words = standard_form(words)
+    return words[0] in READ_ONLY_COMMANDS or " ".join(words[:2]) in READ_ONLY_FORMS
 
 
 def find_subcommand(name: str) -> Subcommand | None:
@@ -188,20 +204,31 @@ def find_subcommand(name: str) -> Subcommand | None:
 
 
 def help_text() -> str:
-    """Return the output of `orca --help`. Every line fits in 80 columns."""
-    lines = [
-        "Usage: orca [OPTIONS] COMMAND",
-        "",
-        "A peer-to-peer orchestrator for containers and WebAssembly.",
-        "",
-        "Getting Started:",
-        *(f"  orca {words:<18} {text}" for words, text in FIRST_STEPS),
-    ]
+    """Return the output of `orca --help`, which fits a screen of 80 by 24 with the prompt that follows it."""
+    lines = [*_INTRODUCTION, "", *(f"  orca {words:<18} {text}" for words, text in FIRST_STEPS), ""]
     for group, title in GROUPS:
-        lines += ["", f"{title}:"]
-        lines += [f"  {verb.name:<11} {verb.summary}" for verb in SUBCOMMANDS if verb.group == group]
-    lines += ["", "Global Options (before or after the command):"]
+        lines.append(f"{title + ':':<11}")
+        for name in (entry.name for entry in SUBCOMMANDS if entry.group == group):
+            if len(f"{lines[-1]} {name}") > _WIDTH:
+                lines.append(" " * 11)
+            lines[-1] += f" {name}"
+    lines += ["", "`orca help` describes every command and the global options.", _MORE]
+    return "\n".join(lines) + "\n"
+
+
+def command_list() -> str:
+    """Return every command with its summary."""
+    sections = (
+        f"{title} Commands:\n"
+        + "".join(f"  {entry.name:<11} {entry.summary}\n" for entry in SUBCOMMANDS if entry.group == group)
+        for group, title in GROUPS
+    )
+    return "\n".join(sections)
+
+
+def full_help_text() -> str:
+    """Return the output of `orca help`. Every line fits in 80 columns."""
+    lines = [*_INTRODUCTION, "", command_list(), "Global Options (before or after the command):"]
     lines += [f"  {option:<15} {text}" for option, text in GLOBAL_OPTIONS]
-    lines += ["", "Exit Codes:"]
-    lines += [f"  {line}" for line in EXIT_CODES]
-    return "\n".join(lines) + "\n\nRun 'orca COMMAND --help' for more information on a command.\n"
+    lines += ["", "Exit Codes:", *(f"  {line}" for line in EXIT_CODES), "", _MORE]
+    return "\n".join(lines) + "\n"

@@ -10,8 +10,6 @@ _EQUIVALENTS: Final = {
     "create": ("deploy",),
     "update": ("deploy",),
     "get": ("ls", "ps", "nodes"),
-    "services": ("ls",),
-    "service": ("ls",),
     "pods": ("ps",),
     "describe": ("status NAME", "inspect NAME"),
     "delete": ("rm",),

@@ -18,6 +18,7 @@ _TIMEOUT_S = 180
         "Updates, drains and failures change the primary by themselves. --accept-loss is only for a database that "
         "waits for a host that will not return. Power that host off first. The other copies are set aside."
     ),
+    examples=["orca switchover shop/db --to n2"],
 )
 async def switchover_command(
     session: Session, service: str, to: str | None, accept_loss: bool, timeout_s: float | None

@@ -51,6 +51,7 @@ _INSTALL_OPTIONS = (
         "data directory, the node creates a new cluster; use `orca token create` to add more nodes. Logs go to "
         "standard error. With --json, the node's details are printed to standard output once it is ready."
     ),
+    examples=["orca up", "orca up --install --config cluster.toml"],
 )
 def up_command(
     session: Session,
@@ -112,6 +113,7 @@ def up_command(
         "other server. Running the command again with the same data directory starts the same node and does not use "
         "the token again. With --install, the token is not stored in the unit."
     ),
+    examples=["orca join 10.0.0.5 --token-file token.txt"],
 )
 def join_command(
     session: Session,

@@ -10,14 +10,27 @@ from orca.cli.time_option import Duration
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    import asyncclick as click
+
     from orca.cli.console import Console
     from orca.client import NodeClient
     from orca.model.backup import SavedVolumeView
     from orca.model.volume_view import VolumeChangeReply, VolumeMoveView, VolumeView
 
 TIMEOUT_S: Final = 24 * 3600.0
+REMOVAL_TIMEOUT_S: Final = 60.0
 HEALTH_TIMEOUT_S: Final = 300.0
 """How long a move waits for its replicas to become healthy on the target."""
+
+
+class _Timeout(Duration):
+    """An empty value, as from an unset shell variable, selects the default."""
+
+    def convert(self, value: Any, param: "click.Parameter | None", ctx: "click.Context | None") -> Any:
+        return None if value == "" else super().convert(value, param, ctx)
+
+
+_TIMEOUT: Final = _Timeout(is_request_error=True)
 _DURATION: Final = Duration(is_request_error=True)
 _NAME: Final = argument("name")
 _NAMES: Final = argument("names", nargs=-1, required=True, metavar="NAME...")
@@ -27,7 +40,7 @@ _FROM: Final = option(
 _TO: Final = option("--to", metavar="NODE", shell_complete=complete_member, help="The node that gets the data.")
 _WAIT: Final = (
     option("--detach", "-d", is_flag=True, help="Do not wait for the result."),
-    option("--timeout", type=_DURATION, help="How long to wait (default: 24h)."),
+    option("--timeout", type=_TIMEOUT, help="How long to wait (default: 24h)."),
 )
 
 volume_command = CommandGroup(
@@ -71,7 +84,7 @@ async def _inspect(session: Session, names: tuple[str, ...]) -> None:
     _NAMES,
     option("--from", metavar="NODE", shell_complete=complete_member, help="Delete only this node's copy."),
     option("--set-aside", is_flag=True, help="Delete only the data that former owners have set aside."),
-    option("--timeout", type=_DURATION, default="1m", help="How long to wait (default: 1m)."),
+    option("--timeout", type=_TIMEOUT, help="How long to wait (default: 1m)."),
     yes_option(),
     examples=["orca volume rm shop/data"],
 )
@@ -80,6 +93,8 @@ async def _rm(session: Session, names: tuple[str, ...], is_confirmed: bool, **va
     from orca.commands.volumes import find_volume
 
     _check_options(values)
+    if values["timeout"] is None:
+        values["timeout"] = REMOVAL_TIMEOUT_S
     console = session.console
     async with session.client() as client:
         volumes = [await find_volume(client, name) for name in dict.fromkeys(names)]

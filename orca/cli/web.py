@@ -19,6 +19,7 @@ if TYPE_CHECKING:
         "HTTPS node this command verifies the certificate against the cluster CA and forwards a local port to it "
         "until you press Ctrl-C. Use --direct if the browser trusts that CA. Over SSH it always forwards."
     ),
+    examples=["orca web --no-open"],
 )
 async def web_command(session: Session, no_open: bool, direct: bool, port: int) -> None:
     """Print a login link, open it, and forward a local port if the browser cannot verify the node."""

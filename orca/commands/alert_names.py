@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING
 
 from orca import compat
+from orca.commands.ambiguous_names import narrow
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.alert import AlertsReply, AlertView
 from orca.model.ids import ServiceId, display_name, split_service_id
@@ -22,6 +23,7 @@ def resolve_alerts(reply: AlertsReply, name: str) -> tuple[AlertView, ...]:
     named = dict.fromkeys(
         service for one in of_rule for service in _services(one) if short in {split_service_id(service)[1], service}
     )
+    named = dict.fromkeys(narrow(list(named)))
     if len(named) > 1:
         raise InvalidRequestError(f"{name[:80]!r} is ambiguous; use one of: {', '.join(named)}")
     found = tuple(one for one in of_rule if not named.keys().isdisjoint(_services(one)))

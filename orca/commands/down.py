@@ -1,4 +1,4 @@
-"""`orca down`: remove the services of a project, and list what remains."""
+"""`orca down`: remove the services of a project, perhaps with its volumes, and list what remains."""
 
 from collections.abc import Awaitable
 from typing import TypeVar
@@ -8,6 +8,7 @@ import msgspec
 from orca.client import NodeClient
 from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.progress import Report, SpecWarning
+from orca.commands.project_volumes import VolumeFailure, delete_volumes
 from orca.commands.remove import remove_atomically, wait_for_removal
 from orca.errors import NotFoundError, OrcaError
 from orca.model.core_api_view import ServiceView
@@ -32,6 +33,13 @@ class DownOutcome(ChangeOutcome, frozen=True, kw_only=True):
 
     project: ProjectName
     kept: Remains
+
+
+class VolumesDownOutcome(DownOutcome, frozen=True, kw_only=True):
+    """The outcome of `down --volumes`. The nodes have confirmed that the `deleted` volumes are gone."""
+
+    deleted: tuple[str, ...]
+    not_deleted: tuple[VolumeFailure, ...]
 
 
 async def find_project(client: NodeClient, name: str) -> tuple[ProjectName, tuple[ServiceView, ...]]:
@@ -66,6 +74,28 @@ async def remove_project(
     for text in kept.unknown:
         report(SpecWarning(text=text))
     return DownOutcome(changes=changes, wait=outcome.wait, project=project, kept=kept)
+
+
+async def remove_project_and_volumes(
+    client: NodeClient, project: ProjectName, report: Report, *, lock: str = "", timeout_s: float | None = None
+) -> VolumesDownOutcome:
+    """Like `remove_project`, then delete the volumes that Orca created for it, unless the removal has failed."""
+    changes = await remove_atomically(client, RemovalRequest(project=project, lock=lock), report)
+    outcome = await wait_for_removal(client, changes, report, is_detached=False, timeout_s=timeout_s)
+    deleted: tuple[str, ...] = ()
+    failures: tuple[VolumeFailure, ...] = ()
+    if outcome.wait is None or outcome.wait.error() is None:
+        try:
+            deleted, failures = await delete_volumes(client, project, report, timeout_s)
+        except OrcaError as error:
+            message = f"the services of {project} were removed, but no volume was deleted: {error.message}"
+            raise type(error)(message, hint=error.hint) from error
+    kept = await _remains(client, project)
+    for text in kept.unknown:
+        report(SpecWarning(text=text))
+    return VolumesDownOutcome(
+        changes=changes, wait=outcome.wait, project=project, kept=kept, deleted=deleted, not_deleted=failures
+    )
 
 
 async def _remains(client: NodeClient, project: ProjectName) -> Remains:

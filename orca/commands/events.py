@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from orca.client import NodeClient
-from orca.commands.name_resolution import OneReplica, resolve_target
+from orca.commands.name_resolution import OneReplica, is_listing_word, resolve_target
 from orca.model.core_api_view import EventsReply, NodeSilence
 from orca.model.event import NodeEvent
 from orca.model.ids import AllocationId, ServiceId
@@ -116,5 +116,8 @@ async def resolve_filter(client: NodeClient, name: str | None) -> tuple[ServiceI
     if name.count("/") == 1 and "." not in name:
         # A removed service is no longer listed, but its events remain available under its full name.
         return ServiceId(name), None
-    target = resolve_target(name, (await client.services()).services)
+    services = (await client.services()).services
+    if is_listing_word(name, services):
+        return None, None
+    target = resolve_target(name, services)
     return (None, target.copy.id) if isinstance(target, OneReplica) else (target.service.id, None)

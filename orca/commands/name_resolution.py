@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import msgspec
 
 from orca import compat
+from orca.commands.ambiguous_names import narrow
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
 from orca.model.core_api_view import AllocationView, ServiceView
@@ -51,14 +52,10 @@ def is_id_prefix(text: str) -> bool:
 def resolve_service(text: str, services: Sequence[ServiceView]) -> ServiceView:
     """Resolve `shop/web`, or `web` if it is unambiguous.
 
-    A bare name is looked up in the default project first, then in all others. Raises NotFoundError with similar names,
-    or AmbiguousNameError with the matching full names.
+    A bare name is looked up in the default project first, then in all others; see `ambiguous_names` if several have it.
+    Raises NotFoundError with similar names, or AmbiguousNameError with the matching full names.
     """
-    if "/" in text:
-        found = [service for service in services if service.id == text]
-    else:
-        found = [service for service in services if service.id == f"{DEFAULT_PROJECT}/{text}"]
-        found = found or [service for service in services if service.name == text]
+    found = narrow(_matching_services(text, services), lambda service: service.id)
     if len(found) == 1:
         return found[0]
     if found:
@@ -69,6 +66,13 @@ def resolve_service(text: str, services: Sequence[ServiceView]) -> ServiceView:
     raise NotFoundError(f"no such service {text!r}", hint=_similar_names_hint(text, services))
 
 
+def _matching_services(text: str, services: Sequence[ServiceView]) -> list[ServiceView]:
+    if "/" in text:
+        return [service for service in services if service.id == text]
+    found = [service for service in services if service.id == f"{DEFAULT_PROJECT}/{text}"]
+    return found or [service for service in services if service.name == text]
+
+
 def resolve_services(texts: Iterable[str], services: Sequence[ServiceView]) -> tuple[ServiceView, ...]:
     """Resolve `texts` to distinct services, in order. Raises like `resolve_service`."""
     found = {service.id: service for service in (resolve_service(text, services) for text in texts)}
@@ -77,12 +81,16 @@ def resolve_services(texts: Iterable[str], services: Sequence[ServiceView]) -> t
 
 def named_project(text: str, services: Sequence[ServiceView]) -> ProjectName | None:
     """Return the project that `text` means, if any. A service of that name comes first; `shop/` is always a project."""
-    try:
-        resolve_service(text, services)
-    except (NotFoundError, AmbiguousNameError):
-        name = text.removesuffix("/").replace("_", "-")
-        return next((one.project for one in services if one.project == name), None)
-    return None
+    if len(_matching_services(text, services)) == 1:
+        return None
+    name = text.removesuffix("/").replace("_", "-")
+    return next((service.project for service in services if service.project == name), None)
+
+
+def is_listing_word(text: str, services: Sequence[ServiceView]) -> bool:
+    """Return whether `text` is the `ls` of `orca routes ls`, and not a service or the start of a replica's ID."""
+    is_replica = any(replica.id.startswith(text) for service in services for replica in service.allocations)
+    return text in {"ls", "list"} and not is_replica and not _matching_services(text, services)
 
 
 def expand_projects(texts: Iterable[str], services: Sequence[ServiceView]) -> list[str]:

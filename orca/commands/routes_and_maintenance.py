@@ -7,7 +7,7 @@ import msgspec
 from orca.client import NodeClient
 from orca.client.reads import NodeReads
 from orca.commands.change_outcome import ChangeOutcome
-from orca.commands.name_resolution import resolve_services
+from orca.commands.name_resolution import is_listing_word, resolve_services
 from orca.model.route_view import RoutesReply
 
 
@@ -15,7 +15,10 @@ async def list_routes(client: NodeReads, names: Sequence[str] = ()) -> RoutesRep
     """List the routes of the named services, or of all. Raises NotFoundError or AmbiguousNameError."""
     if not names:
         return await client.routes()
-    wanted = {one.id for one in resolve_services(names, (await client.services()).services)}
+    services = (await client.services()).services
+    if is_listing_word(names[0], services):
+        return await list_routes(client, names[1:])
+    wanted = {service.id for service in resolve_services(names, services)}
     reply = await client.routes()
     return msgspec.structs.replace(reply, routes=tuple(one for one in reply.routes if one.service in wanted))
 

@@ -7,6 +7,7 @@ from typing import Final
 import trio
 
 from orca.client.api import NodeClient
+from orca.commands.ambiguous_names import narrow
 from orca.errors import AmbiguousNameError, NodeUnreachableError, NotFoundError
 from orca.model.volume_view import MovePhase, VolumeMoveView, VolumesReply, VolumeView
 
@@ -20,6 +21,7 @@ def resolve_volume(name: str, listed: VolumesReply) -> VolumeView:
     found = [one for one in listed.volumes if one.id == name] or [
         one for one in listed.volumes if name and name in {one.name, one.path, one.docker_name}
     ]
+    found = narrow(found, lambda volume: volume.id)
     if len(found) > 1:
         raise AmbiguousNameError(f"{name!r} matches several volumes: {', '.join(one.id for one in found)}")
     if not found:

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from orca.errors import InvalidRequestError, NodeUnreachableError, OrcaError
+from orca.model.units import parse_duration_s
 from orca.repl.cluster_cache import ClusterCache
 from orca.repl.filters import HELP as FILTERS
 from orca.repl.pipeline import Pipeline, is_incomplete, parse
@@ -24,7 +25,7 @@ WATCH_S: Final = 2.0
 WATCH_S_MIN: Final = 0.2
 BUILT_IN: Final = {
     "use": "use [NODE|ADDRESS]: switch to another node, or list the nodes",
-    "watch": "watch [-n SECONDS] COMMAND: repeat a command until Ctrl-C",
+    "watch": "watch [-n DURATION] COMMAND: repeat a command until Ctrl-C",
     "help": "help [COMMAND]: show help (or press ? while typing)",
     "exit": "exit: leave the shell (or press Ctrl-D)",
 }
@@ -48,6 +49,13 @@ class Commands(msgspec.Struct, frozen=True, kw_only=True):
     help_of: Callable[[Sequence[str]], str]
     enter_context: Callable[[], str] | None = None
     aliases: Mapping[str, str] = {}
+
+
+def _seconds(text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        return parse_duration_s(text)
 
 
 class Session:
@@ -178,9 +186,11 @@ class Session:
         words, every_s = list(pipeline.command[1:]), WATCH_S
         if words[:1] == ["-n"]:
             try:
-                every_s = max(WATCH_S_MIN, float(words[1]))
+                every_s = max(WATCH_S_MIN, _seconds(words[1]))
             except (IndexError, ValueError) as error:
-                raise InvalidRequestError("watch -n requires a number of seconds", hint=BUILT_IN["watch"]) from error
+                raise InvalidRequestError(
+                    "watch -n requires a number of seconds, or a duration such as 1m", hint=BUILT_IN["watch"]
+                ) from error
             words = words[2:]
         if not words:
             raise InvalidRequestError("watch requires a command", hint=BUILT_IN["watch"])

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError, PayloadTooLargeError, Problem
-from orca.model.ids import ProjectName
+from orca.model.ids import ProjectName, split_service_id
 from orca.model.spec import ServiceSpec
 from orca.specs.budget import FILE_STEPS, Budget
 from orca.specs.compose_project_name import NameSources, former_name, project_of
@@ -69,6 +69,19 @@ def load_path(
     """
     loader = _Loader(path, project, environment or {}, profiles, compose or ComposeOptions(), is_foreign)
     return validate_readings(loader.readings(), existing)
+
+
+def projects_in(directory: Path, environment: Mapping[str, str]) -> frozenset[ProjectName]:
+    """Return the projects that a deploy of `directory` would change, even if its services are invalid.
+
+    Raises like `load_path` if the files cannot be read.
+    """
+    # As untrusted input, a `.env` that is a named pipe is rejected instead of being consumed.
+    loader = _Loader(directory, None, environment, frozenset(), ComposeOptions(), (directory / ".env").is_fifo())
+    readings = loader.readings()
+    services = [service.id for reading in readings for service in reading.services]
+    services += [service for reading in readings for service in reading.disabled]
+    return frozenset(split_service_id(service)[0] for service in services)
 
 
 def is_override_of(path: Path, base: Path) -> bool:

@@ -5,5 +5,6 @@ is released and never after, with `python -m tests.recorded`; recordings of rele
 theirs may meet nodes of this one. A piece that is recorded already is kept, so that what is added to a release on its
 way has to understand what its earlier builds said; what was never released may be removed and recorded again.
 
-`api/` and `exports/` are written by `interfaces.py`, and `clients/` by `client_types.py`.
+`api/` and `exports/` are written by `interfaces.py`, and `clients/` by `client_types.py`. `command_lines.txt` has
+command lines that were accepted when each command still had the options of all its subcommands.
 """

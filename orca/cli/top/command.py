@@ -12,7 +12,12 @@ _HOW = (
 )
 
 
-@subcommand("top", argument("view", required=False, type=click.Choice(["routes"]), metavar="[routes]"), more=_HOW)
+@subcommand(
+    "top",
+    argument("view", required=False, type=click.Choice(["routes"]), metavar="[routes]"),
+    more=_HOW,
+    examples=["orca top routes"],
+)
 def top_command(session: Session, view: str | None) -> int:
     """Run the dashboard."""
     from orca.errors import InvalidRequestError

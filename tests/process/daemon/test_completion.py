@@ -30,12 +30,13 @@ def need(shell: str) -> None:
 
 def test_bash_completes_subcommands_and_live_names(environ: dict[str, str]) -> None:
     script = """source <(orca completion bash)
-    for words in "orca depl" "orca logs hel" "orca secrets rm pa" "orca rollback hello --to 1"; do
+    for words in "orca depl" "orca logs hel" "orca secrets rm pa" "orca rollback hello --to 1" \\
+      "orca backup ve" "orca address zone a"; do
       COMPREPLY=(); COMP_WORDS=($words); COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
       _orca_completion orca; echo "${COMPREPLY[@]}"
     done"""
     done = subprocess.run(["bash", "-c", script], env=environ, capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["deploy", "hello", "hello.1", "password", "1"]
+    assert done.stdout.split() == ["deploy", "hello", "hello.1", "password", "1", "verify", "add"]
 
 
 def test_fish_completes_subcommands_and_live_names_with_full_descriptions(environ: dict[str, str]) -> None:
@@ -46,6 +47,9 @@ def test_fish_completes_subcommands_and_live_names_with_full_descriptions(enviro
     assert [name.split("\t")[0] for name in names] == ["hello", "hello.1"]
     assert option.startswith("--lock-id\tDeploy under a lock")
     assert option.endswith(".")
+    script = "orca completion fish | source; complete -C 'orca volume st'"
+    done = subprocess.run(["fish", "-c", script], env=environ, capture_output=True, text=True, check=True)
+    assert done.stdout.startswith("standby\tKeep a consistent copy")
 
 
 def test_zsh_completes_subcommands_and_live_names(environ: dict[str, str], tmp_path: Path) -> None:
@@ -58,3 +62,5 @@ def test_zsh_completes_subcommands_and_live_names(environ: dict[str, str], tmp_p
         zsh.wait_for("deploy ")
         zsh.type("\x15orca logs hel\t")
         zsh.wait_for("hello")
+        zsh.type("\x15orca backup repos\t")
+        zsh.wait_for("itory")

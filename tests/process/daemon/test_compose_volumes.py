@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from tests.process.daemon.terminal import terminal
 from tests.support.docker_compose import compose, write_files
 from tests.support.images import WEB_IMAGE, docker, ensure_image, remove_by_label
 from tests.support.service_files import HELLO_WAT
@@ -109,6 +110,64 @@ def test_project_is_listed_logged_and_removed_as_a_whole_and_keeps_its_data(proj
     assert (project.starts(*everything), project.run("echo $KEY")) == ([2, 2, 2, 2], "hunter2")
     project.orca("rm", "--yes", *(f"{name}/{one}" for one in ("a", "a-before", *others))).good()
     assert project.orca("ps", name).code == 3
+
+
+def test_down_with_volumes_deletes_only_what_orca_created_for_the_project(project):
+    name, other = project.name, Project(project.node)
+    bind, device = project.node.directory / f"{name}-bind", project.node.directory / f"{name}-device"
+    for directory in (bind, device):
+        directory.mkdir()
+        (directory / "file").write_text("kept")
+    docker("volume", "create", f"{name}-exact")
+    driver = {"driver_opts": {"type": "none", "o": "bind", "device": str(device)}}
+    project.write(
+        {"plain": None, "outside": {"name": f"{name}-exact", "external": True}, "device": driver},
+        mounts=["plain:/plain", "outside:/named", "/anonymous", f"{bind}:/data", "device:/device"],
+    )
+    other.write({"plain": None}, mounts=["plain:/plain"])
+    for each in (project, other):
+        each.orca("deploy").good()
+    assert f"using {name}/a," in project.orca("status", "a").good().err
+    assert project.orca("volume", "inspect", "plain").good().json()[0]["project"] == name
+    assert project.node.cli("status", "a").code == 2
+
+    assert [project.orca("down", name, "-v", *flags).code for flags in ((), ("-y", "-d"))] == [2, 2]
+    with terminal("down", name, "--volumes", environ=project.node.environ(), columns=400) as user:
+        user.wait_for(f"This deletes volume {name}/plain")
+        user.wait_for("[y/N]")
+        user.type("\n")
+        assert user.ended() == 2
+    assert project.starts("/plain") == [1]
+
+    down = project.orca("down", name, "--volumes", "--yes", "--json").good().json()
+    assert (len(down["deleted"]), down["not_deleted"]) == (3, [])
+    assert {volume["path"] or volume["docker_name"] for volume in down["kept"]["volumes"]} == {
+        str(bind),
+        f"{name}-exact",
+    }
+    assert [volume for volume in docker("volume", "ls", "-q").split() if name in volume] == [f"{name}-exact"]
+    assert [(directory / "file").read_text() for directory in (bind, device)] == ["kept", "kept"]
+    again = project.orca("down", name, "--volumes").good().out
+    assert ("deleted" in again, f"kept host path {bind}" in again) == (False, True)
+
+    project.orca("deploy").good()
+    assert (project.starts("/plain", "/anonymous", "/named", "/data"), other.starts("/plain")) == ([1, 1, 2, 2], [1])
+    for each in (project, other):
+        assert f"deleted volume {each.name}/plain" in each.orca("down", each.name, "-vy").good().out
+
+
+def test_down_with_volumes_fails_for_a_volume_that_a_container_still_refers_to(project):
+    name = project.name
+    project.write({"plain": None}, mounts=["plain:/plain"])
+    project.orca("deploy").good()
+    (volume,) = (volume for volume in docker("volume", "ls", "-q").split() if name in volume)
+    label = f"com.docker.compose.project={name}"
+    docker("run", "-d", "--label", label, "-v", f"{volume}:/plain", "--entrypoint", "sleep", WEB_IMAGE, "999")
+    down = project.orca("down", name, "--volumes", "--yes")
+    assert (down.code, "deleted volume" in down.out) == (1, False)
+    assert f"volume {name}/plain is not deleted" in down.err
+    remove_by_label(label)
+    assert f"deleted volume {name}/plain" in project.orca("down", name, "--volumes", "--yes").good().out
 
 
 def test_adoption_keeps_every_kind_of_volume_through_updates_and_removal(project):

@@ -6,6 +6,7 @@ import re
 import asyncclick as click
 
 from orca.cli.parser_and_dispatch import make_group
+from orca.cli.subcommands import full_help_text
 from tests.unit.docs.pages import DOCS
 
 PAGE = DOCS / "cli.md"
@@ -17,7 +18,15 @@ HEADER = f"""\
 
 `orca COMMAND --help` prints the same information. Commands connect to `--node`, else `$ORCA_NODE`, else a
 [saved context](contexts.md), else the socket in the default data directory (`$ORCA_DATA_DIR`), else
-`127.0.0.1:6880`."""
+`127.0.0.1:6880`.
+
+- **Names.** A command that is a noun works in the singular and the plural. `list` stands for `ls`, and `remove` for
+  `rm`; a subcommand also accepts `delete`, `add` for `create`, and `show` for `inspect`.
+- **Options** may stand before or after a subcommand.
+- **Times.** Every option that takes a time accepts a duration: `500ms`, `30s`, `5m`, `1h30m` or `7d`.
+- **Confirmation.** A command that lists `--yes` asks first in a terminal. With `--json` or without a terminal it goes
+  ahead, except that `rm`, `down`, `alerts fix`, `quorum recover` and the commands that change servers over SSH need
+  `--yes`. All other commands accept `--yes` and ignore it."""
 
 
 def commands():
@@ -36,7 +45,7 @@ def walk(command, context):
 def render():
     group = make_group()
     root = click.Context(group, info_name="orca")
-    parts = [HEADER, _fenced(group.get_help(root))]
+    parts = [HEADER, _fenced(full_help_text().rstrip())]
     for name, command in sorted(commands().items()):
         for entry in walk(command, click.Context(command, info_name=name, parent=root)):
             parts += _section(*entry)

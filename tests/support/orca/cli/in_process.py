@@ -18,3 +18,8 @@ async def invoke(*args):
         return run_without_loop(result) if isinstance(result, Coroutine) else result
 
     return await trio.to_thread.run_sync(blocking)
+
+
+def parse(*args):
+    """Return the `Invocation` of `orca ARGS` without running it."""
+    return run_without_loop(make_group().main(list(args), prog_name="orca", standalone_mode=False))

@@ -15,6 +15,10 @@ KNOWN = ClusterCache(
     ("line", "offered"),
     [
         ("secrets r", ["rm", "rotate"]),
+        ("secret --cluster r", ["rm", "rotate"]),
+        ("secrets --project shop rm ", ["key"]),
+        ("alerts --a", ["--all"]),
+        ("backup verify --", ["--at", "--help"]),
         ("secrets rm ", ["db", "shop/key"]),
         ("secrets rm db ", ["shop/key"]),
         ("secrets set d", ["db"]),
