@@ -157,7 +157,7 @@ def service_view(
         warnings=tuple(split_warnings(state, spec)),
     )
     if (group := group_of_service(state, record.id)) is not None and record.replicas:
-        return group.with_status(view, statuses.get, state.nodes if alive is None else alive)
+        return group.with_status(view, in_order, statuses.get, state.nodes if alive is None else alive)
     return view
 
 

@@ -1,7 +1,7 @@
 """The questions that every kind of replicated data answers."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Container, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from typing import NamedTuple, TypeAlias
 
 from orca.model.allocation import Allocation, AllocationStatus
@@ -75,8 +75,10 @@ class MemberGroup(ReplicatedData):
         """Return whether the owner is known to acknowledge writes."""
 
     @abstractmethod
-    def with_status(self, view: ServiceView, status_of: StatusOf, alive: Container[NodeId]) -> ServiceView:
-        """Add the members' roles and lag to the view of the service."""
+    def with_status(
+        self, view: ServiceView, placed: Iterable[Allocation], status_of: StatusOf, alive: Container[NodeId]
+    ) -> ServiceView:
+        """Add the roles and lag of the replicas `placed` to the view. The state may be frozen, and so lack indexes."""
 
     @abstractmethod
     def forget(self) -> None:

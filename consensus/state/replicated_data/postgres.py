@@ -1,10 +1,9 @@
 """A replicated Postgres database as replicated data. `consensus.postgres` has its rules."""
 
-from collections.abc import Collection, Container
+from collections.abc import Collection, Container, Iterable
 
 from msgspec.structs import replace
 
-from consensus.postgres.failover import Reports
 from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.postgres.health import accepts_writes, reports_of
 from consensus.state.cluster import ClusterState
@@ -66,15 +65,16 @@ class PostgresDatabase(MemberGroup):
 
     def accepts_writes(self, status_of: StatusOf, alive: Container[NodeId]) -> bool:
         """Return whether the primary is known to acknowledge commits."""
-        return accepts_writes(self._group, self._reports(status_of, alive))
+        placed = self._state.allocations_of(self.service)
+        return accepts_writes(self._group, reports_of(self._group, placed, status_of, alive))
 
-    def with_status(self, view: ServiceView, status_of: StatusOf, alive: Container[NodeId]) -> ServiceView:
+    def with_status(
+        self, view: ServiceView, placed: Iterable[Allocation], status_of: StatusOf, alive: Container[NodeId]
+    ) -> ServiceView:
         """Set the view's `postgres`."""
-        return replace(view, postgres=postgres_view(self._state, self.service, self._reports(status_of, alive)))
+        reports = reports_of(self._group, placed, status_of, alive)
+        return replace(view, postgres=postgres_view(self._state, self.service, reports))
 
     def forget(self) -> None:
         """Remove the group's record."""
         del self._state.postgres[self.service]
-
-    def _reports(self, status_of: StatusOf, alive: Container[NodeId]) -> Reports:
-        return reports_of(self._group, self._state.allocations_of(self.service), status_of, alive)
