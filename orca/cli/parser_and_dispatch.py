@@ -4,7 +4,6 @@ import os
 import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from contextvars import copy_context
 from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -337,7 +336,7 @@ def run_program(args: Sequence[str]) -> int:
                 code = int(parsed or 0)
             else:
                 console = parsed.session.console
-                code = copy_context().run(_perform, parsed)
+                code = _perform(parsed)
                 if code == 0 and parsed.input_remedy:
                     warn_of_unread_input(console, parsed.input_remedy)
             sys.stdout.flush()
@@ -368,13 +367,16 @@ def _perform(invocation: Invocation) -> int:
 
         confirm(invocation.session.console, invocation.question)
     MAY_PROMPT.set(True)
-    CHOOSER.set(partial(_choose_by_directory, invocation.session.console, set()))
-    if not invocation.needs_trio:
-        result = invocation.perform()
-        return int((run_without_loop(result) if isinstance(result, Coroutine) else result) or 0)
-    import trio
+    token = CHOOSER.set(partial(_choose_by_directory, invocation.session.console, set()))
+    try:
+        if not invocation.needs_trio:
+            result = invocation.perform()
+            return int((run_without_loop(result) if isinstance(result, Coroutine) else result) or 0)
+        import trio
 
-    return trio.run(run_until_interrupt, invocation.perform)
+        return trio.run(run_until_interrupt, invocation.perform)
+    finally:
+        CHOOSER.reset(token)
 
 
 def _choose_by_directory(console: Console, reported: set[str], ids: Sequence[str]) -> str | None:
