@@ -97,4 +97,5 @@ async def _wait_until_deleted(client: NodeClient, volume: VolumeView, deadline: 
         for leftover in left.leftovers
     ]
     reasons += [f"{location.node_name} still has it" for location in left.locations]
-    raise OrcaError("; ".join(dict.fromkeys(reasons)) or "a service mounts it again")
+    obstacle = ", and ".join(dict.fromkeys(reasons)) or "a service mounts it again"
+    raise OrcaError(f"its deletion has begun, but {obstacle}")

@@ -85,6 +85,6 @@ async def test_volume_on_a_node_that_is_off_is_not_reported_as_deleted(autojump_
     warnings = []
     assert await delete(Cluster(volume("data"), off=("n2",)), warnings.append) == (
         (),
-        {"shop/data": "n2 has yet to delete it"},
+        {"shop/data": "its deletion has begun, but n2 has yet to delete it"},
     )
     assert "n2 did not respond" in warnings[0].text
