@@ -1,5 +1,6 @@
 """Rules that hold for every command and subcommand."""
 
+import inspect
 import io
 import json
 import shlex
@@ -67,7 +68,8 @@ def chosen(monkeypatch, line):
 def test_every_command_has_examples_that_parse_and_accepts_yes(path):
     assert TREE[path].examples
     for index in range(len(TREE[path].examples)):
-        assert parse(*path.split(), *example(path, index)).perform
+        invocation = parse(*path.split(), *example(path, index))
+        inspect.signature(TREE[path].function).bind(invocation.session, **invocation.perform.keywords)
     assert parse(*path.split(), "-y", *example(path)).question == ""
 
 
