@@ -67,8 +67,13 @@ class Namespace:
         _run("ip", "-n", self.name, "route", "replace", "default", "dev", "eth0", is_checked=False)
 
     def remove_container_links(self):
-        """As a reboot does. A dead container's namespace, with its address, lasts while its sockets retransmit."""
-        for link in re.findall(r"^(veth\w+)@", self.run("ip", "-brief", "link"), re.MULTILINE):
+        """As a reboot does.
+
+        A dead container's namespace, with its address, lasts while its sockets retransmit. A bridge that a restored
+        disk has forgotten would keep the route to its subnet.
+        """
+        links = self.run("ip", "-brief", "link")
+        for link in re.findall(r"^(veth\w+(?=@)|br-[0-9a-f]{12}\b)", links, re.MULTILINE):
             _run("ip", "-n", self.name, "link", "delete", link, is_checked=False)
 
     def block(self, *match):
