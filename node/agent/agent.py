@@ -25,7 +25,6 @@ from node.api.local_access.processes import marked_as_node
 from node.api.routing import routes_of
 from node.api.server import Api, ApiAddresses, ApiListen
 from node.app_data.backup_setup import Backups
-from node.app_data.repository_setup import repository_feature
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
 from node.core.clock_and_ids import SystemClock, SystemIds
@@ -68,16 +67,15 @@ class Agent:
         self._stop = stop
         context = self._context = self._build_context(config, directory, log.environment, started.identity)
         clock = context.clock
-        self._started_at_ms, self._api_url = clock.wall(), ""
+        self._started_at_ms = clock.wall()
+        self._api_url = ""
         cluster = ClusterServices(context, log, started, own_facts(context.identity, config), stop.set)
         self._cluster: ClusterServices = cluster
         egress = self._egress = Egress(config, lambda: cluster.replica.state)
         proxy = self._proxy = make_proxy(config, context.data_path, clock, context.rng())
         runtimes = Runtimes(context, proxy, lambda: cluster.replica.state)
         local = LocalAllocations(context.identity.node, clock, cluster.replica, context.observed, runtimes.by_kind)
-        backups = Backups(context, cluster, runtimes.volumes, runtimes.binds, local.exec, runtimes.snapshots)
-        trials = Trials(context, cluster, runtimes.bind_sources)
-        repository, backup_checks = repository_feature(context, cluster, runtimes.docker, backups, trials)
+        backups = Backups(context, cluster, runtimes, local.exec, Trials(context, cluster, runtimes.bind_sources))
         network = self._network = self._build_network(runtimes)
         ingress = self._ingress = Ingress(context, cluster, proxy, network)
         workloads = self._workloads = Workloads(
@@ -97,7 +95,7 @@ class Agent:
             gpus=workloads.gpus,
             measure_replicas=local.measure,
             backup_metrics=backups.service.metrics,
-            backup_findings=backup_checks.findings,
+            backup_findings=backups.findings,
             engine_root=None if runtimes.docker is None else runtimes.docker.data_root,
             network=network,
             token_guard=gate.limiter,
@@ -120,7 +118,6 @@ class Agent:
         self._features = [
             cluster.feature(),
             backups.feature(),
-            repository,
             network.feature(),
             ingress.feature(),
             *workloads.features(),

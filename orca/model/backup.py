@@ -116,7 +116,9 @@ class SavedVolumeView(msgspec.Struct, frozen=True, kw_only=True):
 class BackupsReply(msgspec.Struct, frozen=True, kw_only=True):
     """The backup recipient (empty without a recovery key) and the scheduled backups, newest first.
 
-    `every_s` is the interval, or null if no node schedules backups. `overdue_s` is how late the next one is.
+    `every_s`, `backups`, `failure` and `volumes` describe the files of a directory or command; `every_s` is null if no
+    node schedules any. `overdue_s` is how late the cluster's backup is in any destination, and `left_out` has the
+    reason for each volume that no destination covers.
     """
 
     observation: Observation
@@ -127,6 +129,7 @@ class BackupsReply(msgspec.Struct, frozen=True, kw_only=True):
     failure: str = ""
     volumes: tuple[SavedVolumeView, ...] = ()
     repository: RepositoryView | None = None
+    left_out: dict[str, str] = {}
 
 
 class BackupSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

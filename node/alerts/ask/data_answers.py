@@ -50,7 +50,7 @@ def _volume_backup(facts: Facts, volume: VolumeView) -> Iterator[Check]:
     yield Check(f"{_title(volume)} {_backed_up(facts, made_ms)}", bool(made_ms))
     if facts.backups is None:
         return
-    if facts.backups.repository and (reason := facts.backups.repository.left_out.get(volume.id)):
+    if reason := facts.backups.left_out.get(volume.id):
         yield Check(f"{_title(volume)} is left out of backups: {quotable(reason)}", False)
     for one in facts.backups.volumes:
         if one.volume == volume.id and (one.failure or one.overdue_s):

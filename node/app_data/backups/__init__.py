@@ -3,8 +3,12 @@
 **Backup** (`collector`, `archive_contents`). A member catches up with the Raft group and snapshots the state at one log
 index; without a quorum it uses its local state and marks the backup as unconfirmed. The cluster keeps running. The
 member unwraps the data keys, fetches missing blobs, and encrypts everything to the recovery key while streaming it, so
-no plaintext reaches a disk. A worker cannot unwrap data keys and forwards the request. `scheduler` runs periodic
-backups to a directory or command, and `repository` those to a restic repository.
+no plaintext reaches a disk. A worker cannot unwrap data keys and forwards the request.
+
+**Schedule.** `coverage` selects a destination's volumes, `job_catalog` reads its jobs and their results from the state,
+`schedule` decides when each is due, and `scheduler` runs them on a `Destination`: `file_destination` for a directory or
+command, `repository` for restic. Each destination claims its work and records the result with the commands that its
+earlier releases use, so that nodes of different releases agree on what is done.
 
 **Restore** (`restore`, `restored_state`). The node adopts the state as the log of a new single-voter Raft group, then
 removes every old node with the same commands an operator would use. That revokes their certificates and identities,

@@ -1,67 +1,70 @@
 """The doctor's findings about backups: from the state, and from each node that writes to a destination."""
 
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
 import trio
 
+from consensus.state.cluster import ClusterState
 from consensus.state.commands.backups import SetBackupRepository
-from node.app_data.backups.destination_checks import section_findings
+from node.app_data.backups.job_catalog import file_jobs, left_out
 from node.app_data.backups.repository.peer_rpc import CheckDestinations
 from node.app_data.backups.repository.runner import RepositoryRunner
-from node.app_data.backups.repository.views import recorded_findings
+from node.app_data.backups.repository.views import repository_problems
+from node.app_data.backups.scheduler import Destination
 from orca.errors import OrcaError
-from orca.model.backup import BackupSection
 from orca.model.doctor import Finding
 from orca.model.event import Severity
 from orca.model.ids import NodeId
 
-_OPEN_S: Final = 12.0
 _RESPONSE_S: Final = 18.0
 
 
-@dataclass(frozen=True)
-class BackupDiagnosis:
-    """`section` and `name` are this node's."""
+async def cluster_findings(runner: RepositoryRunner) -> list[Finding]:
+    """Check every destination. The doctor reports nodes that do not respond by itself."""
+    state, found = runner.proposer.state, dict[NodeId, tuple[Finding, ...]]()
+    known = state.known_backups
+    nodes = {runner.node, *known.plans, *(() if known.repository is None else (known.repository.runner,))}
 
-    runner: RepositoryRunner
-    section: BackupSection
-    name: str
+    async def ask(node: NodeId) -> None:
+        with suppress(OrcaError):
+            found[node] = (await runner.peers.call(node, CheckDestinations())).findings
 
-    async def findings(self) -> list[Finding]:
-        """Check every destination. The doctor reports nodes that do not respond by itself."""
-        state, found = self.runner.proposer.state, dict[NodeId, tuple[Finding, ...]]()
-        known = state.known_backups
-        nodes = {self.runner.node, *known.plans, *(() if known.repository is None else (known.repository.runner,))}
+    with trio.move_on_after(_RESPONSE_S):
+        async with trio.open_nursery() as nursery:
+            for node in filter(runner.is_alive, nodes):
+                if state.nodes[node].schema >= SetBackupRepository.since:
+                    nursery.start_soon(ask, node)
+    return [finding for node in sorted(found) for finding in found[node]] + [
+        Finding(severity=severity, subject="backups", message=text, mend=fix)
+        for severity, text, fix in recorded_problems(state)
+    ]
 
-        async def ask(node: NodeId) -> None:
-            with suppress(OrcaError):
-                found[node] = (await self.runner.peers.call(node, CheckDestinations())).findings
 
-        with trio.move_on_after(_RESPONSE_S):
-            async with trio.open_nursery() as nursery:
-                for node in filter(self.runner.is_alive, nodes):
-                    if state.nodes[node].schema >= SetBackupRepository.since:
-                        nursery.start_soon(ask, node)
-        return [*(one for node in sorted(found) for one in found[node]), *recorded_findings(state)]
+async def local_findings(destinations: Sequence[Destination]) -> list[Finding]:
+    """Check this node's destinations at the same time, so that those that hang are still reported in time."""
+    found: dict[int, list[Finding]] = {}
 
-    async def local_findings(self) -> list[Finding]:
-        """Check this node's destination, and the repository if this node would write to it."""
-        record = self.runner.proposer.state.known_backups.repository
-        has_remote_copy = record is not None and record.settings.is_off_hosts
-        found = await section_findings(self.section, self.name, has_remote_copy=has_remote_copy)
-        if record is None or self.runner.secrets.sealers():
-            return found
-        if record.runner == self.runner.node or not self.runner.is_alive(record.runner):
-            try:
-                await self.runner.restic().check_open(_OPEN_S)
-            except OrcaError as error:
-                message, mend = (
-                    f"cannot open the repository: {error.message}",
-                    "check the storage; `orca backup repository URL` renews the credentials",
-                )
-                found.append(
-                    Finding(severity=Severity.ERROR, subject=f"backups on {self.name}", message=message, mend=mend)
-                )
-        return found
+    async def check(index: int) -> None:
+        found[index] = await destinations[index].check()
+
+    async with trio.open_nursery() as nursery:
+        for index in range(len(destinations)):
+            nursery.start_soon(check, index)
+    return [finding for index in sorted(found) for finding in found[index]]
+
+
+def recorded_problems(state: ClusterState) -> Iterator[tuple[Severity, str, str]]:
+    """Yield the severity, message and fix of each problem that the state shows."""
+    known = state.known_backups
+    if known.plans and not state.settings.backup_recipient:
+        yield Severity.ERROR, "are scheduled, but there is no recovery key", "orca backup key --new"
+    for job in file_jobs(state):
+        if job.failure:
+            subject = "" if job.copy is None else f"of {job.copy.volume} "
+            yield Severity.WARNING, f"{subject}failed at the last attempt: {job.failure}", "orca backup ls"
+    if known.repository is not None:
+        yield from repository_problems(state, known.repository)
+    for volume, reason in left_out(state).items():
+        yield Severity.INFO, f"leave out volume {volume}: {reason}", ""

@@ -1,156 +1,81 @@
-"""Scheduled backups, run by one of the nodes that are configured for them."""
+"""Run the backups that are due. Each destination has its own task, so one that fails or hangs stops no other."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, aclosing
-from datetime import UTC, datetime
-from typing import Final
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, Protocol
 
 import structlog
 import trio
 
-from consensus.driver import ReplicaDriver
-from consensus.state.commands import BackupCommand, ClaimBackup, PlanBackups, SettleBackup
-from consensus.state.handlers.results_and_validation import TEXT_MAX
-from node.app_data.backups.api_operations import BackupManager
-from node.app_data.backups.destinations import BackupDestination, StoredBackup
-from node.app_data.backups.scheduled_volumes import MarkedVolume, marked_volumes
-from node.app_data.backups.thread_streams import unwrap_single_exception
-from node.cluster.pki.data_keys import DataKeys
+from node.app_data.backups.schedule import RETRY_MS, Job, due_ms
+from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock
-from orca.errors import NotAvailableError, OrcaError
-from orca.model.backup import BackupSection
-from orca.model.event import EventKind, Severity
-from orca.model.units import WallMs, format_bytes
+from orca.errors import OrcaError
+from orca.model.doctor import Finding
 
 _log = structlog.get_logger("orca.backup")
 POLL_S: Final = 20.0
-RETRY_S: Final = 300.0
-RENEW_S: Final = 60.0
-STALL_S: Final = 600.0
-"""A destination that accepts no data for this long is considered hung."""
-BEFORE_S: Final = 3600.0
-"""Timeout for the first byte of a volume backup: its `before` command may dump a database first."""
+QUICK_POLL_S: Final = 0.5
+PAUSE_MIN_S: Final = 5.0
+"""The pause after a round that failed. It doubles up to the retry interval of backups."""
 
 
+class Destination(Protocol):
+    """A place for backups, as one node sees it."""
+
+    def poll_s(self) -> float | None:
+        """Return the wait before the next round; None while the destination is not in use."""
+
+    def jobs(self) -> list[Job]:
+        """Return the jobs that this node may run now."""
+
+    async def back_up(self, job: Job, /) -> None:
+        """Claim a job, run it unless another node has, and record the result. Raises OrcaError if it fails."""
+
+    async def maintain(self) -> bool:
+        """Do the work that is not a backup. Return whether jobs may have become due. Raises OrcaError."""
+
+    async def check(self) -> list[Finding]:
+        """Return the doctor's findings about this node's access to the destination."""
+
+
+@dataclass(frozen=True)
 class BackupScheduler:
-    """Runs cluster and volume backups when due. `open_volume` streams a volume; `record` records events."""
+    """`changed` is signalled when the state changes. A new value of `circumstances` ends the pause after a failure."""
 
-    def __init__(
-        self,
-        section: BackupSection,
-        replica: ReplicaDriver,
-        data_keys: DataKeys,
-        backup_manager: BackupManager,
-        open_volume: Callable[[MarkedVolume], AbstractAsyncContextManager[AsyncIterator[bytes]]],
-        clock: Clock,
-        record: Callable[[EventKind, str, Severity], None],
-    ) -> None:
-        self._every_ms = round(section.every_hours * 3_600_000)
-        self._destination = BackupDestination(section)
-        self._replica = replica
-        self._data_keys = data_keys
-        self._service = backup_manager
-        self._open_volume = open_volume
-        self._clock = clock
-        self._record = record
+    clock: Clock
+    changed: Wakeup
+    circumstances: Callable[[], object]
 
-    async def run(self) -> None:
-        """Run until cancelled. On a node without a schedule, return once the cluster state reflects that."""
-        while self._every_ms or self._planned_ms:
-            failed = await self.run_due()
-            if self._every_ms or self._planned_ms:
-                await trio.sleep(RETRY_S if failed else POLL_S)
-
-    async def run_due(self) -> bool:
-        """Run the backups that are due. Return whether any failed."""
-        node = self._data_keys.node
-        if self._every_ms and not self._data_keys.can_open(self._data_keys.newest):
-            return False  # a worker, or a member that has just joined
-        if self._planned_ms != self._every_ms:
-            await self._propose(PlanBackups(node=node, every_ms=self._every_ms, at_ms=self._clock.wall()))
-        state = self._replica.state
-        due_at_ms = state.known_backups.due_at_ms
-        # Without a recovery key nothing can be done; the backup is reported as overdue.
-        if not self._planned_ms or not state.settings.backup_recipient or due_at_ms is None:
-            return False
-        dues: list[tuple[MarkedVolume | None, int]] = [(None, due_at_ms)]
-        dues += [(one, one.due_at_ms) for one in marked_volumes(state)]
-        is_good = True
-        for volume, at_ms in dues:
-            began_ms = self._clock.wall()
-            if began_ms >= at_ms and await self._claim(began_ms, volume):
-                is_good = await self._run_backup(began_ms, volume) and is_good
-        return not is_good
-
-    @property
-    def _planned_ms(self) -> int:
-        """The backup interval that the cluster state records for this node."""
-        return self._replica.state.known_backups.plans.get(self._data_keys.node, 0)
-
-    async def _claim(self, began_ms: WallMs, volume: MarkedVolume | None) -> bool:
-        key = "" if volume is None else volume.key
-        return await self._propose(
-            ClaimBackup(node=self._data_keys.node, began_ms=began_ms, volume=key, at_ms=self._clock.wall())
-        )
-
-    async def _run_backup(self, began_ms: WallMs, volume: MarkedVolume | None) -> bool:
-        node = self._data_keys.node
-        what = "" if volume is None else f" of volume {volume.project}/{volume.name}"
-        try:
-            taken = await self._store(began_ms, volume)
-        except (OrcaError, OSError) as error:
-            reason = error.message if isinstance(error, OrcaError) else str(error)
-            self._record(EventKind.BACKUP_FAILED, f"backup{what} failed: {reason}", Severity.ERROR)
-            await self._propose(SettleBackup(node=node, failure=reason[:TEXT_MAX], at_ms=self._clock.wall()))
-            return False
-        words = f"backup{what} created: {taken.place}, {format_bytes(taken.size_bytes)}"
-        self._record(EventKind.BACKUP_MADE, words, Severity.INFO)
-        await self._propose(
-            SettleBackup(
-                node=node,
-                place=taken.place,
-                size_bytes=taken.size_bytes,
-                removed=taken.removed,
-                at_ms=self._clock.wall(),
-            )
-        )
-        return True
-
-    async def _store(self, began_ms: WallMs, volume: MarkedVolume | None) -> StoredBackup:
-        """Stream one backup to the destination."""
-        time = f"{datetime.fromtimestamp(began_ms / 1000, UTC):%Y%m%dT%H%M%SZ}"
-        prefix = f"orca-{self._data_keys.cluster}"
-        if volume is not None:
-            prefix += f"+{volume.project}+{volume.name}+{volume.node}"  # names cannot contain "+"
-        with unwrap_single_exception():
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._renew_claim, began_ms, volume)
-                with trio.move_on_after(STALL_S if volume is None else BEFORE_S) as patience:
-                    source = await self._service.create() if volume is None else self._open_volume(volume)
-                    async with source as made, aclosing(_with_stall_timeout(made, patience)) as pieces:
-                        taken = await self._destination.take(prefix, time, pieces)
-                nursery.cancel_scope.cancel()
-        if patience.cancelled_caught:
-            raise NotAvailableError(f"aborted after {STALL_S / 60:g} minutes or more without progress")
-        return taken
-
-    async def _renew_claim(self, began_ms: WallMs, volume: MarkedVolume | None) -> None:
-        """Renew the claim periodically so that no other node starts the same backup."""
+    async def run(self, destination: Destination) -> None:
+        """Run until cancelled."""
+        pause_s = PAUSE_MIN_S
         while True:
-            await trio.sleep(RENEW_S)
-            await self._claim(began_ms, volume)
+            if (poll_s := destination.poll_s()) is None:
+                await self.changed.wait(self.changed.count)
+                continue
+            await trio.sleep(poll_s)
+            if not await self.run_due(destination):
+                pause_s = PAUSE_MIN_S
+                continue
+            before = self.circumstances()
+            with trio.move_on_after(pause_s):
+                while self.circumstances() == before:  # noqa: ASYNC110
+                    await trio.sleep(PAUSE_MIN_S)
+            pause_s = min(2 * pause_s, RETRY_MS / 1000)
 
-    async def _propose(self, command: BackupCommand) -> bool:
+    async def run_due(self, destination: Destination) -> bool:
+        """Run one round of the work that is due. Return whether any of it failed."""
+        has_failed = False
+        for job in destination.jobs():
+            try:
+                if self.clock.wall() >= due_ms(job):
+                    await destination.back_up(job)
+            except OrcaError as error:
+                _log.info("backup postponed", reason=error.message)
+                has_failed = True
         try:
-            outcome = await self._replica.propose(command)
+            return has_failed or (await destination.maintain() and await self.run_due(destination))
         except OrcaError as error:
-            _log.info("backup postponed", reason=error.message)
-            return False
-        return not outcome.error
-
-
-async def _with_stall_timeout(pieces: AsyncIterator[bytes], patience: trio.CancelScope) -> AsyncGenerator[bytes, None]:
-    """Yield `pieces`, extending the deadline with each chunk."""
-    async for piece in pieces:
-        patience.deadline = trio.current_time() + STALL_S
-        yield piece
+            _log.info("work on a backup destination postponed", reason=error.message)
+            return True

@@ -51,8 +51,15 @@ def scratch(node, *listing):
 
 
 @pytest.fixture(scope="module")
-def node():
-    with running_node() as running:
+def gate(tmp_path_factory):
+    """The node's backup command hangs until this file exists, and then fails."""
+    return tmp_path_factory.mktemp("command") / "gate"
+
+
+@pytest.fixture(scope="module")
+def node(gate):
+    script = f"touch {gate}.waiting; until [ -e {gate} ]; do sleep 1; done; echo no route >&2; exit 3"
+    with running_node(config=f'[backup]\nevery_hours = 6\ncommand = ["sh", "-c", "{script}"]') as running:
         running.file("start.sh", START)
         running.cli("deploy", running.file("orca.toml", SERVICE)).good()
         running.file("key", backup(running, "key", "--new").good().out)
@@ -85,6 +92,17 @@ def test_scheduled_backup_is_verified(node, repository, known):
     assert shell(node, "cat /data/starts") == "start\n"
     assert not scratch(node, "volume", "ls")
     known.first = made["id"]
+
+
+def test_hanging_and_failing_command_does_not_stop_the_repository(node, gate):
+    until(gate.with_suffix(".waiting").exists, "the command runs", 60)
+    assert backup(node, "now", "--json").good().json()["made"]["is_complete"]
+    gate.touch()
+    until(lambda: "no route" in node.get("/v1/backups").json()["failure"], "the command fails")
+    shown = backup(node, "ls").good().out
+    assert "sh exited with code 3" in shown
+    assert "restored and healthy" in shown
+    assert "no route" in node.cli("doctor").out
 
 
 def test_broken_data_fails_verification(node):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, assert_never
 
 from consensus.state.cluster import ClusterState
-from node.app_data.backups.repository.coverage import mounts_by_volume
+from node.app_data.backups.coverage import mounts_by_volume
 from node.app_data.backups.repository.peer_rpc import (
     CheckDestinations,
     LoadImage,

@@ -8,8 +8,8 @@ from consensus.scheduler.node_snapshot import NodeSnapshot
 from consensus.state.backup_queries import copy_name
 from consensus.state.cluster import ClusterState
 from consensus.state.repository_records import RestoreItem, RestoreProgress
+from node.app_data.backups.coverage import built_images, holders, mounts_by_volume
 from node.app_data.backups.repository.catalog import IMAGE, Catalog, Manifest
-from node.app_data.backups.repository.coverage import built_images, holders, mounts_by_volume
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
 from orca.model.storage import local_volumes

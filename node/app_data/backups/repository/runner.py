@@ -1,13 +1,11 @@
-"""Run the repository's backups, verifications and restore when they are due, one at a time in the cluster."""
+"""Hold the repository for one backup, verification or restore at a time in the cluster, and record the outcome."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
 
 import msgspec
-import structlog
 import trio
 
 from consensus.scheduler.node_snapshot import NodeSnapshot
@@ -17,26 +15,16 @@ from node.app_data.backups.archive_contents import PreparedBackup
 from node.app_data.backups.repository.catalog import Catalog, Manifest
 from node.app_data.backups.repository.peer_rpc import BackupPeers
 from node.app_data.backups.repository.restic import Restic
-from node.app_data.backups.repository.restore_plan import may_begin
-from node.app_data.backups.repository.restorer import continue_restore
-from node.app_data.backups.repository.schedule import RETRY_MS, backup_due_ms, verification_due_ms
 from node.app_data.backups.repository.session import ACCESS_SECRET, RepositorySession, reason_of
 from node.app_data.backups.repository.verifier import CLUSTER, verify
 from node.app_data.backups.repository.writer import BackupWriter
 from node.cluster.secrets import SecretControl
 from node.core.proposer import Proposer
-from node.core.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.backup_repository import RepositoryAccess, VerifyRequest
 from orca.model.event import EventKind, Severity
 from orca.model.ids import ClusterId, NodeId
 from orca.model.units import format_bytes
-
-_log = structlog.get_logger("orca.backup")
-POLL_S: Final = 20.0
-QUICK_POLL_S: Final = 0.5
-RESTORE_RETRY_S: Final = 5.0
-"""Doubles with each attempt that leaves something pending, up to the retry interval of backups."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -140,58 +128,3 @@ class RepositoryRunner:
             message = f"backup {one.backup} failed verification: {one.subject}: {one.failure}"
             self.record_event(EventKind.BACKUP_FAILED, message, Severity.ERROR)
         return results
-
-    async def run(self, changed: Wakeup) -> None:
-        """Run until cancelled. `changed` is signalled when the state changes."""
-        retry_s = RESTORE_RETRY_S
-        while True:
-            if (record := self.proposer.state.known_backups.repository) is None:
-                await changed.wait(changed.count)
-                continue
-            is_first = record.settings.every_ms and record.status.tried_at_ms is None
-            await trio.sleep(QUICK_POLL_S if is_first or record.restore is not None else POLL_S)
-            try:
-                if not self._has_work():
-                    continue
-                async with self.session() as session:
-                    await self._run_due(session)
-                if self.record.restore is None:
-                    retry_s = RESTORE_RETRY_S
-                    continue
-            except OrcaError as error:
-                _log.info("work on the backup repository postponed", reason=error.message)
-            await self._wait_for_retry(retry_s)
-            retry_s = min(2 * retry_s, RETRY_MS / 1000)
-
-    async def _wait_for_retry(self, longest_s: float) -> None:
-        """A new node or label, or data that the user has restored or given up, may be what a restore waits for."""
-
-        def inputs() -> object:
-            lost = [one.id for one in self.proposer.state.volumes.values() if one.lost]
-            return lost, [(one.id, one.labels) for one in self.live_nodes()]
-
-        before = inputs()
-        with trio.move_on_after(longest_s):
-            while inputs() == before:  # noqa: ASYNC110
-                await trio.sleep(RESTORE_RETRY_S)
-
-    def _has_work(self) -> bool:
-        record, now_ms = self.record, self.proposer.clock.wall()
-        if record.runner != self.node:
-            # Another member may reach the repository, or have restic, where the runner has just failed.
-            has_failed = record.status.needs_runner
-            if self.secrets.sealers() or (self.is_alive(record.runner) and not has_failed):
-                return False
-            if has_failed:
-                return True
-        if record.restore is not None:
-            return may_begin(self.proposer.state, record.restore, self.live_nodes(), now_ms)
-        return now_ms >= min(backup_due_ms(self.proposer.state, record), verification_due_ms(record))
-
-    async def _run_due(self, session: RepositorySession) -> None:
-        if session.record.restore is not None:
-            await continue_restore(session)
-        if session.now_ms() >= backup_due_ms(session.state, session.record):
-            await self.back_up(session)
-        if session.now_ms() >= verification_due_ms(session.record):
-            await self.verify(session, VerifyRequest())

@@ -8,8 +8,8 @@ from consensus.scheduler.node_snapshot import NodeSnapshot
 from consensus.state.backup_queries import copy_name
 from consensus.state.cluster import ClusterState
 from consensus.state.volume_queries import data_nodes
+from node.app_data.backups.coverage import holders
 from node.app_data.backups.repository.catalog import Manifest, Part
-from node.app_data.backups.repository.coverage import holders
 from orca.model.ids import NodeId
 from orca.model.job_derivation import is_run
 from orca.model.node import NodeAvailability

@@ -9,8 +9,8 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.repository_records import Verification
+from node.app_data.backups.coverage import coverage, matches
 from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, Part
-from node.app_data.backups.repository.coverage import coverage, matches
 from node.app_data.backups.repository.integrity_report import IntegrityReport
 from node.app_data.backups.repository.part_inspection import PartInspection
 from node.app_data.backups.repository.peer_rpc import Result, RunTrial, discard

@@ -6,10 +6,9 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from consensus.state.repository_records import RepositoryRecord, RestoreItem, RestoreProgress, Verification
+from node.app_data.backups.coverage import built_images, coverage
 from node.app_data.backups.repository.catalog import Catalog, Manifest
-from node.app_data.backups.repository.coverage import built_images, coverage
 from orca.model.backup_repository import RepositoryView, RestoreView, StoredBackupView, StoredPartView, VerificationView
-from orca.model.doctor import Finding
 from orca.model.event import Severity
 from orca.model.image_pin import image_of
 
@@ -100,18 +99,8 @@ def backup_view(backup: Manifest, catalog: Catalog) -> StoredBackupView:
     )
 
 
-def recorded_findings(state: ClusterState) -> list[Finding]:
-    """Return the problems with backups that the state shows."""
-    known, found = state.known_backups, []
-    if known.plans and not state.settings.backup_recipient:
-        found.append((Severity.ERROR, "are scheduled, but there is no recovery key", "orca backup key --new"))
-    if known.plans and known.failure:
-        found.append((Severity.WARNING, f"failed at the last attempt: {known.failure}", "orca backup ls"))
-    found += [] if known.repository is None else _problems(state, known.repository)
-    return [Finding(severity=severity, subject="backups", message=text, mend=mend) for severity, text, mend in found]
-
-
-def _problems(state: ClusterState, record: RepositoryRecord) -> Iterator[tuple[Severity, str, str]]:
+def repository_problems(state: ClusterState, record: RepositoryRecord) -> Iterator[tuple[Severity, str, str]]:
+    """Yield the severity, message and fix of each problem that the repository's record shows."""
     settings, status = record.settings, record.status
     if not settings.is_off_hosts:
         yield (
@@ -131,8 +120,6 @@ def _problems(state: ClusterState, record: RepositoryRecord) -> Iterator[tuple[S
             f"of {one.subject} failed verification: {one.failure}",
             "fix that, then run `orca backup now` and `orca backup verify`",
         )
-    for volume, reason in coverage(state, settings.exclude)[1].items():
-        yield Severity.INFO, f"leave out volume {volume}: {reason}", ""
     for volume, omissions in _omissions(state, record).items():
         yield from ((Severity.INFO, f"of {volume} leave out {omission}", "") for omission in omissions)
     if live := sorted({one.volume for one in status.copies if one.method == "live" and one.volume in state.volumes}):

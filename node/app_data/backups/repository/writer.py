@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consensus.state.repository_records import CopyStatus
 from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.archive_contents import PreparedBackup, write
+from node.app_data.backups.coverage import Copy, built_images, coverage, groups
 from node.app_data.backups.omissions import listed
 from node.app_data.backups.repository.catalog import (
     IMAGE,
@@ -23,7 +24,6 @@ from node.app_data.backups.repository.catalog import (
     backup_tags,
     part_tags,
 )
-from node.app_data.backups.repository.coverage import Copy, built_images, coverage, groups
 from node.app_data.backups.repository.peer_rpc import ReadImage, ReadVolume, Result
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.retention import expired

@@ -16,10 +16,11 @@ from consensus.state.repository_records import (
     RestoreProgress,
     Verification,
 )
+from node.app_data.backups.job_catalog import is_outdated, repository_job
 from node.app_data.backups.repository.catalog import Catalog, Manifest, Origin, Part, Snapshot, backup_tags, part_tags
 from node.app_data.backups.repository.retention import expired
-from node.app_data.backups.repository.schedule import backup_due_ms, verification_due_ms
 from node.app_data.backups.repository.views import backup_view
+from node.app_data.backups.schedule import due_ms, verification_due_ms
 from orca.backup.recovery_key import make_recovery_key, repository_access
 from orca.backup_times import format_end
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
@@ -188,12 +189,13 @@ def test_schedule_retries_with_backoff_and_waits_for_a_restore():
     record = RepositoryRecord(settings=ONLY_LAST, since_ms=7, runner="n")
 
     def due(**status):
-        return backup_due_ms(ClusterState(), replace(record, status=RepositoryStatus(**status)))
+        tried = replace(record, status=RepositoryStatus(**status))
+        return due_ms(replace(repository_job(tried), is_outdated=is_outdated(ClusterState(), tried)))
 
     assert due() == 7
     assert [due(tried_at_ms=0, failures=count) / 60_000 for count in (0, 1, 2, 99)] == [1440, 5, 10, 1440]
     assert due(tried_at_ms=0, recipient="the old key") == 300_000
-    assert backup_due_ms(ClusterState(), replace(record, restore=RestoreProgress())) == math.inf
+    assert due_ms(repository_job(replace(record, restore=RestoreProgress()))) == math.inf
 
 
 def test_failed_verification_is_repeated_on_the_next_backup():

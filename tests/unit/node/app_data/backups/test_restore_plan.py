@@ -15,8 +15,8 @@ from consensus.state.commands.backups import (
 from consensus.state.records import BackupsRecord
 from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
 from consensus.state.volume_records import VolumeHome, VolumeRecord
+from node.app_data.backups.coverage import coverage
 from node.app_data.backups.repository.catalog import Catalog, Manifest, Part
-from node.app_data.backups.repository.coverage import coverage
 from node.app_data.backups.repository.restore_plan import choose_target, is_wanted, restore_items
 from node.app_data.backups.repository.verification_plan import trials
 from node.runtime.bind_source_inspection import PathKind

@@ -7,24 +7,32 @@ import select
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
 import trio
 import trio.testing
+from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import AdmitNode, ChangeSettings, ClaimBackup, CommitPlan, RolloutUpdate, WrapDataKey
 from consensus.state.handlers.backups import CLAIM_MS
+from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
 from node.app_data.backups.api_operations import BackupManager
 from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo
-from node.app_data.backups.scheduled_volumes import MarkedVolume
+from node.app_data.backups.coverage import Copy
+from node.app_data.backups.diagnosis import local_findings, recorded_problems
+from node.app_data.backups.file_destination import FileDestination
+from node.app_data.backups.schedule import RETRY_MS
 from node.app_data.backups.scheduler import BackupScheduler
 from node.cluster.pki.cluster_ca import key_fingerprint
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.local_key_store import make_keys
 from node.core.proposer import Proposer
+from node.core.wakeup import Wakeup
 from orca.backup import make_recovery_key, read_backup
 from orca.config import decode_config
 from orca.errors import ConflictError, InvalidConfigError
@@ -53,31 +61,48 @@ class Saved:
         self.member = Member()
         self.content = content
         self.told: list[tuple[EventKind, str]] = []
-        self.read_volumes: list[MarkedVolume] = []
+        self.read_volumes: list[Copy] = []
         self.replica = cast("ReplicaDriver", self.member.replica)
-        self.manager = BackupManager(Proposer(self.replica, self.member.clock, CountingIds()), self, self.prepare)
+        self.proposer = Proposer(self.replica, self.member.clock, CountingIds())
+        self.manager = BackupManager(self.proposer, self, self.prepare)
+        self.scheduler = BackupScheduler(self.member.clock, Wakeup(), tuple)
 
     def use_key(self) -> None:
         self.member.state_machine.apply(
             ChangeSettings(request_id=RequestId("k"), at_ms=NOW_MS, actor="ann", backup_recipient=RECIPIENT)
         )
 
-    def keeper(self, section: BackupSection, data_keys: DataKeys | None = None) -> BackupScheduler:
-        keys = data_keys or self.member.data_keys
-        return BackupScheduler(section, self.replica, keys, self.manager, self.read, self.member.clock, self.tell)
+    def destination(self, section: BackupSection, data_keys: DataKeys | None = None) -> FileDestination:
+        return FileDestination(section, self.proposer, data_keys or self.member.data_keys, self.read, self.tell)
+
+    def keeper(self, section: BackupSection, data_keys: DataKeys | None = None) -> SimpleNamespace:
+        return SimpleNamespace(run_due=partial(self.scheduler.run_due, self.destination(section, data_keys)))
+
+    def overdue_s(self) -> float | None:
+        return self.manager.metrics().get("backup_overdue_s")
+
+    def set_repository(self, restore: RestoreProgress | None = None, **settings: object) -> None:
+        record = RepositoryRecord(
+            settings=RepositorySettings(url="/r", **settings), since_ms=NOW_MS, runner=SECOND, restore=restore
+        )
+        self.member.state.backups = replace(self.member.state.known_backups, repository=record)
 
     @asynccontextmanager
-    async def read(self, volume: MarkedVolume) -> AsyncGenerator[AsyncIterator[bytes], None]:
-        """What is in a volume: who it is; `bad` cannot be read."""
-        self.read_volumes.append(volume)
+    async def read(self, copy: Copy | None) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        """A volume holds its own key; `bad` cannot be read."""
+        if copy is None:
+            async with await self.manager.create() as chunks:
+                yield chunks
+            return
+        self.read_volumes.append(copy)
 
-        async def pieces() -> AsyncGenerator[bytes, None]:
-            yield volume.key.encode()
+        async def content() -> AsyncGenerator[bytes, None]:
+            yield copy.key.encode()
 
-        if volume.name == "bad":
+        if copy.volume == "default/bad":
             raise ConflictError("the dump failed")
-        async with aclosing(pieces()) as found:
-            yield found
+        async with aclosing(content()) as chunks:
+            yield chunks
 
     def second(self) -> DataKeys:
         """Another node, which can make backups as well."""
@@ -165,7 +190,7 @@ async def test_hourly_backup_prunes_only_automatic_backups(saved: Saved, place: 
     assert [one.place for one in saved.member.state.known_backups.made] == [str(one) for one in files]
     assert {kind for kind, _ in saved.told} == {EventKind.BACKUP_MADE}
     assert str(files[-1]) in saved.told[-1][1]
-    assert saved.manager.overdue_s() == 0
+    assert saved.overdue_s() == 0
     assert saved.manager.list().backups[0].place == str(files[-1])
 
 
@@ -188,9 +213,9 @@ async def test_failed_backup_command_reports_its_last_output(saved: Saved, scrip
     assert await saved.keeper(through(script)).run_due()
     assert saved.told == [(EventKind.BACKUP_FAILED, f"backup failed: {reason}")]
     assert saved.manager.list().failure == reason
-    assert saved.manager.overdue_s() == 0
+    assert saved.overdue_s() == 0
     saved.wait(2 * HOUR_MS)
-    assert saved.manager.overdue_s() == 2 * HOUR_MS / 1000
+    assert saved.overdue_s() == 2 * HOUR_MS / 1000
 
 
 async def test_hung_backup_command_is_killed_with_its_children(
@@ -276,11 +301,11 @@ async def test_backup_is_skipped_and_reported_overdue_without_a_recovery_key(pla
     saved.wait(HOUR_MS)
     assert not await keeper.run_due()
     assert (saved.told, found(place)) == ([], [])
-    assert saved.manager.overdue_s() == HOUR_MS / 1000
+    assert saved.overdue_s() == HOUR_MS / 1000
     saved.use_key()
     assert not await keeper.run_due()
     assert len(found(place)) == 1
-    assert saved.manager.overdue_s() == 0
+    assert saved.overdue_s() == 0
 
 
 async def test_another_node_takes_over_a_failed_backup(saved: Saved, place: Path) -> None:
@@ -323,28 +348,65 @@ async def test_opted_in_volumes_are_backed_up_with_the_cluster(saved: Saved, pla
     )
     assert not cluster.apply(CommitPlan(base=cluster.state.revision, at_ms=NOW_MS, rollouts=completed)).error
     assert await keeper.run_due(), "one of them failed"
-    assert [(one.name, one.before) for one in saved.read_volumes] == [("bad", ""), ("db", "dump")]
+    assert [(copy.volume, copy.before) for copy in saved.read_volumes] == [("default/bad", ""), ("default/db", "dump")]
     assert saved.told[-2] == (EventKind.BACKUP_FAILED, "backup of volume default/bad failed: the dump failed")
     bad, good = saved.manager.list().volumes
     assert (bad.failure, bad.made_at_ms, good.failure) == ("the dump failed", None, "")
     (file,) = found(place, "*+db+*")
     assert (good.place, file.read_text()) == (str(file), f"default/db@{node}")
-    saved.wait(HOUR_MS - 1)
+    assert file.name.startswith(f"orca-{CLUSTER}+default+db+{node}-")
+    assert [text for _, text, _ in recorded_problems(cluster.state)] == [
+        "of default/bad failed at the last attempt: the dump failed",
+        f"leave out volume default/cache: {saved.manager.list().left_out['default/cache']}",
+    ]
+    saved.wait(RETRY_MS - 1)
+    assert not await keeper.run_due(), "a failure is not repeated at every poll"
+    saved.wait(HOUR_MS - RETRY_MS)
     assert await keeper.run_due()
     assert len(saved.read_volumes) == 3, "only what failed is tried again"
-    assert saved.manager.overdue_s() == HOUR_MS // 1000 - 1
+    assert saved.overdue_s() == HOUR_MS // 1000 - 1
     saved.wait(1)
-    assert await keeper.run_due()
+    assert not await keeper.run_due(), "the others do not wait for the retry"
     assert len(found(place, "*+db+*")) == len(found(place, f"orca-{CLUSTER}-*")) == 1, "each has its own newest one"
     assert not cluster.remove("default/bad").error
-    assert saved.manager.overdue_s() == 0
+    assert saved.overdue_s() == 0
 
 
 async def test_node_reports_that_its_backups_were_disabled(saved: Saved, place: Path) -> None:
     assert not await saved.keeper(into(place)).run_due()
-    await saved.keeper(BackupSection()).run()
-    assert saved.manager.overdue_s() is None
+    disabled = saved.destination(BackupSection())
+    assert not await saved.scheduler.run_due(disabled)
+    assert disabled.poll_s() is None
+    assert saved.overdue_s() is None
     assert len(saved.manager.list().backups) == 1
+
+
+async def test_restore_of_the_cluster_holds_backup_files(saved: Saved, place: Path) -> None:
+    keeper = saved.keeper(into(place))
+    saved.set_repository(RestoreProgress())
+    assert not await keeper.run_due()
+    assert not found(place)
+    saved.set_repository(RestoreProgress(holds_all=False))
+    assert not await keeper.run_due()
+    assert len(found(place)) == 1
+
+
+async def test_punctual_files_do_not_hide_an_overdue_repository(saved: Saved, place: Path) -> None:
+    saved.set_repository()
+    saved.wait(HOUR_MS)
+    assert not await saved.keeper(into(place)).run_due()
+    assert saved.overdue_s() == saved.manager.list().overdue_s == HOUR_MS / 1000
+    saved.set_repository(every_ms=0)
+    assert saved.overdue_s() == saved.manager.list().overdue_s == 0
+
+
+async def test_destinations_are_checked_at_the_same_time(autojump_clock: trio.testing.MockClock) -> None:
+    async def time_out(seconds: int) -> list[int]:
+        await trio.sleep(seconds)
+        return [seconds]
+
+    assert await local_findings([SimpleNamespace(check=partial(time_out, seconds)) for seconds in (12, 10)]) == [12, 10]
+    assert autojump_clock.current_time() == 12
 
 
 @pytest.mark.parametrize(

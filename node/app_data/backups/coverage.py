@@ -8,12 +8,13 @@ from consensus.state.backup_queries import copy_name, is_standby_copy
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.volume_records import VolumeRecord
 from node.runtime.bind_source_inspection import is_directory_fingerprint
+from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.image_pin import pin_of
 from orca.model.job_derivation import is_run
-from orca.model.spec import ServiceSpec
-from orca.model.storage import Volume, volume_label, volumes_of
+from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.storage import Volume, volume_label, volumes_of, written_volumes
 
 
 class Mount(NamedTuple):
@@ -32,6 +33,17 @@ class Copy(NamedTuple):
     node: NodeId
     mounts: tuple[Mount, ...]
 
+    @property
+    def key(self) -> str:
+        """The key under which the state records its backup files."""
+        return f"{self.volume}@{self.node}"
+
+    @property
+    def before(self) -> str:
+        """The command that its first service runs before a backup, if any."""
+        setting = self.mounts[0].service.spec.backup
+        return "" if setting is None else setting.before
+
 
 def matches(name: str, patterns: Iterable[str]) -> bool:
     """Return whether a pattern matches `<project>/<name>`; the default project may be omitted."""
@@ -49,20 +61,45 @@ def mounts_by_volume(state: ClusterState) -> dict[str, list[Mount]]:
     return found
 
 
-def coverage(state: ClusterState, exclude: Iterable[str]) -> tuple[list[Copy], dict[str, str]]:
-    """Return the copies to back up, and the reason for each volume that is left out, unless it is disposable."""
+def coverage(
+    state: ClusterState, exclude: Iterable[str] = (), *, by_default: bool = True
+) -> tuple[list[Copy], dict[str, str]]:
+    """Return the copies to back up, and the reason for each volume that is left out, unless it is disposable.
+
+    A repository covers volumes `by_default`. A directory or command gets only those of services that set `backup`.
+    """
     mounts, copies, left_out = mounts_by_volume(state), list[Copy](), {}
-    for name in sorted(mounts.keys() | state.volumes.keys()):
-        record, users = state.volumes.get(name), [one for one in mounts.get(name, ()) if one.volume.mount.is_data]
-        if not users and (name in mounts or record is None or not record.homes):
+    requested = {} if by_default else _requested_copies(state)
+    for name in sorted(mounts.keys() | state.volumes.keys() | requested.keys()):
+        record = state.volumes.get(name)
+        users = [mount for mount in mounts.get(name, ()) if mount.volume.mount.is_data]
+        if name in requested:
+            copies += requested[name].values()
+        elif not users and (name in mounts or record is None or not record.homes):
             continue
-        if reason := "it is excluded" if matches(name, exclude) else _why_left_out(record, users):
+        elif reason := "it is excluded" if matches(name, exclude) else _why_left_out(record, users, by_default):
             left_out[volume_label(name, users[0].volume.path if record is None else record.path)] = reason
         elif record is not None:
             copies += [
                 Copy(name, copy_name(state, record, node), node, tuple(users)) for node in holders(state, record)
             ]
     return copies, left_out
+
+
+def _requested_copies(state: ClusterState) -> dict[str, dict[NodeId, Copy]]:
+    """Return what the running replicas of services with `backup` write. Of binds, only containers' directories."""
+    found: dict[str, dict[NodeId, Copy]] = {}
+    for service in (service for service in state.services.values() if service.spec.backup is not None):
+        for replica in state.allocation_table.of_service(service.id).values():
+            node, is_container = replica.node, service.spec.runtime is RuntimeKind.DOCKER
+            for volume in written_volumes(service.spec, replica.slot):
+                if replica.desired is not DesiredStatus.RUNNING or is_standby_copy(state, volume.id, node):
+                    continue
+                record = state.volumes.get(volume.id)
+                if not volume.path or (is_container and record and is_directory_fingerprint(record.fingerprint(node))):
+                    copy = Copy(volume.id, node, node, (Mount(service, replica.slot, volume),))
+                    found.setdefault(volume.id, {}).setdefault(node, copy)
+    return found
 
 
 def groups(copies: Iterable[Copy]) -> list[list[Copy]]:
@@ -84,7 +121,7 @@ def holders(state: ClusterState, record: VolumeRecord) -> list[NodeId]:
     return [one for one in nodes if (one in homes or not homes) and not is_standby_copy(state, record.id, one)]
 
 
-def _why_left_out(record: VolumeRecord | None, users: list[Mount]) -> str:
+def _why_left_out(record: VolumeRecord | None, users: list[Mount], by_default: bool) -> str:
     if not users:
         return "no service mounts it; its last backup, if it has one, is kept"
     if all(one.volume.mount.shared for one in users):
@@ -96,7 +133,7 @@ def _why_left_out(record: VolumeRecord | None, users: list[Mount]) -> str:
         return "no replica has started on it yet"
     if record.path and not all(map(is_directory_fingerprint, known)):
         return "it is a single file; mount its directory instead"
-    return ""
+    return "" if by_default else "a directory or command gets only what running services with `backup` write"
 
 
 def specs_in_use(record: ServiceRecord) -> Iterator[ServiceSpec]:

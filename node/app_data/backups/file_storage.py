@@ -1,4 +1,4 @@
-"""Destinations of scheduled backups: a directory or an upload command."""
+"""Store a backup file in a directory, or pipe it to an upload command."""
 
 import os
 import re
@@ -7,9 +7,8 @@ import subprocess
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-import msgspec
 import structlog
 import trio
 
@@ -24,7 +23,7 @@ _STDERR_DRAIN_S: Final = 1.0
 _TIME: Final = r"\d{8}T\d{6}Z"
 
 
-class StoredBackup(msgspec.Struct, frozen=True, kw_only=True):
+class StoredBackup(NamedTuple):
     """A stored backup: its location, its size and the older backups that were pruned."""
 
     place: str
@@ -32,22 +31,22 @@ class StoredBackup(msgspec.Struct, frozen=True, kw_only=True):
     removed: tuple[str, ...] = ()
 
 
-class BackupDestination:
-    """The configured destination. It may hang (a network mount, for example) and is still retried."""
+class FileStorage:
+    """The configured directory or command. It may hang (a network mount, for example) and is still retried."""
 
     def __init__(self, section: BackupSection) -> None:
         self._section = section
         # Hung threads must not exhaust the node's shared thread pool.
         self._limiter = trio.CapacityLimiter(2)
 
-    async def take(self, prefix: str, time: str, pieces: AsyncIterator[bytes]) -> StoredBackup:
+    async def store(self, prefix: str, time: str, chunks: AsyncIterator[bytes]) -> StoredBackup:
         """Store a backup and prune old ones with the same `prefix`. Raises OrcaError."""
         name = f"{prefix}-{time}.age"
         if self._section.command:
-            size = await pipe_to_command(self._section.command, name, pieces)
+            size = await pipe_to_command(self._section.command, name, chunks)
             return StoredBackup(place=f"{self._section.command[0]}: {name}", size_bytes=size)
         path = Path(self._section.directory) / name
-        size = await write_atomically(path, pieces, self._limiter)
+        size = await write_atomically(path, chunks, self._limiter)
         removed: tuple[str, ...] = ()
         try:
             removed = await trio.to_thread.run_sync(
@@ -64,13 +63,13 @@ def prune(directory: Path, prefix: str, keep: int) -> tuple[str, ...]:
     The whole file name must match, so a file that a user copied or renamed is kept.
     """
     pattern = re.compile(re.escape(prefix) + "-" + _TIME + r"\.age")
-    made = sorted(one for one in directory.iterdir() if pattern.fullmatch(one.name))
+    made = sorted(path for path in directory.iterdir() if pattern.fullmatch(path.name))
     for old in made[:-keep]:
         old.unlink(missing_ok=True)
     return tuple(map(str, made[:-keep]))
 
 
-async def pipe_to_command(command: tuple[str, ...], name: str, pieces: AsyncIterator[bytes]) -> int:
+async def pipe_to_command(command: tuple[str, ...], name: str, chunks: AsyncIterator[bytes]) -> int:
     """Pipe the backup into `command` and return the number of bytes written. Raises NotAvailableError."""
     try:
         process = await trio.lowlevel.open_process(
@@ -85,18 +84,18 @@ async def pipe_to_command(command: tuple[str, ...], name: str, pieces: AsyncIter
         raise NotAvailableError(f"cannot run {command[0]}: {error.strerror or error}") from error
     assert process.stdin is not None, "stdin is a pipe"
     assert process.stderr is not None, "stderr is a pipe"
-    said = bytearray()
+    stderr = bytearray()
 
     async def listen(stream: trio.abc.ReceiveStream) -> None:
-        async for piece in stream:
-            said.extend(piece)
-            del said[:-_STDERR_BYTES]
+        async for chunk in stream:
+            stderr.extend(chunk)
+            del stderr[:-_STDERR_BYTES]
 
     try:
         with unwrap_single_exception():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(listen, process.stderr)
-                size, is_whole = await _feed(process.stdin, pieces)
+                size, is_whole = await _feed(process.stdin, chunks)
                 code = await process.wait()
                 # A leftover child process may keep stderr open forever.
                 nursery.cancel_scope.deadline = trio.current_time() + _STDERR_DRAIN_S
@@ -104,21 +103,21 @@ async def pipe_to_command(command: tuple[str, ...], name: str, pieces: AsyncIter
         with trio.CancelScope(shield=True):
             await _kill(process)
     if code or not is_whole:
-        last = said.decode(errors="replace").strip().rpartition("\n")[2]
+        last = stderr.decode(errors="replace").strip().rpartition("\n")[2]
         early = "" if is_whole else " before reading all input"
         raise NotAvailableError(f"{command[0]} exited with code {code}{early}: {last or 'no output'}")
     return size
 
 
-async def _feed(stdin: trio.abc.SendStream, pieces: AsyncIterator[bytes]) -> tuple[int, bool]:
+async def _feed(stdin: trio.abc.SendStream, chunks: AsyncIterator[bytes]) -> tuple[int, bool]:
     """Return the bytes written and whether that was all. Stdin is closed only after a complete file."""
     size = 0
-    async for piece in pieces:
+    async for chunk in chunks:
         try:
-            await stdin.send_all(piece)
+            await stdin.send_all(chunk)
         except trio.BrokenResourceError:
             return size, False
-        size += len(piece)
+        size += len(chunk)
     await stdin.aclose()
     return size, True
 

@@ -1,0 +1,90 @@
+"""The repository as a destination of the scheduler: when this node takes it over, verifies it or restores from it."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus.state.repository_records import RepositoryRecord
+from node.app_data.backups.job_catalog import is_outdated, repository_job
+from node.app_data.backups.repository.restore_plan import may_begin
+from node.app_data.backups.repository.restorer import continue_restore
+from node.app_data.backups.repository.runner import RepositoryRunner
+from node.app_data.backups.schedule import Job, due_ms, verification_due_ms
+from node.app_data.backups.scheduler import POLL_S, QUICK_POLL_S
+from orca.errors import NotAvailableError, OrcaError
+from orca.model.backup_repository import VerifyRequest
+from orca.model.doctor import Finding
+from orca.model.event import Severity
+
+_OPEN_S: Final = 12.0
+
+
+@dataclass(frozen=True)
+class RepositoryDestination:
+    """A `Destination`. `name` is this node's."""
+
+    runner: RepositoryRunner
+    name: str
+
+    def poll_s(self) -> float | None:
+        """Poll quickly while a user may be waiting for the first backup or for a restore."""
+        if (record := self.runner.proposer.state.known_backups.repository) is None:
+            return None
+        is_first = record.settings.every_ms and record.status.tried_at_ms is None
+        return QUICK_POLL_S if is_first or record.restore is not None else POLL_S
+
+    def _own_record(self, *, replaces_failed: bool = True) -> RepositoryRecord | None:
+        """Return the repository if this node is its runner, or a member that should take it over."""
+        runner, record = self.runner, self.runner.proposer.state.known_backups.repository
+        if record is None or record.runner == runner.node:
+            return record
+        # Another member may reach the repository, or have restic, where the runner has just failed.
+        is_vacant = (replaces_failed and record.status.needs_runner) or not runner.is_alive(record.runner)
+        return record if is_vacant and not runner.secrets.sealers() else None
+
+    def jobs(self) -> list[Job]:
+        """Return the repository's job if this node may write to it."""
+        if (record := self._own_record()) is None:
+            return []
+        return [replace(repository_job(record), is_outdated=is_outdated(self.runner.proposer.state, record))]
+
+    async def back_up(self, _: Job) -> None:
+        """Make a backup, unless one was made while this node waited for its turn or caught up."""
+        async with self.runner.session() as session:
+            if any(session.now_ms() >= due_ms(job) for job in self.jobs()):
+                await self.runner.back_up(session)
+
+    async def maintain(self) -> bool:
+        """Replace a runner that has failed, and continue a restore or verify the latest backup."""
+        if (record := self._own_record()) is None or not self._needs_session(record):
+            return False
+        async with self.runner.session() as session:
+            if session.record.restore is None:
+                if session.now_ms() >= verification_due_ms(session.record):
+                    await self.runner.verify(session, VerifyRequest())
+                return False
+            await continue_restore(session)
+            if session.record.restore is not None:
+                raise NotAvailableError("some volumes or images are not restored yet")
+        return True
+
+    def _needs_session(self, record: RepositoryRecord) -> bool:
+        runner, now_ms = self.runner, self.runner.proposer.clock.wall()
+        if record.runner != runner.node and record.status.needs_runner:
+            return True
+        if record.restore is not None:
+            return may_begin(runner.proposer.state, record.restore, runner.live_nodes(), now_ms)
+        return now_ms >= verification_due_ms(record)
+
+    async def check(self) -> list[Finding]:
+        """Open the repository if this node would write to it."""
+        if self._own_record(replaces_failed=False) is None or self.runner.secrets.sealers():
+            return []
+        try:
+            await self.runner.restic().check_open(_OPEN_S)
+        except OrcaError as error:
+            message = f"cannot open the repository: {error.message}"
+            fix = "check the storage; `orca backup repository URL` renews the credentials"
+            return [Finding(severity=Severity.ERROR, subject=f"backups on {self.name}", message=message, mend=fix)]
+        return []

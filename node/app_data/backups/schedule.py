@@ -1,0 +1,70 @@
+"""When a backup or verification is due, whatever its destination. No I/O."""
+
+import math
+from typing import Final
+
+import msgspec
+
+from consensus.state.repository_records import RepositoryRecord
+from node.app_data.backups.coverage import Copy
+
+RETRY_MS: Final = 300_000
+_DOUBLINGS_MAX: Final = 10
+
+
+class Job(msgspec.Struct, frozen=True, kw_only=True):
+    """A recurring backup of the cluster, or of one `copy` of a volume. An `every_ms` of 0 means on request only.
+
+    The schedule has existed since `since_ms`. `complete_at_ms` is when the last complete backup began, `failures`
+    counts the attempts after it, and `failure` is the error of the last one. A backup that `is_outdated` is
+    repeated as soon as a failed one. A job `is_held` during a restore of the cluster.
+    """
+
+    every_ms: int
+    since_ms: int
+    copy: Copy | None = None
+    complete_at_ms: int | None = None
+    tried_at_ms: int | None = None
+    failures: int = 0
+    failure: str = ""
+    is_outdated: bool = False
+    is_held: bool = False
+
+
+def deadline_ms(job: Job) -> float:
+    """Return the time from which a complete backup is overdue."""
+    if not job.every_ms:
+        return math.inf
+    return job.since_ms if job.complete_at_ms is None else max(job.since_ms, job.complete_at_ms + job.every_ms)
+
+
+def overdue_s(job: Job, now_ms: int) -> int:
+    """Return for how long a complete backup has been overdue."""
+    return int(max(0, now_ms - deadline_ms(job))) // 1000
+
+
+def retry_delay_ms(job: Job, failures: int = 1) -> int:
+    """Return the wait after so many failures in a row. It doubles up to the job's interval."""
+    return min(job.every_ms, RETRY_MS << min(failures - 1, _DOUBLINGS_MAX))
+
+
+def due_ms(job: Job) -> float:
+    """Return the time of the next attempt."""
+    if job.is_held or not job.every_ms:
+        return math.inf
+    if job.tried_at_ms is None:
+        return deadline_ms(job)
+    if job.failures or job.is_outdated:
+        return job.tried_at_ms + retry_delay_ms(job, max(1, job.failures))
+    return job.tried_at_ms + job.every_ms
+
+
+def verification_due_ms(record: RepositoryRecord) -> float:
+    """The first backup is verified at once, and so is each new one while a verification has failed."""
+    status, every_ms = record.status, record.settings.verify_every_ms
+    if not every_ms or status.made_at_ms is None or record.restore is not None:
+        return math.inf
+    has_failed = any(result.failure for result in status.verifications)
+    if status.verified_at_ms is None or (has_failed and status.made_at_ms > status.verified_at_ms):
+        return status.made_at_ms
+    return status.verified_at_ms + every_ms
