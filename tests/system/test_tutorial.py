@@ -29,11 +29,13 @@ from tests.unit.docs.pages import DOCS, blocks, section
 pytestmark = [
     pytest.mark.steps,
     pytest.mark.pebble,
+    needs_s3,
     pytest.mark.skipif(bool(why_no_systemd_host()), reason=why_no_systemd_host()),
     pytest.mark.skipif(not (shutil.which("sshd") and shutil.which("sudo")), reason="needs sshd and sudo"),
 ]
 
 DOMAIN = "guestbook.example.com"
+REPOSITORY = "s3:s3.us-east-1.amazonaws.com/acme/orca"
 RELEASED = "44ad23f"
 ANSWERS = {"[y/N] ": "y", f"password for {USER}@n1: ": PASSWORD, f"password for {USER}@n3: ": PASSWORD}
 STARTING = '    notifier().status("Starting")\n'
@@ -75,6 +77,14 @@ def pebble(cluster, laptop, tmp_path_factory):
         laptop.env["CURL_CA_BUNDLE"] = "/etc/site-roots.pem"
         laptop.edit("/etc/hosts", " n2\n", f" n2 {DOMAIN}\n")
         yield server
+
+
+@pytest.fixture(scope="module")
+def bucket(cluster, laptop):
+    """The URL under which the steps create their repositories."""
+    with running_s3(cluster.client) as url:
+        laptop.env |= CREDENTIALS
+        yield url
 
 
 def https(cluster, laptop, host, path, method="GET"):
@@ -158,11 +168,11 @@ def test_init_names_blocked_ports_and_starts_nothing(cluster, laptop):
     assert not [host for host in cluster.hosts if host.data.exists() or host.path("/opt/orca-releases").exists()]
 
 
-def test_five_commands_take_the_guestbook_to_production(cluster, laptop, pebble):
+def test_four_commands_take_the_guestbook_to_production(cluster, laptop, pebble):
     n1 = cluster.hosts[0]
     bystander = n1.docker("run", "-d", ensure_image(host=n1.docker_url), "sleep", "9999").strip()
     commands = tutorial("Go to production")
-    assert len(commands.splitlines()) <= 5
+    assert len(commands.splitlines()) <= 4
     test_ca = f"--agree --directory https://ca.example.com:{pebble.port}/dir --roots /etc/pebble.pem"
 
     in_terminal(laptop, tutorial("The Compose file") + commands.replace("--agree", test_ca), INSTALLATION).good()
@@ -171,22 +181,30 @@ def test_five_commands_take_the_guestbook_to_production(cluster, laptop, pebble)
     assert n1.ask("/v1/quorum")["voters_alive"] == 3
 
 
-def test_guestbook_has_https_a_secret_a_migration_and_a_backup(cluster, laptop):
+def test_guestbook_has_https_a_secret_and_a_migration(cluster, laptop):
     wait_for(lambda: all(https(cluster, laptop, one, "/").status == 200 for one in cluster.hosts), "HTTPS works")
-
-    def backups():
-        return [one for host in cluster.hosts for one in host.path("/var/backups/orca").glob("orca-*db-data*.age")]
-
-    shutil.copy(wait_for(backups, "the database is backed up")[0], laptop.path("db.age"))
 
     shown = in_terminal(laptop, tutorial("Check the result")).good().out
 
     assert '"guests":["ada"]' in shown
-    laptop.orca("backup", "inspect", "db.age", "--recovery-key-file", f"{HOME}/recovery-key.txt").good()
     database = cluster.database(DB)
     assert database.sql("SELECT count(signed_at) FROM guests") == ["1"]
     password = database.host.docker("exec", database.container["Id"], "cat", "/run/secrets/db-password").strip()
     assert f"POSTGRES_PASSWORD={password}\n" in laptop.path(f"{HOME}/guestbook/.env").read_text()
+
+
+def test_backup_is_verified_and_restores_the_database(cluster, laptop, bucket):
+    n1 = cluster.hosts[0]
+
+    shown = in_terminal(laptop, tutorial("Back up and verify").replace(REPOSITORY, f"{bucket}-guestbook")).good().out
+
+    assert f"{DB}: restored and healthy" in shown
+    assert "Postgres passed pg_amcheck" in shown
+    assert https(cluster, laptop, n1, "/guests/mallory", "PUT").status < 300
+
+    in_terminal(laptop, tutorial("Restore")).good()
+
+    wait_for(lambda: '"guests":["ada"]' in https(cluster, laptop, n1, "/").text, "the site has the rows of the backup")
 
 
 def test_ci_deploys_without_a_context(cluster, laptop):
@@ -307,26 +325,24 @@ def test_interrupted_init_continues_in_another_order(cluster, laptop):
     assert [one["name"] for one in laptop.json("nodes")["members"]] == ["n2", "n3"]
 
 
-@needs_s3
-def test_interrupted_init_restores_a_cluster_from_s3(cluster, laptop):
+def test_interrupted_init_restores_a_cluster_from_s3(cluster, laptop, bucket):
     _, n2, n3 = cluster.hosts
     service = f'image = "{ensure_image(host=n2.docker_url)}"\nreplicas = 2\nvolumes = ["notes:/notes"]\n'
     command = 'command = ["sh", "-c", "echo $ORCA_SLOT >> /notes/starts; sleep 9999"]'
     laptop.deploy(f'[[service]]\nname = "notes"\n{service}{command}')
-    with running_s3(cluster.client) as url:
-        key = laptop.orca("backup", "key", "--new").good().out.strip()
-        laptop.env |= CREDENTIALS | {"ORCA_RECOVERY_KEY": key}
-        laptop.orca("backup", "repository", url, "--every", "0", "--verify-every", "0").good()
-        assert [one["kind"] for one in laptop.json("backup", "now")["made"]["parts"]].count("volume") == 2
-        init = f"orca init --context second root@n2 root@n3 --restore {url} --backup-dir '/var/my $backups'"
-        assert "needs blank hosts" in in_terminal(laptop, init).out
-        for host in (n2, n3):
-            remove_node(host)
-            host.docker("rm", "-f", *host.container_ids())
-            host.docker("volume", "rm", "orca-default-notes")
+    key = laptop.orca("backup", "key", "--new").good().out.strip()
+    laptop.env |= {"ORCA_RECOVERY_KEY": key}
+    laptop.orca("backup", "repository", bucket, "--every", "0", "--verify-every", "0").good()
+    assert [one["kind"] for one in laptop.json("backup", "now")["made"]["parts"]].count("volume") == 2
+    init = f"orca init --context second root@n2 root@n3 --restore {bucket} --backup-dir '/var/my $backups'"
+    assert "needs blank hosts" in in_terminal(laptop, init).out
+    for host in (n2, n3):
+        remove_node(host)
+        host.docker("rm", "-f", *host.container_ids())
+        host.docker("volume", "rm", "orca-default-notes")
 
-        in_terminal(laptop, init, kill_when=(n2.data / "store").exists)
-        assert "all data is restored" in in_terminal(laptop, init).good().out
+    in_terminal(laptop, init, kill_when=(n2.data / "store").exists)
+    assert "all data is restored" in in_terminal(laptop, init).good().out
 
     for replica in cluster.ready_replicas("default/notes"):
         starts = replica.host.docker("exec", replica.container["Id"], "cat", "/notes/starts")
