@@ -38,7 +38,7 @@ def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> It
         if spec.backup is not None and state.known_backups.every_ms is None and not state.known_backups.repository:
             yield (
                 f"{display_name(spec.id)} is not backed up until the cluster has a backup schedule: run "
-                "`orca backup key --new` and `orca backup repository URL`, or set backup.every_hours in cluster.toml"
+                "`orca backup key --new` and `orca backup repository URL`"
             )
         if spec.postgres is not None:
             yield from _replication_warnings(state, spec)

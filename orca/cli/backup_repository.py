@@ -4,7 +4,7 @@ import math
 from typing import Any, Final
 
 import trio
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from orca.backup.recovery_key import recipient_of, repository_access, repository_password
 from orca.backup_times import format_end
@@ -90,6 +90,19 @@ async def list_backups(session: Session, volume: str = "") -> StoredBackupsReply
         names = sorted({part.name for one in reply.backups for part in one.parts if part.kind == "volume"})
         raise NotFoundError(f"the repository has no backup of {name}; it has: {', '.join(names) or 'no volumes'}")
     return StoredBackupsReply(backups=tuple(one for one in found if one.parts))
+
+
+async def list_all(session: Session) -> None:
+    """List the backups of every destination. The status comes first, because the repository may be unreachable."""
+    async with session.client() as client:
+        reply = await client.about_backups.list()
+    if session.console.as_json:
+        stored = {} if reply.repository is None else {"stored": (await list_backups(session)).backups}
+        session.console.data(asdict(reply) | stored)
+        return
+    output.print_status(session.console, reply)
+    if reply.repository is not None:
+        output.print_backups(session.console, (await list_backups(session)).backups)
 
 
 async def list_volume(session: Session, volume: str) -> int:

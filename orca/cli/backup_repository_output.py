@@ -1,11 +1,13 @@
-"""Print the backup repository, its backups and their verifications."""
+"""Print the destinations of backups, what they hold, and the verifications."""
 
 from collections.abc import Sequence
 from typing import Final
 
 from orca.backup_times import format_end, format_time
 from orca.cli.console import Console
+from orca.cli.nodes_and_gossip import format_span
 from orca.cli.text_layout import Column, clean
+from orca.model.backup import BackupsReply, BackupView, SavedVolumeView
 from orca.model.backup_repository import RepositoryView, StoredBackupView, StoredPartView, VerificationView
 from orca.model.units import format_bytes, format_duration
 
@@ -16,6 +18,59 @@ _METHODS: Final = {
     "declared": "while running",
     "live": "while running",
 }
+
+
+def print_status(console: Console, reply: BackupsReply) -> None:
+    """Print the schedule and latest results of every destination."""
+    if not reply.recipient:
+        console.line("backups require a recovery key; create one with `orca backup key --new`", "yellow")
+    if reply.every_s is not None or reply.repository is None:
+        _print_files(console, reply)
+    if reply.repository is None:
+        _print_left_out(console, reply.left_out)
+    else:
+        print_repository(console, reply.repository)
+    if reply.overdue_s:
+        console.line(f"the next backup is overdue by {format_span(reply.overdue_s * 1000)}", "yellow")
+
+
+def _print_files(console: Console, reply: BackupsReply) -> None:
+    """Print what a directory or command has received: the cluster's recent files, and each volume's latest."""
+    files: list[tuple[str, BackupView | SavedVolumeView]] = [("cluster state", file) for file in reply.backups]
+    files += [(file.volume, file) for file in reply.volumes]
+    columns = (
+        Column("CREATED", is_number=True),
+        Column("CONTENT", shrinks_to=12),
+        Column("NODE", shrinks_to=10),
+        Column("SIZE", is_number=True),
+        Column("LOCATION", shrinks_to=20),
+    )
+    rows = []
+    for content, file in files:
+        created, size = "never", ""
+        if file.made_at_ms is not None:
+            created = f"{format_span(max(0, reply.observation.at_ms - file.made_at_ms))} ago"
+            size = format_bytes(file.size_bytes)
+        rows.append([created, clean(content), clean(file.node), size, clean(file.place)])
+    if rows:
+        console.table(columns, rows)
+    if reply.every_s is None:
+        console.line("no backups are scheduled; set a repository with `orca backup repository URL`", "dim")
+    else:
+        console.line(f"backup files are written every {format_span(reply.every_s * 1000)}", "dim")
+    if reply.failure:
+        console.line(f"the last backup file failed: {clean(reply.failure)}", "red")
+    for file in reply.volumes:
+        subject = f"backup of {clean(file.volume)}"
+        if file.failure:
+            console.line(f"the last {subject} failed: {clean(file.failure)}", "red")
+        elif file.overdue_s:
+            console.line(f"the {subject} is overdue by {format_span(file.overdue_s * 1000)}", "yellow")
+
+
+def _print_left_out(console: Console, reasons: dict[str, str]) -> None:
+    for volume, reason in reasons.items():
+        console.line(clean(f"not backed up: {volume}: {reason}"), "yellow")
 
 
 def print_repository(console: Console, view: RepositoryView) -> None:
@@ -50,8 +105,7 @@ def print_problems(console: Console, view: RepositoryView) -> None:
     """Print what the repository does not protect, and what a restore waits for."""
     if not view.is_off_hosts:
         console.line("the repository is on a node's own disk and would be lost with it", "yellow")
-    for volume, reason in view.left_out.items():
-        console.line(clean(f"not backed up: {volume}: {reason}"), "yellow")
+    _print_left_out(console, view.left_out)
     if view.failure:
         console.line(f"the last backup failed: {clean(view.failure)}", "red")
     if view.prune_failure:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from orca.cli.console import Console
     from orca.client import NodeClient
-    from orca.model.backup import BackupContents, BackupsReply, VolumeContents, VolumeRestored
+    from orca.model.backup import BackupContents, VolumeContents, VolumeRestored
     from orca.model.ids import ProjectName
 
 TIMEOUT_S: Final = 300.0
@@ -43,9 +43,9 @@ backup_command = CommandGroup(
 )
 async def _ls(session: Session, volume: str) -> None:
     """List the backups, or those of one volume in the repository."""
-    from orca.cli.backup_repository import list_volume
+    from orca.cli.backup_repository import list_all, list_volume
 
-    await (list_volume(session, volume) if volume else _list_all(session))
+    await (list_volume(session, volume) if volume else list_all(session))
 
 
 @backup_command.subcommand(
@@ -203,27 +203,6 @@ async def _show_or_set_key(session: Session, recipient: str, is_new: bool, recov
     await _key(session, recipient, recovery_key_file, is_new=is_new)
 
 
-async def _list_all(session: Session) -> None:
-    """The status comes first, because the repository may be unreachable."""
-    import msgspec
-
-    from orca.cli.backup_repository import list_backups
-    from orca.cli.backup_repository_output import print_backups, print_repository
-
-    console = session.console
-    async with session.client() as client:
-        reply = await client.about_backups.list()
-    if reply.repository is None:
-        _list(reply, console)
-    elif console.as_json:
-        console.data(msgspec.structs.asdict(reply) | {"stored": (await list_backups(session)).backups})
-    else:
-        if reply.every_s is not None:
-            _list(reply, console)
-        print_repository(console, reply.repository)
-        print_backups(console, (await list_backups(session)).backups)
-
-
 async def _key(session: Session, recipient: str, key_file: str | None, *, is_new: bool) -> None:
     """Show or change the recipient that backups are encrypted to."""
     from msgspec.structs import replace
@@ -373,81 +352,6 @@ async def _write_out(pieces: "AsyncIterator[bytes]") -> None:
 
     async for piece in pieces:
         await trio.to_thread.run_sync(sys.stdout.buffer.write, piece)
-
-
-def _list(reply: "BackupsReply", console: "Console") -> None:
-    """Print the scheduled backups and whether one is overdue."""
-    from orca.cli.nodes_and_gossip import format_span
-    from orca.cli.text_layout import Column, clean
-    from orca.model.units import format_bytes
-
-    if console.as_json:
-        console.data(reply)
-        return
-    if not reply.recipient:
-        console.line("backups require a recovery key; create one with `orca backup key --new`", "yellow")
-    now_ms = reply.observation.at_ms
-    columns = (
-        Column("CREATED", is_number=True),
-        Column("NODE", shrinks_to=10),
-        Column("SIZE", is_number=True),
-        Column("LOCATION", shrinks_to=20),
-    )
-    rows = [
-        [
-            f"{format_span(max(0, now_ms - one.made_at_ms))} ago",
-            clean(one.node),
-            format_bytes(one.size_bytes),
-            clean(one.place),
-        ]
-        for one in reply.backups
-    ]
-    if rows:
-        console.table(columns, rows)
-    if reply.volumes:
-        _list_volumes(reply, console)
-    if reply.every_s is None:
-        console.line("no backups are scheduled; set a repository with `orca backup repository URL`", "dim")
-    else:
-        console.line(f"backups run every {format_span(reply.every_s * 1000)}", "dim")
-    if reply.overdue_s:
-        console.line(f"the next backup is overdue by {format_span(reply.overdue_s * 1000)}", "yellow")
-    if reply.failure:
-        console.line(f"the last backup failed: {clean(reply.failure)}", "red")
-
-
-def _list_volumes(reply: "BackupsReply", console: "Console") -> None:
-    """Print the latest backup of each volume, then failures and overdue volumes."""
-    from orca.cli.nodes_and_gossip import format_span
-    from orca.cli.text_layout import Column, clean
-    from orca.model.units import format_bytes
-
-    now_ms = reply.observation.at_ms
-    columns = (
-        Column("CREATED", is_number=True),
-        Column("VOLUME", shrinks_to=12),
-        Column("NODE", shrinks_to=10),
-        Column("SIZE", is_number=True),
-        Column("LOCATION", shrinks_to=20),
-    )
-    rows = [
-        [
-            "never" if one.made_at_ms is None else f"{format_span(max(0, now_ms - one.made_at_ms))} ago",
-            clean(one.volume),
-            clean(one.node),
-            "" if one.made_at_ms is None else format_bytes(one.size_bytes),
-            clean(one.place),
-        ]
-        for one in reply.volumes
-    ]
-    console.table(columns, rows)
-    for one in reply.volumes:
-        if one.failure:
-            console.line(f"the last backup of {clean(one.volume)} failed: {clean(one.failure)}", "red")
-        elif one.overdue_s:
-            console.line(
-                f"the backup of {clean(one.volume)} is overdue by {format_span(one.overdue_s * 1000)}", "yellow"
-            )
 
 
 async def _inspect(console: "Console", name: str, key_file: str | None) -> None:

@@ -31,8 +31,8 @@ SETUP_OPTIONS: Final = (
 @subcommand(
     "init",
     argument("hosts", nargs=-1, required=True, metavar="USER@HOST..."),
-    option("--backup-dir", metavar="DIR", help="Schedule backups into this directory on the hosts."),
-    option("--backup-every", type=HOURS, help=f"Backup interval (default: {_BACKUP_HOURS}h)."),
+    option("--backup-dir", metavar="DIR", help="Write backup files to this directory; a repository is more complete."),
+    option("--backup-every", type=HOURS, help=f"Interval between backup files (default: {_BACKUP_HOURS}h)."),
     option("--restore", metavar="URL", help="Restore the state, images and volumes from this backup repository."),
     option(
         "--at",
@@ -89,6 +89,8 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     init_cluster(session.console, hosts, name, changes, addresses, is_confirmed=is_confirmed, restore=restore)
     if "backup" in changes:
         session.console.note("backups need a recovery key; if you have none yet, run `orca backup key --new`")
+    if restore is None:
+        session.console.note("to back up all volumes and built images, set a repository: `orca backup repository URL`")
 
 
 @subcommand(
@@ -106,7 +108,7 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
         "Installs this build of Orca and the system packages that it needs on every host of the current context, or "
         "on the named hosts, and restarts one node at a time while the cluster is healthy. Containers keep running and "
         "the ingress ports stay open. A node that fails to start returns to its previous release, and the upgrade "
-        "stops. Repeat the command to continue."
+        "stops. Repeat the command to continue. Run `orca backup now` first."
     ),
     examples=["orca upgrade --timeout 5m"],
 )

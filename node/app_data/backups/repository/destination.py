@@ -60,14 +60,13 @@ class RepositoryDestination:
         if (record := self._own_record()) is None or not self._needs_session(record):
             return False
         async with self.runner.session() as session:
-            if session.record.restore is None:
-                if session.now_ms() >= verification_due_ms(session.record):
-                    await self.runner.verify(session, VerifyRequest())
-                return False
-            await continue_restore(session)
-            if session.record.restore is not None:
-                raise NotAvailableError("some volumes or images are not restored yet")
-        return True
+            if is_restoring := session.record.restore is not None:
+                await continue_restore(session)
+            elif session.now_ms() >= verification_due_ms(session.record):
+                await self.runner.verify(session, VerifyRequest())
+        if self.runner.record.restore is not None:
+            raise NotAvailableError("some volumes or images are not restored yet")
+        return is_restoring
 
     def _needs_session(self, record: RepositoryRecord) -> bool:
         runner, now_ms = self.runner, self.runner.proposer.clock.wall()

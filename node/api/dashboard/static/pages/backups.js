@@ -38,8 +38,8 @@ const FILE_COLUMNS = [
   { title: "Size", kind: "number", cell: (one) => (one.place ? bytes(one.size_bytes) : none()) },
 ];
 
-function problems({ overdue_s, failure, repository }) {
-  const { restore, prune_failure, older = {}, left_out = {}, omissions = {} } = repository ?? {};
+function problems({ overdue_s, failure, left_out = {}, repository }) {
+  const { restore, prune_failure, older = {}, omissions = {} } = repository ?? {};
   const errors = [overdue_s > 0 && `A complete backup is ${duration(overdue_s * 1000)} late.`, failure, repository?.failure];
   const warnings = [
     restore && `A restore is unfinished${restore.nodes_missing ? ` and waits for ${count(restore.nodes_missing, "more node")}` : ""}.`,

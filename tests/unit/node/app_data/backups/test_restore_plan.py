@@ -24,6 +24,7 @@ from orca.errors import NotAvailableError
 from orca.model.postgres import PostgresSpec
 from orca.model.spec import MountKind, MountSpec
 from orca.model.storage import pinned_volumes
+from orca.model.volume_backup_setting import SavingSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
 
@@ -70,6 +71,21 @@ def test_every_volume_with_data_is_either_backed_up_or_named():
     copies, left_out = coverage(world.state, ["med*"])
     assert [one.volume for one in copies] == ["default/data"]
     assert [one.split()[-1] for one in left_out] == ["default/media", "default/nfs", "default/old", "(/srv/app.db)"]
+
+
+def test_files_cover_only_what_running_services_ask_for():
+    shared = MountSpec(target="/nfs", source="nfs", shared=True)
+    file = MountSpec(target="/app.db", source="/srv/app.db", kind=MountKind.BIND)
+    world = running(
+        make_spec(mounts=(DATA, shared, file), backup=SavingSpec()),
+        make_spec("other", mounts=(MountSpec(target="/other", source="other"),)),
+    )
+    copies, left_out = coverage(world.state, by_default=False)
+    assert [copy.volume for copy in copies] == ["default/data", "default/nfs"]
+    assert [label.split()[-1] for label in left_out] == ["default/other", "(/srv/app.db)"]
+    world.stop("default/web")
+    world.settle()
+    assert not coverage(world.state, by_default=False)[0]
 
 
 def test_copies_with_the_same_replica_number_get_different_names():
