@@ -195,8 +195,9 @@ def test_guestbook_has_https_a_secret_and_a_migration(cluster, laptop):
 
 def test_backup_is_verified_and_restores_the_database(cluster, laptop, bucket):
     n1 = cluster.hosts[0]
+    repository = f"{bucket}-guestbook --verify-every 0"  # a scheduled verification would repeat the tutorial's
 
-    shown = in_terminal(laptop, tutorial("Back up and verify").replace(REPOSITORY, f"{bucket}-guestbook")).good().out
+    shown = in_terminal(laptop, tutorial("Back up and verify").replace(REPOSITORY, repository)).good().out
 
     assert f"{DB}: restored and healthy" in shown
     assert "Postgres passed pg_amcheck" in shown
@@ -252,7 +253,7 @@ def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, lapto
 
     with HttpsWriter(cluster, laptop) as writer, writer.without_errors():
         assert in_terminal(laptop, tutorial("Upgrade Orca"), kill_when=is_on_trial).code
-        shown = in_terminal(laptop, tutorial("Upgrade Orca")).good().out
+        shown = in_terminal(laptop, "orca upgrade").good().out
         writer.check()
 
     assert shown.count(": upgraded") == 2, shown

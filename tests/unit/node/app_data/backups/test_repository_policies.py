@@ -2,6 +2,7 @@
 
 import math
 from datetime import UTC, datetime
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -18,6 +19,7 @@ from consensus.state.repository_records import (
 )
 from node.app_data.backups.job_catalog import is_outdated, repository_job
 from node.app_data.backups.repository.catalog import Catalog, Manifest, Origin, Part, Snapshot, backup_tags, part_tags
+from node.app_data.backups.repository.destination import RepositoryDestination
 from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.views import backup_view
 from node.app_data.backups.schedule import due_ms, verification_due_ms
@@ -196,6 +198,29 @@ def test_schedule_retries_with_backoff_and_waits_for_a_restore():
     assert [due(tried_at_ms=0, failures=count) / 60_000 for count in (0, 1, 2, 99)] == [1440, 5, 10, 1440]
     assert due(tried_at_ms=0, recipient="the old key") == 300_000
     assert due_ms(repository_job(replace(record, restore=RestoreProgress()))) == math.inf
+
+
+@pytest.mark.parametrize(
+    ("runner", "needs_runner", "is_worker", "has_job"),
+    [
+        ("self", False, False, True),
+        ("alive", False, False, False),
+        ("alive", True, False, True),
+        ("dead", False, False, True),
+        ("dead", True, True, False),
+    ],
+)
+def test_member_takes_the_job_only_from_a_dead_or_failed_runner(runner, needs_runner, is_worker, has_job):
+    state, status = ClusterState(), RepositoryStatus(needs_runner=needs_runner)
+    record = RepositoryRecord(settings=ONLY_LAST, since_ms=0, runner=runner, status=status)
+    state.backups = replace(state.known_backups, repository=record)
+    node = SimpleNamespace(
+        node="self",
+        proposer=SimpleNamespace(state=state),
+        secrets=SimpleNamespace(sealers=lambda: ("alive",) if is_worker else ()),
+        is_alive=lambda other: other != "dead",
+    )
+    assert bool(RepositoryDestination(node, "n1").jobs()) == has_job
 
 
 def test_failed_verification_is_repeated_on_the_next_backup():
