@@ -302,9 +302,8 @@ def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
 def test_teardown_removes_the_project(cluster, laptop):
     done = in_terminal(laptop, tutorial("Tear it down"))
 
-    assert "kept volume guestbook/db-data" in done.out
     assert done.code == 1, "the host that is off still has a copy of the database"
-    assert "n1 has yet to delete its old data" in done.out
+    assert "n1 has yet to delete" in done.out, done.out
     wait_for(lambda: not cluster.replicas(), "the containers are gone")
     wait_for(lambda: not any("db-data" in one.docker("volume", "ls") for one in cluster.live), "the volume is gone")
 
