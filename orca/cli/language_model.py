@@ -23,6 +23,8 @@ model_command = CommandGroup(
         "The model is optional. It finds the log line that explains an unfamiliar failure, and interprets questions "
         "for `orca ask`. Nothing is downloaded automatically.\n\nFrom their next request on, nodes use the latest "
         "model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a specific GGUF file."
+        # A CLI that installs a model on a server looks for this flag in the server's help.
+        "\n\n`orca model get --local` downloads to this machine, whatever the context."
     ),
 )
 
