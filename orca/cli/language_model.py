@@ -24,7 +24,7 @@ model_command = CommandGroup(
         "for `orca ask`. Nothing is downloaded automatically.\n\nFrom their next request on, nodes use the latest "
         "model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a specific GGUF file."
         # A CLI that installs a model on a server looks for this flag in the server's help.
-        "\n\n`orca model get --local` downloads to this machine, whatever the context."
+        "\n\n`orca model get --local` installs the model on this host only."
     ),
 )
 
