@@ -70,7 +70,7 @@ def _select_remedy(remedies: "Sequence[Remedy]", wanted: str | None) -> "Remedy"
 
     if wanted is None:
         return remedies[0]
-    found = next((one for one in remedies if one.action.value == wanted), None)
+    found = next((remedy for remedy in remedies if remedy.action.value == wanted), None)
     if found is None:
         able = ", ".join(one.action.value for one in remedies)
         raise InvalidRequestError(f"action {wanted[:40]!r} does not apply to this alert; available: {able}")

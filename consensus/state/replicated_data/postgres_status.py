@@ -53,7 +53,7 @@ def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) 
         return f"the primary on {primary} is starting or not responding{detail}"
     if can_fail_over(group, reports):
         return f"the primary on {primary} is not responding{detail}; a standby can take over"
-    if reports.keys() >= group.members.keys() and not any(one.copy for one in reports.values()):
+    if reports.keys() >= group.members.keys() and not any(report.copy for report in reports.values()):
         volumes = " ".join(group.volumes)
         return (
             f"no member has the data; check that their disks are mounted, or run `orca stop {name}` and restore a "
@@ -111,4 +111,4 @@ def _lacking_proof(state: ClusterState, group: PostgresGroup, reports: Reports) 
 
 
 def _names(state: ClusterState, nodes: Iterable[NodeId]) -> str:
-    return " or ".join(state.nodes[one].name if one in state.nodes else "a removed node" for one in nodes)
+    return " or ".join(state.nodes[node].name if node in state.nodes else "a removed node" for node in nodes)
