@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
+from tests.system.chaos.disk import Disk
 from tests.system.chaos.workload import SEED_JOB
 
 TIMEOUT = ("--timeout", "20s")
@@ -130,6 +131,8 @@ class Operator:
         """Make changes until a node with a full disk has used up the space that its Raft log had reserved."""
 
         def is_rejected():
+            for host in self._cluster.hosts:  # a node frees space when its disk is full
+                Disk(host).refill()
             self.host.orca("secrets", "set", "ballast", stdin=secrets.token_hex(30_000))
             nodes = self.host.get("/v1/status").get("nodes", ())
             return any(not one["facts"]["accepts_work"] for one in nodes)

@@ -44,6 +44,11 @@ class Disk:
 
         until(is_full, f"{self._directory} is full")
 
+    def refill(self):
+        """If it was filled, take the space that has been freed since."""
+        if self._filler.exists():
+            self.fill()
+
     def free(self):
         self._filler.unlink()
 
