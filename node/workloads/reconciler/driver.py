@@ -254,6 +254,12 @@ class ReconcilerDriver:
                 raise
             return ActionResult(has_ended=True)
 
+    async def _adopt(self, order: RunAction) -> ActionResult:
+        """Inspect an instance that a listing showed as running. It may have exited before that listing arrived."""
+        if (await self._runtimes[order.kind].status(order.allocation)).state is not InstanceState.RUNNING:
+            return ActionResult(has_ended=True)
+        return await self._inspect(order)
+
     async def _explain_exit(self, order: RunAction) -> ActionResult:
         is_interrupted = await self._host.was_interrupted(_assignment(order))
         if not is_interrupted and order.timeout_s:
@@ -278,7 +284,7 @@ class ReconcilerDriver:
     _actions: Mapping[Action, Callable[["ReconcilerDriver", RunAction], Awaitable[ActionResult]]] = {
         Action.PREPARE: _prepare,
         Action.LAUNCH: _launch,
-        Action.INSPECT: _inspect,
+        Action.INSPECT: _adopt,
         Action.EXPLAIN_EXIT: _explain_exit,
         Action.DRAIN: _drain,
         Action.STOP: _stop,

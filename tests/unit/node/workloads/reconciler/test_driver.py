@@ -111,9 +111,8 @@ class Node:
 
 
 @asynccontextmanager
-async def running_node(config: ReconcilerConfig | None = None, script: Script | None = None) -> AsyncIterator[Node]:
-    config = config or ReconcilerConfig()
-    node = Node()
+async def running_node(config=None, script=None, node=None) -> AsyncIterator[Node]:
+    config, node = config or ReconcilerConfig(), node or Node()
     if script is not None:
         node.runtime.engine.scripts[MAKE] = script
     machine = Reconciler(NODE, config, Rng(), {})
@@ -146,6 +145,26 @@ async def test_replica_is_launched_and_one_that_dies_is_back_immediately(
         await node.until(lambda status: status.restarts == 1 and status.is_ready)
         assert trio.current_time() - died_at < 0.5
         assert node.runtime.calls_of("start") == [A, A]
+
+
+async def test_replica_that_exits_while_a_new_daemon_lists_it_is_restarted(autojump_clock):
+    node, assignment = Node(), make_assignment("a")
+    runtime, list_instances = node.runtime, node.runtime.list_instances
+    await runtime.create(await node.workload(assignment))
+    await runtime.start(A)
+
+    async def list_and_exit():
+        runtime.list_instances = list_instances
+        listed = await list_instances()
+        runtime.engine.kill(A)
+        await trio.sleep(1)  # the engine is slow to describe another container
+        return listed
+
+    runtime.list_instances = list_and_exit
+    async with running_node(node=node):
+        node.want(assignment)
+        await node.until(is_ready)
+        assert (await runtime.status(A)).state is InstanceState.RUNNING
 
 
 async def test_replica_that_is_to_stop_is_drained_stopped_and_removed(autojump_clock: trio.testing.MockClock) -> None:
