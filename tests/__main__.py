@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support import constraints
-from tests.support.junit import Counts, read_counts, slowest_files
+from tests.support.junit import Counts, failure_reasons, read_counts, slowest_files
 from tests.support.paths import ROOT
 
 NIGHTLY = {
@@ -47,6 +47,7 @@ NIGHTLY = {
 LONG_TEST_S = 4 * 3600
 """The limit for one nightly or guest test. That of all others is in pyproject.toml."""
 SLOWEST = 8
+FAILURES_SHOWN = 5
 NOTHING_SELECTED = 5
 """An exit code of pytest."""
 
@@ -76,6 +77,7 @@ class Outcome:
     counts: Counts
     seconds: float
     note: str = ""
+    failures: tuple[str, ...] = ()
 
 
 PYTHON = (sys.executable, "-m")
@@ -156,13 +158,13 @@ def run_tier(tier, options):
     with tempfile.TemporaryDirectory(prefix="orca-tests-") as scratch:
         report = Path(scratch) / "report.xml"
         code = subprocess.run([*command, f"--junitxml={report}"], cwd=ROOT, env=environ(), check=False).returncode
-        counts = read_counts(report)
+        counts, failures = read_counts(report), tuple(failure_reasons(report))
         for name, seconds in slowest_files(report, SLOWEST):
             print(f"{seconds:6.0f} s  {name}", flush=True)
     is_filtered_out = code == NOTHING_SELECTED and (options.expression or options.extra)
     if code and not is_filtered_out and not counts.has_failures:
         return Outcome(tier.name, counts + Counts(errors=1), time.monotonic() - began, f"pytest exited with {code}")
-    return Outcome(tier.name, counts, time.monotonic() - began)
+    return Outcome(tier.name, counts, time.monotonic() - began, failures=failures)
 
 
 def summary_line(total, seconds):
@@ -188,6 +190,8 @@ def run_all(options):
     for one in outcomes:
         verdict, note = "FAILED" if one.counts.has_failures else "ok", one.note and f"  ({one.note})"
         print(f"{one.name:<11}{verdict:<7}{one.seconds:7.1f} s  {one.counts}{note}")
+        for failure in one.failures[:FAILURES_SHOWN]:
+            print(f"  {failure}")
     total = sum((one.counts for one in outcomes), Counts())
     print(summary_line(total, time.monotonic() - began), flush=True)
     return int(total.has_failures)

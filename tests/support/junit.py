@@ -1,8 +1,12 @@
-"""Counts and durations from pytest's JUnit report."""
+"""Counts, failures and durations from pytest's JUnit report."""
 
 import collections
+import re
 import xml.etree.ElementTree as ET
 from dataclasses import astuple, dataclass
+
+MESSAGE_LENGTH = 500
+PLACES = 4
 
 
 @dataclass(frozen=True)
@@ -31,6 +35,17 @@ def read_counts(report):
         total, failed, errors, skipped = (int(suite.get(key, 0)) for key in ("tests", "failures", "errors", "skipped"))
         counts += Counts(total - failed - errors - skipped, failed, errors, skipped)
     return counts
+
+
+def failure_reasons(report):
+    """Return one line for each failed test: its name, the line that raised, and the start of the message."""
+    reasons = []
+    for case in ET.parse(report).iter("testcase") if report.exists() else ():
+        for failure in case.iter("failure"):
+            places = re.findall(r"^(\S+\.py:\d+):", failure.text or "", re.MULTILINE)
+            message = " ".join(failure.get("message", "").split())[:MESSAGE_LENGTH]
+            reasons.append(f"{case.get('name')} at {', '.join(places[:PLACES])}: {message}")
+    return reasons
 
 
 def slowest_files(report, count):

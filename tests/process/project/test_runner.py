@@ -1,13 +1,14 @@
 """`python -m tests` and the rules for skips cannot be green by accident."""
 
 import os
+import re
 import subprocess
 import sys
 
 import pytest
 
 import tests.__main__ as runner
-from tests.support.junit import Counts, read_counts, slowest_files
+from tests.support.junit import Counts, failure_reasons, read_counts, slowest_files
 from tests.support.paths import ROOT
 
 PASSES = "def test_passes():\n    pass\n"
@@ -41,6 +42,8 @@ def test_skipped_tests_are_listed_and_every_outcome_is_counted(tmp_path):
     assert "\n  test_one.py::test_it\n" in done.stdout
     assert read_counts(tmp_path / "report.xml") == Counts(passed=1, failed=1, errors=1, skipped=2)
     assert [name for name, _ in slowest_files(tmp_path / "report.xml", 5)] == ["test_one"]
+    (reason,) = failure_reasons(tmp_path / "report.xml")
+    assert re.fullmatch(r"test_fails at \S*test_one.py:11: assert False", reason)
 
 
 def test_every_kind_of_skip_fails_in_ci(tmp_path):
