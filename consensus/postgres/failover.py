@@ -40,6 +40,8 @@ class _Verdict(enum.Enum):
 
 def advance(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
     """Return the group after one step, or unchanged if it has to wait."""
+    if _waits_in_vain(group, evidence.reports):
+        return _give_up_witnesses(group)
     match group.phase:
         case GroupPhase.PROMOTING:
             return _await_promotion(group, evidence)
@@ -128,6 +130,21 @@ def standbys_see_commits(group: PostgresGroup, reports: Reports) -> bool:
 def can_fail_over(group: PostgresGroup, reports: Reports) -> bool:
     """Return whether a standby could be proved to have every acknowledged commit."""
     return group.is_protected and not absent_witnesses(group, reports)
+
+
+def _waits_in_vain(group: PostgresGroup, reports: Reports) -> bool:
+    """Return whether the stopped primary cannot compare its WAL with that of any witness."""
+    own = reports.get(group.primary)
+    if own is None or not own.lacks_standbys or (own.version, own.copy) != (group.version, group.primary_copy):
+        return False
+    is_heard = any(report.position is not None for report in _witness_reports(group, reports))
+    return bool(group.witnesses) and not is_heard and group.phase in {GroupPhase.SERVING, GroupPhase.PROMOTING}
+
+
+def _give_up_witnesses(group: PostgresGroup) -> PostgresGroup:
+    """Their copies are set aside, because they may have commits that a restored primary lacks."""
+    members = {node: slot for node, slot in group.members.items() if node not in group.witnesses.values()}
+    return _revised(group, members=members, synchronous={}, witnesses={}, is_protected=False)
 
 
 def _await_promotion(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:

@@ -84,6 +84,8 @@ class PostgresReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     primary: PrimaryState = PrimaryState.UNKNOWN
     position: WalPosition | None = None
     """From a standby that gets no WAL: a primary that starts with less has been rolled back."""
+    lacks_standbys: bool = False
+    """From a stopped primary: no standby has reported a position, so it starts only once they are given up."""
     configuration: str = ""
     """A digest of its configuration files."""
     unreplicated: tuple[str, ...] = ()

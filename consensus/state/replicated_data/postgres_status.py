@@ -14,7 +14,7 @@ from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.postgres.health import accepts_writes, is_unseen, unreplicated
 from consensus.state.cluster import ClusterState
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.postgres import MemberFault, PostgresMemberView, PostgresReport, PostgresView
+from orca.model.postgres import MemberFault, PostgresMemberView, PostgresReport, PostgresRole, PostgresView
 
 
 def describe_problem(state: ClusterState, service: ServiceId, reports: Reports) -> str:
@@ -49,6 +49,11 @@ def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) 
         return f"restarting the primary on {primary}{detail}"
     if group.phase is GroupPhase.STEPPING_DOWN or group.successor is not None:
         return f"switching over from {primary}"
+    if _waits_for_witnesses(group, reports):
+        return (
+            f"the primary on {primary} waits for the standby on {_names(state, group.witnesses.values())}, to check "
+            "that its own data is complete. It starts after a minute without one, and their copies are set aside"
+        )
     if not group.primary_copy or (own is not None and own.copy and not own.problem):
         return f"the primary on {primary} is starting or not responding{detail}"
     if can_fail_over(group, reports):
@@ -64,6 +69,12 @@ def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) 
         f"permanent, give up those commits: `orca switchover {name} --to {_best_survivor(state, group, reports)} "
         "--accept-loss`"
     )
+
+
+def _waits_for_witnesses(group: PostgresGroup, reports: Reports) -> bool:
+    own = reports.get(group.primary)
+    is_stopped = own is not None and (own.role, own.copy) == (PostgresRole.STOPPED, group.primary_copy)
+    return is_stopped and bool(group.witnesses) and reports.keys().isdisjoint(group.witnesses.values())
 
 
 def _best_survivor(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
