@@ -57,6 +57,7 @@ class Decommission:
         self._node = context.identity.node
         self._cluster = cluster
         self._runtimes: Mapping[RuntimeKind, Runtime] = runtimes.by_kind
+        self._docker = runtimes.docker
         self._volumes = LocalVolumes(
             runtimes.docker.volume_paths if runtimes.docker else None,
             context.data_path / "volumes",
@@ -75,9 +76,13 @@ class Decommission:
         self._cluster.removal.evict("this node has left its cluster")
         state = self._cluster.replica.state
         timeout_s = max((one.spec.stop_timeout_s for one in state.services.values()), default=0.0)
-        with trio.move_on_after(timeout_s + DRAIN_S), suppress(OrcaError):
-            await self._wait_until_stopped()
-            return
+        with trio.move_on_after(timeout_s + DRAIN_S):
+            # The engine may be slow or down for a moment, so wait until it has reported each removal.
+            while self._docker is not None and self._docker.neighbours.any_left():  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
+            with suppress(OrcaError):
+                await self._wait_until_stopped()
+                return
         _log.error("some containers of this node may still run; stop them with `docker stop`")
 
     async def _retire(self) -> None:

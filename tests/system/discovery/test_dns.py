@@ -159,11 +159,17 @@ def test_standby_ends_when_its_snapshot_is_deleted_or_the_containers_have_stoppe
     assert (host.data / "dns-standby.log").read_text() == ""
 
 
-def test_node_that_leaves_keeps_no_standby(hosts, host):
+def test_node_that_leaves_while_its_engine_hangs_keeps_no_container_or_standby(hosts, host):
     leaving = hosts[1]
     assert standbys(leaving)
     assert leaving.container_ids()
-    leaving.orca("leave", "--force").good()
+    leaving.freeze_engine()
+    try:
+        until(lambda: "lost the connection to Docker" in leaving.log, "the daemon has noticed")
+        leaving.orca("leave", "--force").good()
+        until(lambda: "drained client connections" in leaving.log, "the daemon is about to exit")
+    finally:
+        leaving.thaw_engine()
     until(lambda: leaving.has_ended and not standbys(leaving), "nothing is left running")
     assert "ORCA-DNS" not in leaving.network.run("iptables", "-t", "nat", "-S")
     assert not leaving.container_ids()
