@@ -11,10 +11,11 @@ _ADDRESS: Final = re.compile(r"\[?([0-9a-f.:]+?)\]?:(\d{1,5})(?=,|;| |$)")
 
 
 class Listener(msgspec.Struct, frozen=True, kw_only=True):
-    """A listening TCP socket."""
+    """A listening TCP socket. `has_backlog` means that connections wait for the program to accept them."""
 
     host: str
     port: int
+    has_backlog: bool = False
 
     @property
     def is_loopback(self) -> bool:

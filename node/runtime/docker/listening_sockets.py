@@ -2,6 +2,7 @@
 
 import sys
 from ipaddress import IPv6Address, ip_address
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
@@ -20,10 +21,12 @@ def read_listeners(pid: int, container: str, proc: Path = Path("/proc")) -> tupl
         if container not in (directory / "cgroup").read_text():
             return None
         files = [one for one in (directory / "net/tcp", directory / "net/tcp6") if one.name == "tcp" or one.exists()]
-        found = {listener for file in files for listener in _listeners(file)}
+        sockets = [listener for file in files for listener in _listeners(file)]
     except OSError:
         return None
-    return tuple(sorted(found, key=lambda one: (one.port, one.host)))[:LISTENERS_MAX]
+    # Several sockets may share an address. It has a backlog if any of them has one.
+    found = {(listener.port, listener.host): listener for listener in sorted(sockets, key=attrgetter("has_backlog"))}
+    return tuple(found[address] for address in sorted(found))[:LISTENERS_MAX]
 
 
 def _listeners(table: Path) -> list[Listener]:
@@ -31,12 +34,13 @@ def _listeners(table: Path) -> list[Listener]:
     with table.open() as rows:
         next(rows, "")
         for row in rows:
-            _, local, _, state, *_ = row.split()
+            _, local, _, state, queues, *_ = row.split()
             if state != _LISTEN:
                 break  # the kernel lists listening sockets first, and there may be many connections
             address, _, port = local.partition(":")
             if (host := _host(address)) != _ENGINE_DNS:
-                found.append(Listener(host=host, port=int(port, 16)))
+                waiting = int(queues.partition(":")[2], 16)
+                found.append(Listener(host=host, port=int(port, 16), has_backlog=waiting > 0))
     return found
 
 

@@ -34,7 +34,8 @@ class PortGate(msgspec.Struct, frozen=True, kw_only=True):
     After `patience_s` it is ready without them. They are never checked again, so load cannot take an instance out.
 
     For the first `accept_wait_s`, the program itself must take the connection, not only the kernel: gunicorn opens its
-    port before it loads an app that may fail. That shows only if it closes the connection or writes, hence the limit.
+    port before it loads an app that may fail. That shows at once if it closes the connection or writes. After that
+    time it is enough that the kernel has no connection waiting for the program.
     """
 
     ports: tuple[int, ...]

@@ -41,6 +41,8 @@ _EXEC_START_S: Final = 30.0
 """Time that a runtime may take to start a probe's process and report its exit code."""
 _QUICK_EXEC_S: Final = 0.25
 """Most probes have finished by then, which saves asking whether they have started."""
+_ACCEPT_S: Final = 0.5
+_BACKLOG_LOOKUP_S: Final = 10.0
 _FIND_RETRY_S: Final = 1.0
 
 
@@ -192,6 +194,16 @@ async def _describe_listeners(listeners: FindListeners | None, timeout_s: float)
             found = await listeners()
             return listeners_note(found) if found else ""
     return ""
+
+
+async def _has_backlog(listeners: FindListeners | None, port: int) -> bool:
+    """Return whether the kernel shows that the program leaves a connection that was just made unaccepted."""
+    if listeners is None:
+        return False
+    await trio.sleep(_ACCEPT_S)
+    with trio.move_on_after(_BACKLOG_LOOKUP_S), suppress(OrcaError):
+        return any(listener.port == port and listener.has_backlog for listener in await listeners() or ())
+    return True  # the engine is slow or down, so the next probe asks again
 
 
 async def _attempt(
@@ -469,9 +481,11 @@ class HealthDriver:
         )
         if kind is not ProbeKind.PORT or probes.gate is None:
             return await run(spec.check, hosts=watch.hosts.setdefault(spec.check, HostHeaders(probes.domains)))
-        check = AcceptCheck if self._clock.now() - watch.started_at < probes.gate.accept_wait_s else TcpCheck
+        is_early = self._clock.now() - watch.started_at < probes.gate.accept_wait_s
         for port in probes.gate.ports:
-            result = await run(check(port=port))
+            result = await run(AcceptCheck(port=port) if is_early else TcpCheck(port=port))
+            if result.ok and probes.gate.accept_wait_s and not is_early and await _has_backlog(watch.listeners, port):
+                result = CheckResult(ok=False, detail=f"port {port} is open, but the program accepts no connections")
             is_decided = not result.ok if probes.gate.needs_all else result.ok
             if is_decided:
                 break

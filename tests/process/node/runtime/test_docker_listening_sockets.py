@@ -14,8 +14,10 @@ def test_listening_sockets_are_found_and_connections_are_not(monkeypatch):
     cgroup = Path("/proc/self/cgroup").read_text()
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
         found = read_listeners(os.getpid(), cgroup)
-        assert Listener(host="127.0.0.1", port=server.getsockname()[1]) in found
-        assert Listener(host="127.0.0.1", port=client.getsockname()[1]) not in found
+        assert Listener(host="127.0.0.1", port=server.getsockname()[1], has_backlog=True) in found
+        assert ("127.0.0.1", client.getsockname()[1]) not in [(listener.host, listener.port) for listener in found]
+        with server.accept()[0]:
+            assert Listener(host="127.0.0.1", port=server.getsockname()[1]) in read_listeners(os.getpid(), cgroup)
 
 
 def test_process_that_is_not_in_the_container_is_not_read():

@@ -1,5 +1,6 @@
 """HTTP and TCP probes against real sockets."""
 
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
@@ -8,7 +9,11 @@ import trio
 from trio.testing import MockClock
 
 from node.workloads.health.host_header import HostHeaders
-from node.workloads.health.probe_runner import AcceptCheck, CheckResult, run_check
+from node.core.clock_and_ids import SystemClock
+from node.runtime.docker import listening_sockets
+from node.workloads.health.machine import BecameReady, BecameUnready, PortGate
+from node.workloads.health.probe_runner import AcceptCheck, CheckResult, HealthDriver, run_check
+from node.workloads.health.probe_selection import ProbeSet
 from orca.model.allocation import Endpoint
 from orca.model.spec import HttpCheck, TcpCheck
 from tests.unit.node.workloads.health.test_probe_runner import ask
@@ -107,6 +112,38 @@ async def test_accept_check_passes_only_if_the_program_takes_the_connection() ->
         nursery.start_soon(exit_without_accepting)
         endpoint = Endpoint(port=8080, host="127.0.0.1", host_port=listener.socket.getsockname()[1])
         assert not (await ask(AcceptCheck(), endpoint)).ok
+
+
+async def test_program_that_loads_for_longer_than_the_accept_wait_is_not_ready_until_it_accepts(monkeypatch):
+    monkeypatch.setattr(listening_sockets, "LISTENERS_MAX", 100_000)
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    port, cgroup = listener.socket.getsockname()[1], await trio.Path("/proc/self/cgroup").read_text()
+    send, transitions = trio.open_memory_channel(100)
+
+    async def listeners():
+        return listening_sockets.read_listeners(os.getpid(), cgroup)
+
+    async def hold_silently(_stream):
+        await trio.sleep_forever()
+
+    driver = HealthDriver(SystemClock())
+    async with trio.open_nursery() as nursery:
+        await nursery.start(driver.run)
+        driver.start(
+            "a",
+            ProbeSet(gate=PortGate(ports=(port,), accept_wait_s=1e-9)),
+            endpoints=lambda: [Endpoint(port=port, host="127.0.0.1", host_port=port)],
+            main_port=port,
+            exec_=None,
+            publish=lambda _, transition: send.send_nowait(transition),
+            listeners=listeners,
+        )
+        assert await transitions.receive() == BecameUnready(
+            reason=f"port {port} is open, but the program accepts no connections"
+        )
+        nursery.start_soon(trio.serve_listeners, hold_silently, [listener])
+        assert await transitions.receive() == BecameReady()
+        nursery.cancel_scope.cancel()
 
 
 async def test_invalid_path_is_a_probe_failure_and_not_an_exception() -> None:
