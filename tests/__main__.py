@@ -93,7 +93,8 @@ UNIT = Tier("unit", "tests/unit tests/recorded", 2)
 TIERS = (
     UNIT,
     Tier("process", "tests/process", 6),
-    Tier("system", "tests/system", 3),
+    # Two clusters use up two cores. With a third, a deploy that takes a minute can reach its deadline.
+    Tier("system", "tests/system", 2),
     # The model needs idle cores, and Chromium aborts its requests whenever another test starts a container.
     Tier("alone", "tests/system", 0, "alone"),
 )

@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 
 TMPFS_FREE_BYTES_MIN = 10 * 2**30
-"""A cluster stores under 2 GiB, and three may run at once."""
+"""A cluster stores under 2 GiB, and several may run at once."""
 
 
 @contextlib.contextmanager

@@ -8,9 +8,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.workloads.health.host_header import HostHeaders
 from node.core.clock_and_ids import SystemClock
 from node.runtime.docker import listening_sockets
+from node.workloads.health.host_header import HostHeaders
 from node.workloads.health.machine import BecameReady, BecameUnready, PortGate
 from node.workloads.health.probe_runner import AcceptCheck, CheckResult, HealthDriver, run_check
 from node.workloads.health.probe_selection import ProbeSet
