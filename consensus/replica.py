@@ -99,6 +99,7 @@ class Replica:
         self._founders = voters
         self._must_compact = False
         self._rebuilt: ClusterState | None = None
+        self._rebuild_through = LogIndex(0)
         self._log_entries_kept = log_entries_kept
         self._log_bytes_kept = log_bytes_kept
         self._changes_max = changes_max
@@ -167,7 +168,7 @@ class Replica:
             if entry.payload and entry.kind is EntryKind.NORMAL:
                 apply(state, entry.index, decode_command(entry.payload))
             last_index = entry.index
-        if last_index >= max(self.raft.reported_commit_index, self.raft.commit_index):
+        if last_index >= max(self._rebuild_through, self.raft.reported_commit_index, self.raft.commit_index):
             self._replace_state(state)
 
     def restore(self, snapshot: Snapshot) -> None:
@@ -187,6 +188,7 @@ class Replica:
         self._founders = frozenset()
         is_same_epoch = loaded.hard_state.epoch == self.raft.epoch
         self._rebuilt = ClusterState() if is_same_epoch and not applied else None
+        self._rebuild_through = self.raft.reported_commit_index
         self.reload_log(loaded, applied)
         self._must_compact = must_compact
 

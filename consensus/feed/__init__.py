@@ -4,7 +4,8 @@ A reader opens with `Follow`: its epoch and the index and term of its last commi
 follows indefinitely: entries if it still has them, otherwise its latest snapshot in chunks and the entries after it.
 When idle it sends `Current` once a second to report how fresh it is. Only committed entries are sent, so sources cannot
 contradict each other within an epoch. A reader can switch sources at any entry, or in the middle of a snapshot if the
-new source has the same one.
+new source has the same one. The exception is a sole voter whose disk was restored (`divergence`): its readers then
+archive their logs and start again from its own.
 
 The stream provides backpressure: a source builds the next message only after the previous one was accepted, and keeps
 nothing per reader except a `Cursor`.

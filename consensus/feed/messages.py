@@ -20,12 +20,16 @@ class SnapshotPosition(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Follow(msgspec.Struct, frozen=True, kw_only=True, tag="follow"):
-    """Request for everything after entry `after` of `term`; `partial` is a snapshot to resume."""
+    """Request for everything after entry `after` of `term`; `partial` is a snapshot to resume.
+
+    `checksum` is that entry's, unless the reader has compacted it.
+    """
 
     epoch: int
     after: LogIndex
     term: Term
     partial: SnapshotPosition | None = None
+    checksum: int | None = None
 
 
 class SnapshotBegun(msgspec.Struct, frozen=True, kw_only=True, tag="snapshot"):
@@ -50,13 +54,17 @@ class Committed(msgspec.Struct, frozen=True, kw_only=True, tag="committed"):
 
 
 class Current(msgspec.Struct, frozen=True, kw_only=True, tag="current"):
-    """Heartbeat: as of `age_ms` ago, the source knew of nothing after `commit_index`."""
+    """Heartbeat: as of `age_ms` ago, the source knew of nothing after `commit_index`.
+
+    `has_diverged` means that the source's log contradicts the reader's.
+    """
 
     epoch: int
     commit_index: LogIndex
     age_ms: int
     term: Term
     leader: NodeId | None = None
+    has_diverged: bool = False
 
 
 FeedMessage: TypeAlias = Follow | SnapshotBegun | SnapshotPart | Committed | Current

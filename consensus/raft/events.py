@@ -109,12 +109,17 @@ class SnapshotTaken(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EntriesLearned(msgspec.Struct, frozen=True, kw_only=True):
-    """Committed entries of `epoch` from the feed. According to the source, `leader` leads `term`."""
+    """Committed entries of `epoch` from the feed. According to the source, `leader` leads `term`.
+
+    `contradicted_by` is the source, if its log contradicts this node's. It has committed up to `source_commit_index`.
+    """
 
     epoch: int
     term: Term
     entries: tuple[Entry, ...]
     leader: NodeId | None = None
+    contradicted_by: NodeId | None = None
+    source_commit_index: LogIndex = LogIndex(0)
 
 
 class SnapshotLearned(msgspec.Struct, frozen=True, kw_only=True):

@@ -51,8 +51,12 @@ class FeedCatchup(RollbackRecovery):
             return
         if isinstance(event, SnapshotLearned):
             self._learn_snapshot(event)
-        else:
+        elif event.contradicted_by is None:
             self._learn_entries(event)
+        elif self.membership.voters == (event.contradicted_by,):
+            # Any other source may itself be the one that has diverged.
+            self._reported_commit_index = event.source_commit_index
+            self._outrank(self.epoch)
 
     def _accept_epoch(self, epoch: int) -> bool:
         """Return whether `epoch` is current. A higher epoch is adopted by a blank node and outranks any other."""

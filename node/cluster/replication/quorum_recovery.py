@@ -197,8 +197,11 @@ class QuorumRecovery:
     async def _discard_log(self, epoch: int) -> None:
         kept: list[str] = []
         cause = f"the quorum was recovered without this node (epoch {epoch_number(epoch)})"
-        if epoch == self._replica.raft.epoch:
+        raft = self._replica.raft
+        if epoch == raft.epoch and raft.is_voter:
             cause = "this node's data directory was rolled back to when it was the only voter"
+        elif epoch == raft.epoch:
+            cause = "the only voter's data directory was rolled back, and it went on without changes that this node has"
 
         def forget() -> None:
             if not kept:  # a retry after the store was cleared has nothing to archive

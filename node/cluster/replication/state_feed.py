@@ -8,6 +8,7 @@ from typing import Final
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from consensus.feed import (
@@ -23,6 +24,7 @@ from consensus.feed import (
     fed_for_s,
     is_fed,
 )
+from consensus.feed.divergence import contradicts, entry_checksum
 from consensus.raft import EntriesLearned, SnapshotLearned
 from node.cluster.replication.state_staleness import Freshness
 from node.core.wakeup import Wakeup
@@ -98,6 +100,9 @@ class StateFeed:
             raise PeerProtocolError(f"expected a follow request from {peer}")
         cursor, source = Cursor(follow), LocalLog(lambda: self._replica.raft, lambda: self._replica.applied_index)
         while True:
+            if cursor.index == follow.after and contradicts(self._replica.raft, follow):
+                await frames.send((encode_feed(replace(self._current(), has_diverged=True)),))
+                return
             message = cursor.next(source)
             if message is not None:
                 await ChunkStream(frames, peer, SILENCE_S).send(encode_feed(message))
@@ -139,11 +144,12 @@ class StateFeed:
 
     async def _follow(self, source: NodeId) -> None:
         raft = self._replica.raft
-        applied = self._replica.applied_index
-        reader = FeedReader(raft.epoch, applied, raft.term_of(applied) or Term(0))
+        last = raft.commit_index  # a node that has just started has yet to apply its log
+        reader = FeedReader(raft.epoch, last, raft.term_of(last) or Term(0))
+        follow = replace(reader.follow(), checksum=entry_checksum(raft, last))
         async with self._connect(source, Purpose.INTENT) as frames:
             self.source = source
-            await frames.send((encode_feed(reader.follow()),))
+            await frames.send((encode_feed(follow),))
             known = (raft.term, raft.leader)
             while not is_fed(self._replica.raft, self._clock.now()):
                 with trio.move_on_after(SILENCE_S) as scope:
@@ -151,12 +157,12 @@ class StateFeed:
                 if scope.cancelled_caught or not batch:
                     raise NodeUnreachableError(f"{source} stopped sending")
                 for payload in batch:
-                    known = await self._handle(reader, payload, known)
+                    known = await self._handle(source, reader, payload, known)
                 if self._freshness.age_s(self._clock.now()) > STALE_S and len(list(self._others())) > 1:
                     raise NodeUnreachableError(f"{source} is stale")
 
     async def _handle(
-        self, reader: FeedReader, payload: bytes, known: tuple[Term, NodeId | None]
+        self, source: NodeId, reader: FeedReader, payload: bytes, known: tuple[Term, NodeId | None]
     ) -> tuple[Term, NodeId | None]:
         """Handle one feed message and wait until it is applied, which applies backpressure to the source."""
         news = reader.read(decode_feed(payload))
@@ -168,6 +174,11 @@ class StateFeed:
             case Install(epoch=epoch, snapshot=snapshot):
                 self._replica.learn(SnapshotLearned(epoch=epoch, snapshot=snapshot))
                 await self._wait(snapshot.meta.last_index)
+            case Current(has_diverged=True):
+                if news.leader == source:
+                    event = EntriesLearned(epoch=news.epoch, term=news.term, entries=(), contradicted_by=source)
+                    self._replica.learn(replace(event, source_commit_index=news.commit_index))
+                raise PeerProtocolError(f"the log of {source} contradicts that of this node")
             case Current():
                 if self._replica.applied_index >= news.commit_index:
                     self._freshness.heard(self._clock.now(), news.age_ms / 1000)

@@ -66,6 +66,17 @@ def test_clone_stops_and_raises_an_alert_but_a_moved_node_starts(tmp_path):
         cluster.write("site", "later", through=first)
         cluster.wait_values("site", ["forgotten", "later"], [first, moved])
 
+        # It returns from the snapshot again, and goes on while the other node is down.
+        assert (first.stop(), moved.stop()) == (0, 0)
+        shutil.rmtree(first.data)
+        shutil.copytree(tmp_path / "snapshot", first.data)
+        first.start()
+        until(lambda: first.write("site", "alone").status == 202, "the only voter takes changes")
+        moved.start()
+        cluster.wait_values("site", ["alone"], [first, moved])
+        assert list((moved.data / "set-aside").glob("log-*.jsonl"))
+        until(lambda: "went on without changes" in first.cli("events").good().out, "the loss is reported")
+
 
 def test_clone_of_a_single_node_stops_before_it_rejoins(tmp_path):
     with running_cluster(1) as cluster:

@@ -9,6 +9,7 @@ import trio
 import trio.testing
 
 from consensus.feed import Current, Follow, decode_feed, encode_feed
+from consensus.feed.cursor import BATCH_ENTRIES
 from consensus.feed.log_source import LEADER_SILENCE_S
 from consensus.raft import AddLearner
 from consensus.state.commands import AdmitNode
@@ -102,6 +103,63 @@ async def test_nonvoter_gets_existing_and_new_entries(autojump_clock: object) ->
         assert len(outsider.applied_names) == 51, "each command was applied once"
         assert outsider.driver.leader == leader.node
         assert len(feeds.connected) == 1
+
+
+async def restart_voter(feeds, voter):
+    voter.restart()
+    feeds.add(voter)
+    await until(lambda: voter.driver.is_leader, "it leads")
+
+
+@pytest.mark.parametrize("is_same_term", [False, True])
+@pytest.mark.parametrize("new_writes", [0, 3, 6])
+async def test_follower_of_a_restored_sole_voter_archives_its_log_and_follows(autojump_clock, is_same_term, new_writes):
+    async with group(1) as (made, (voter,)):
+        feeds, follower = Feeds(made), made.add("w", frozenset())
+        for number in range(BATCH_ENTRIES):  # so that the log is replayed in more than one batch
+            await voter.admit(f"first{number}")
+        await voter.admit("early")
+        disk = voter.store.load()
+        feeds.add(voter)
+        if is_same_term:
+            voter.crash()
+            await restart_voter(feeds, voter)
+        for number in range(3):
+            await voter.admit(f"lost{number}")
+        feeds.sources = [voter.node]
+        made.nursery.start_soon(feeds.add(follower).follow)
+        await until(lambda: follower.names == voter.names, "the follower has every write")
+
+        feeds.away.add(voter.node)
+        feeds.open[-1].receive_stream.put_eof()
+        made.isolate(voter)
+        voter.restore(disk)
+        await restart_voter(feeds, voter)
+        for number in range(new_writes):
+            await voter.admit(f"new{number}")
+        seen = []
+        follower.restored = lambda: seen.append(follower.names)
+        feeds.away.clear()
+        made.heal()
+        await until(lambda: follower.names == voter.names, "both have the same state")
+        assert seen == [voter.names], "it never acts on an early state"
+        assert b"lost2" in follower.lost.entries[-1].payload
+        await voter.admit("later")
+        await until(lambda: "later" in follower.names, "it keeps following")
+
+
+async def test_follower_of_a_group_keeps_its_log_when_a_restored_founder_contradicts_it(autojump_clock):
+    async with followed() as (feeds, leader, outsider):
+        await leader.admit("real")
+        await until(lambda: outsider.names == {"real"}, "the follower has it")
+        founder = feeds.made.add("f", frozenset({NodeId("f")}))
+        feeds.add(founder)
+        await until(lambda: founder.driver.is_leader, "it leads alone")
+        feeds.sources = [founder.node]
+        feeds.open[-1].receive_stream.put_eof()
+        await trio.sleep(30)
+        assert (outsider.node, founder.node) in feeds.connected
+        assert (outsider.names, outsider.outranked_by) == ({"real"}, [])
 
 
 async def test_follower_reports_its_staleness(autojump_clock: object) -> None:
