@@ -149,7 +149,8 @@ def _give_up_witnesses(group: PostgresGroup) -> PostgresGroup:
 
 def _await_promotion(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
     report = evidence.reports.get(group.primary)
-    if report is None or report.version != group.version or report.role is not PostgresRole.PRIMARY:
+    is_promoted = report is not None and report.role is PostgresRole.PRIMARY and report.timeline != 0
+    if report is None or report.version != group.version or not is_promoted:
         return _check_primary(group, evidence) if group.is_protected and report is None else group
     return _revised(
         group,

@@ -39,3 +39,4 @@ class SchemaGate:
     BACKUP_OMISSIONS: Final = 4  # the record of a backup lists the data that it lacks
     RELEASES: Final = 4  # a project's deploys are recorded, and rolled back, as releases
     SPEC_CREDENTIALS: Final = 4  # the credentials in stored specs are encrypted
+    STOPPED_BASE: Final = 4  # stopping a service does not make an unfinished revision its base

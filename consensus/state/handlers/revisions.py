@@ -73,7 +73,7 @@ def add_revision(
     for one in replicas:
         if one.template == new.template and one.desired is DesiredStatus.RUNNING:
             state.allocations[one.id] = msgspec.structs.replace(one, revision=new.revision)
-    base = base_of(record)
+    base = base_of(state, record)
     used = {base, *(state.allocations[one.id].revision for one in replicas)}
     newest = new.revision - REVISIONS_KEPT
     kept = (one for one in (*record.revisions, new) if one.revision > newest or one.revision in used)
@@ -137,8 +137,10 @@ def deadline_of(spec: ServiceSpec, at_ms: WallMs) -> WallMs:
     return WallMs(at_ms + int(spec.deploy.deadline_s * 1000))
 
 
-def base_of(record: ServiceRecord) -> SpecRevision | None:
+def base_of(state: ClusterState, record: ServiceRecord) -> SpecRevision | None:
     """Return the last complete revision: the base for staging and the target of an automatic rollback."""
+    if record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE:
+        return record.rollout.base  # the rollout that stopped it is no proof that the revision works
     is_complete = record.rollout.state is RolloutState.COMPLETED
     return record.current.revision if is_complete else record.rollout.base
 
@@ -146,7 +148,10 @@ def base_of(record: ServiceRecord) -> SpecRevision | None:
 def set_stopped(state: ClusterState, service: ServiceId, at_ms: WallMs, *, is_stopped: bool) -> ServiceChange:
     """Stop or start a service. That adds no revision: the spec is unchanged, and must not become a rollback target."""
     record = state.services[service]
-    rollout = _with_waits_of(record.rollout, new_rollout(record.spec, record.current.revision, at_ms, base_of(record)))
+    revision, base = record.current.revision, base_of(state, record)
+    rollout = _with_waits_of(record.rollout, new_rollout(record.spec, revision, at_ms, base))
+    if record.is_stopped and base != revision and state.schema >= SchemaGate.STOPPED_BASE:
+        rollout = msgspec.structs.replace(rollout, promoted_at_ms=at_ms)  # there is nothing to stage against
     state.services[service] = msgspec.structs.replace(
         record, updated_at_ms=at_ms, is_stopped=is_stopped, rollout=rollout
     )

@@ -350,7 +350,7 @@ def _scale_manually(
 ) -> HandlerResult:
     """Set an autoscaled service's count without a new revision; autoscaling continues from there."""
     scaling = ScalingRecord(at_ms=command.at_ms, reason="set manually", actor=command.actor)
-    rollout = new_rollout(record.spec, record.current.revision, command.at_ms, base_of(record))
+    rollout = new_rollout(record.spec, record.current.revision, command.at_ms, base_of(state, record))
     if record.rollout.state is RolloutState.COMPLETED:
         record = msgspec.structs.replace(record, rollout=rollout)
     state.services[record.id] = with_replicas(record, command.replicas, scaling)

@@ -269,7 +269,7 @@ def _resume(state: ClusterState, blocked: list[ServiceId], at_ms: WallMs) -> Non
             and record.rollout.waits_for is None
             and not losses_of(state, record.spec)
         ):
-            rollout = new_rollout(record.spec, record.current.revision, at_ms, base_of(record))
+            rollout = new_rollout(record.spec, record.current.revision, at_ms, base_of(state, record))
             state.services[service] = replace(record, rollout=replace(rollout, promoted_at_ms=at_ms))
 
 

@@ -11,7 +11,7 @@ from tests.unit.simulations.test_mutations import search
 FIRST_SEEDS = {"StaysProtectedAlone": 38, "ReportsWhileConnected": 35}
 
 
-@pytest.mark.parametrize("seed", range(1, 13))
+@pytest.mark.parametrize("seed", [*range(1, 13), 1329])  # in 1329, a new primary first reports no timeline
 def test_database_keeps_every_commit_and_recovers_by_itself(seed):
     report = postgres.run(seed)
     assert report.is_good, report.violations

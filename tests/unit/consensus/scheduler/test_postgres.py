@@ -10,6 +10,8 @@ from consensus.state.commands import (
     RemoveService,
     Reservation,
     ReserveVolumes,
+    StartService,
+    StopService,
 )
 from consensus.state.commands.postgres import ResetReplication
 from consensus.state.commands.volume_transfers import RemoveVolume
@@ -171,6 +173,18 @@ def test_failed_update_leaves_the_primary_alone_and_restores_the_standby():
     assert site.accepts_writes()
     assert site.hosts[site.group.primary].container is server
     assert len(site.group.synchronous) == 2
+
+
+def test_database_that_is_stopped_and_started_after_a_failed_update_returns_to_the_revision_that_worked():
+    site = Site(3)
+    members = site.group.members
+    site.deploy(replace(site.spec, env={BROKEN: "1"}))
+    site.wait(30)
+    site.command(StopService, service=SERVICE)
+    site.wait(30)
+    site.command(StartService, service=SERVICE)
+    assert site.accepts_writes()
+    assert (site.group.members, site.state.leftovers) == (members, {})
 
 
 def test_removing_the_node_of_the_primary_fails_over():
