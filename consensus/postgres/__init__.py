@@ -9,8 +9,9 @@ Postgres replicates; the scheduler only changes the group's record, and each nod
 3. In an election (`consensus.owner_election`), every witness stores the group's version, disconnects and reports the
    end of its WAL. The longest WAL has every commit.
 
-Without all witnesses, only the former primary can resume. An election is called off if a standby can commit on the
-primary again, which is safe at any time before a promotion.
+Without all witnesses, only the former primary can resume. It first compares its WAL with a witness's; if none reports,
+they all leave the group, which then has no protection until a new standby streams. An election is called off if a
+standby can commit on the primary again, which is safe at any time before a promotion.
 
 An election begins when a new client cannot commit: the primary's node reports so, or it cannot tell and no standby can
 commit either. A primary that Orca merely cannot see stays. `failover` has these rules; `health` reads the reports.
