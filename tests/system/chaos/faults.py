@@ -34,13 +34,14 @@ def _signal(processes, number):
 
 
 class Faults:
-    """`affected` are the hosts that have had a fault since the last `heal`."""
+    """`affected` are the hosts that have had a fault since the last `heal`. On the `hung` ones, Postgres is stuck."""
 
     def __init__(self, cluster, history, announce_rollback):
         """`announce_rollback` is called with a host and the period that its disk has forgotten."""
         self._announce_rollback = announce_rollback
         self._snapshot_at = 0
         self.affected = set()
+        self.hung = set()
         self._cluster = cluster
         self._history = history
         self._undo = []
@@ -93,10 +94,12 @@ class Faults:
         self._undo.append(Disk(host).free)
 
     def hung_disk(self, host, _):
+        self.hung.add(host)
         Disk(host).freeze()
         self._undo.append(Disk(host).thaw)
 
     def hung_databases(self, host, _):
+        self.hung.add(host)
         processes = _postgres_processes(host)
         _signal(processes, signal.SIGSTOP)
         self._undo.append(lambda: _signal(_postgres_processes(host), signal.SIGCONT))
@@ -125,6 +128,7 @@ class Faults:
             host.network.unblock()
         while self._undo:
             self._undo.pop()()
+        self.hung.clear()
         for host in self._may_have_ended:
             if host.has_ended:
                 host.spawn("up")

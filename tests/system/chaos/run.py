@@ -21,7 +21,7 @@ from tests.system.chaos.faults import Faults
 from tests.system.chaos.history import History
 from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, episodes
 from tests.system.chaos.traffic import REPORT_PORT, Traffic
-from tests.system.chaos.workload import CLIENT, DATABASES, REPLICATED, SEED_JOB, Workload, protocols_of
+from tests.system.chaos.workload import CLIENT, DATABASES, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
 
 
 @contextlib.contextmanager
@@ -278,7 +278,9 @@ class Run:
         views = ()
         with contextlib.suppress(OSError):
             views = () if host in self._faults.affected else host.ask("/v1/services").get("services", ())
-        self._health.observe(host.name, views)
+        # The plain databases have no health check, so nothing can show that their running process is stuck.
+        unchecked = {role for role in DATABASES if self._operator.homes.get(role) in self._faults.hung}
+        self._health.observe(host.name, [view for view in views if role_of(view["name"]) not in unchecked])
 
     def _repeat(self, interval_s, function, *arguments):
         def loop():
