@@ -153,7 +153,9 @@ def settle_secret_versions(state: ClusterState, at: StateRevision, command: Comm
     if isinstance(command, CommitPlan):
         for update in command.rollouts:
             record = state.services.get(update.service)
-            if record is not None and record.current.secrets and record.rollout.state is RolloutState.COMPLETED:
+            if record is None or (record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE):
+                continue  # a stop is no proof that the new value works
+            if record.current.secrets and record.rollout.state is RolloutState.COMPLETED:
                 _complete_rotations(state, record)
     if state.secret_versions and state.plan_revision == at:  # revisions and secrets are inputs of the scheduler
         _drop_unpinned(state)

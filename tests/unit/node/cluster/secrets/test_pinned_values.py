@@ -120,6 +120,17 @@ async def test_rollback_brings_back_the_value_and_restart_and_scale_keep_it():
     assert await site.at_next_start() == b"two"
 
 
+async def test_stop_during_a_rotation_keeps_the_value_that_worked():
+    site = Site.running()
+    site.ship(user(), key=b"one")
+    pins = site.record().current.secrets
+    await site.control.set({KEY: b"bad"}, request_id=site.fresh(), by=ANN)
+    site.stop("default/web")
+    site.settle()
+    assert site.record().rollout.state is RolloutState.COMPLETED
+    assert site.record().revisions[0].secrets == pins
+
+
 async def test_earlier_spec_with_another_value_does_not_adopt_the_old_replica():
     site = Site.running()
     site.ship(user(), key=b"one")
