@@ -46,7 +46,8 @@ def evaluate_rollout(
         if rollout.state is RolloutState.COMPLETED:
             return None, None
         return _update(record, RolloutState.COMPLETED, need.healthy, rollout.deadline_at_ms, ""), None
-    verdict = "" if rollout.state is RolloutState.FAILED else _fatal_failure(situation, record)
+    # A crashing replica must not fail a stop, because a failed rollout leaves the other replicas running.
+    verdict = "" if rollout.state is RolloutState.FAILED or not record.replicas else _fatal_failure(situation, record)
     # A job can fail after its rollout was marked complete, and nothing restarts it.
     may_fail = rollout.state in {RolloutState.PROGRESSING, RolloutState.AWAITING} or record.spec.is_job
     if verdict and (may_fail or _has_given_up(situation, record)):

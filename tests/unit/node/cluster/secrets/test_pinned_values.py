@@ -131,6 +131,15 @@ async def test_stop_during_a_rotation_keeps_the_value_that_worked():
     assert site.record().revisions[0].secrets == pins
 
 
+async def test_stop_after_a_failed_rotation_stops_the_old_replica_too():
+    site = Site.running()
+    site.ship(user(), key=b"one")
+    await site.set(b"bad")
+    site.stop("default/web")
+    site.settle()
+    assert (site.record().rollout.state, list(site.copies())) == (RolloutState.COMPLETED, [])
+
+
 async def test_earlier_spec_with_another_value_does_not_adopt_the_old_replica():
     site = Site.running()
     site.ship(user(), key=b"one")
