@@ -164,6 +164,17 @@ class StoreConfig(_Section, frozen=True):
     build to its deploy. `inf` keeps every image."""
 
 
+class _FailoverSection(_Section, frozen=True):
+    """The btrfs pool with this node's copies of the projects that fail over. It is created when it is first needed."""
+
+    pool: str = ""
+    """A directory or an empty block device. A directory that is not on btrfs gets a preallocated file that grows as
+    needed. Default: `pool` in the data directory."""
+
+    file_bytes_max: int = 0
+    """Size limit of that file; 0 lets it grow while its disk has room."""
+
+
 class _LogsSection(_Section, frozen=True):
     """The archive of the output of this node's replicas."""
 
@@ -622,6 +633,7 @@ class NodeConfig(_Section, frozen=True):
     reconciler: ReconcilerConfig = ReconcilerConfig()
     scheduler: SchedulerConfig = SchedulerConfig()
     store: StoreConfig = StoreConfig()
+    failover: _FailoverSection = _FailoverSection()
     logs: _LogsSection = _LogsSection()
     telemetry: TelemetrySection = TelemetrySection()
 

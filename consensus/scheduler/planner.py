@@ -13,6 +13,7 @@ from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.data_controller import DataController
 from consensus.scheduler.data_controllers import CONTROLLERS, controller_of
+from consensus.scheduler.failover_controller import plan_failover
 from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
 from consensus.scheduler.global_services import reconcile_global
 from consensus.scheduler.job_results import Statuses, current_results
@@ -116,8 +117,9 @@ class Planner:
             fleet,
             may_go=lambda record, one: _can_move(situation, record, one),
         )
-        if (ending := _end_groups(situation)) is not None:
-            return Plan(command=ending, blocked={}, wake_at_ms=None)
+        failover = plan_failover(situation, ids)
+        if (relocation := _end_groups(situation) or failover.command) is not None:
+            return Plan(command=relocation, blocked={}, wake_at_ms=None)
         draft = _Draft(forgets=list(leftovers(state, beliefs.statuses)))
         for service in sorted(state.services, key=lambda name: _planning_order(state.services[name])):
             if draft.size() >= changes_max:
@@ -140,7 +142,7 @@ class Planner:
         is_empty = not (draft.size() or draft.rollouts or draft.results or draft.groups)
         balanced = balance(situation, fleet) if is_empty and not draft.wakes else Balance()
         is_empty = is_empty and not (balanced.moves or balanced.is_over)
-        draft.wakes += [at_ms for at_ms in (balanced.wake_at_ms, draft.repair_at_ms) if at_ms is not None]
+        draft.wakes += filter(None, (balanced.wake_at_ms, draft.repair_at_ms, failover.wake_at_ms))
         command = CommitPlan(
             base=state.revision,
             at_ms=now_ms,
@@ -173,6 +175,7 @@ class Planner:
             situation.state.settings.rebalancing,
             situation.leads_since_ms,
             situation.switching,
+            situation.state.failover.get(project),
             tuple(situation.places.away.items()),
             tuple(beliefs.host_responses.items()),
             tuple(beliefs.runtime_outages.items()),

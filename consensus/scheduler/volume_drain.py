@@ -2,7 +2,7 @@
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import choose_target, describe_move, host_conflict
-from consensus.state.replicated_data.lookup import replicating_service
+from consensus.state.replicated_data.lookup import transfer_conflict
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.volume_groups import VolumeGroup, groups_on
 from consensus.state.volume_links import move_conflict
@@ -36,7 +36,7 @@ def volumes_left(situation: SchedulingContext, node: NodeId) -> tuple[VolumeLeft
 
 def _intact_groups(situation: SchedulingContext, node: NodeId) -> list[VolumeGroup]:
     state = situation.state
-    groups = (one for one in groups_on(state, node) if replicating_service(state, one.volume_ids) is None)
+    groups = (one for one in groups_on(state, node) if not transfer_conflict(state, one.volume_ids))
     return [group for group in groups if not any(node in state.volumes[one.id].lost for one in group.volumes)]
 
 

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from consensus.scheduler.feasible import AllowedNodes
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.interface import MemberGroup
-from consensus.state.replicated_data.lookup import group_of_volumes
+from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_queries import data_nodes
 from consensus.state.volume_sharing import Sharing, common_volumes, homes_of, is_split, main_node, sharing_of
@@ -29,8 +29,22 @@ from orca.model.volume_use import is_database_volume, uses_replica_number
 
 def volume_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedNodes | None:
     """Return the nodes that have the data of replica `slot` of `spec`, or None if it may start anywhere."""
-    if (group := group_of_volumes(state, [volume.id for volume in local_volumes(spec, slot)])) is not None:
+    volumes = [volume.id for volume in local_volumes(spec, slot)]
+    if (group := group_of_volumes(state, volumes)) is not None:
         return _member_bounds(group, spec, slot)
+    bounds = _recorded_bounds(state, spec, slot)
+    if (pool := failover_group_of(state, volumes)) is None:
+        return bounds
+    if bounds is not None and pool.owner not in bounds.nodes:
+        return AllowedNodes(frozenset(), bounds.reason)
+    # Stopping the replicas is a step of every change to the pool, so a cordon must not keep them from starting again.
+    owner = state.nodes.get(pool.owner)
+    has_deadline = owner is not None and owner.drain is not None and owner.drain.deadline_at_ms is not None
+    reason = f"does not own the volumes of {pool.project}: {_describe_location(state, frozenset({pool.owner}))}"
+    return AllowedNodes(frozenset({pool.owner}), reason, ignores_cordon=not has_deadline)
+
+
+def _recorded_bounds(state: ClusterState, spec: ServiceSpec, slot: int) -> AllowedNodes | None:
     for volume in _new_volumes(state, spec, slot) if slot else ():
         if sharing_of(state, spec, volume) is Sharing.EXCLUSIVE:
             return AllowedNodes(frozenset(), f"cannot run a second server for the database in volume {volume.label}")

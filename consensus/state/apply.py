@@ -42,6 +42,7 @@ from consensus.state.commands import (
     WebhookCommand,
 )
 from consensus.state.commands.deploy_order import BeginDeploy
+from consensus.state.commands.failover import FailoverCommand
 from consensus.state.commands.postgres import PostgresCommand
 from consensus.state.commands.public_address import PublicAddressCommand
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
@@ -52,6 +53,7 @@ from consensus.state.handlers.backups import apply_backup
 from consensus.state.handlers.certificate_authorities import apply_authority
 from consensus.state.handlers.cluster_settings import apply_cluster_command
 from consensus.state.handlers.deploy_locks import apply_lock
+from consensus.state.handlers.failover import apply_failover
 from consensus.state.handlers.git_webhooks import apply_webhook
 from consensus.state.handlers.image_pins import pin_image
 from consensus.state.handlers.leases import apply_lease
@@ -121,6 +123,7 @@ def _handlers() -> dict[type, _Handler]:
         (MoveCommand, apply_move),
         (StandbyCommand, apply_standby),
         (PostgresCommand, apply_postgres),
+        (FailoverCommand, apply_failover),
         (CleanupCommand, apply_cleanup),
         (LeaseCommand, apply_lease),
         (ClusterCommand, apply_cluster_command),

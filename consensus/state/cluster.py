@@ -8,6 +8,7 @@ import msgspec
 
 from consensus.postgres.group import PostgresGroup
 from consensus.state.allocation_table import AllocationTable
+from consensus.state.failover_records import FailoverGroup
 from consensus.state.public_address_records import FloatingIpRecord, ZoneRecord
 from consensus.state.records import (
     AlertMarkRecord,
@@ -106,6 +107,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     standbys: dict[str, StandbyRecord] = {}
     leftovers: dict[str, LeftoverRecord] = {}
     postgres: dict[ServiceId, PostgresGroup] = {}
+    failover: dict[ProjectName, FailoverGroup] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
     retired_subnets: dict[str, NodeId] = {}
@@ -249,6 +251,12 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for service, group in self.postgres.items():
             assert group.primary in group.members, f"the primary of {service} is no member"
             assert group.synchronous.items() <= group.witnesses.items(), f"{service} has an unknown witness"
+        for project, copies in self.failover.items():
+            assert copies.project == project, f"the group of {project} is stored under the wrong key"
+            assert copies.owner in copies.members, f"the owner of {project} is no member"
+            assert {*copies.synchronous} <= {*copies.witnesses} <= {*copies.standbys}, (
+                f"{project} has an unknown witness"
+            )
         for key, leftover in self.leftovers.items():
             assert leftover.key == key, f"leftover {key} is stored under the wrong key"
             assert leftover.node in self.nodes, f"leftover {key} is on a removed node"

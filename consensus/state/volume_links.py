@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.lookup import member_groups
+from consensus.state.replicated_data.lookup import failover_group_of, member_groups
 from consensus.state.volume_writers import engine_name_of, held_data, linked_writers
 from orca.model.ids import NodeId, ServiceId, display_name
 
@@ -35,6 +35,10 @@ def move_conflict(state: ClusterState, volumes: Iterable[str], source: NodeId) -
 
 def relink_conflict(state: ClusterState, volume: str, path: str, engine_name: str | None) -> str:
     """Return why `volume` must not get this path or Docker name: it could be given a standby's outdated copy."""
+    record = state.volumes.get(volume)
+    is_relinked = engine_name is not None and record is not None and engine_name != record.engine_name
+    if is_relinked and failover_group_of(state, (volume,)) is not None:
+        return f"volume {volume} fails over with its project; deploy without `failover` before you change its name"
     for group in member_groups(state):
         for own in filter(state.volumes.__contains__, group.volumes):
             is_same = path == state.volumes[own].path if path else engine_name == engine_name_of(state, own)

@@ -33,6 +33,8 @@ class Purpose(enum.Enum):
     FLOATING_IP = "floating_ip"
     INGRESS_PROBE = "ingress_probe"
     DIAL_BACK = "dial_back"
+    SNAPSHOT = "snapshot"
+    CONFIRMATION = "confirmation"
 
     @property
     def priority(self) -> Priority:
@@ -48,5 +50,6 @@ _PRIORITIES: Final = {
     Purpose.IMAGE: Priority.BULK,
     Purpose.BACKUP: Priority.BULK,
     Purpose.VOLUME: Priority.BULK,
+    Purpose.SNAPSHOT: Priority.BULK,
     Purpose.PINNED_IMAGE: Priority.BULK,
 }

@@ -108,6 +108,7 @@ def job_of(base: ServiceSpec, name: ServiceName, labels: dict[str, str]) -> Serv
         schedule=None,
         standby=None,
         postgres=None,
+        failover=None,
         disconnect=DisconnectSpec(replace_after_s=None),
         deploy=DeploySpec(),
         depends_on=(),

@@ -4,6 +4,7 @@ import enum
 
 import msgspec
 
+from orca.model.failover import PoolReport
 from orca.model.gpu import GpuFacts
 from orca.model.ids import NodeId
 from orca.model.ingress_facts import IngressFacts
@@ -58,6 +59,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     ingress: IngressFacts | None = None
     dial_problem: str = ""
     subnet_problem: str = ""
+    pool: PoolReport | None = None
 
 
 class NodeAvailability(enum.Enum):

@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from orca.model.container_options import ContainerOptions
+from orca.model.failover import FailoverSpec
 from orca.model.gpu import GpuRequest
 from orca.model.healthcheck import DOCKER_DEFAULTS, Healthcheck
 from orca.model.ids import (
@@ -470,6 +471,7 @@ class ServiceSpec(_Value, frozen=True):
     healthcheck: Healthcheck | None = None
     standby: StandbySpec | None = None
     postgres: PostgresSpec | None = None
+    failover: FailoverSpec | None = None
 
     @property
     def id(self) -> ServiceId:
@@ -568,7 +570,7 @@ def without_wasm_options(spec: ServiceSpec) -> ServiceSpec:
 
 _NOT_IN_TEMPLATE = (
     *("replicas", "routes", "placement", "deploy", "depends_on", "drain_timeout_s", "restart", "ingress"),
-    *("mode", "priority", "preempts", "disconnect", "schedule", "scale", "backup", "standby"),
+    *("mode", "priority", "preempts", "disconnect", "schedule", "scale", "backup", "standby", "failover"),
 )
 
 

@@ -71,6 +71,7 @@ from consensus.state.commands.credentials import (
 )
 from consensus.state.commands.deploy_locks import AcquireLock, LockCommand, ReleaseLock
 from consensus.state.commands.deploy_order import BeginDeploy
+from consensus.state.commands.failover import FailoverCommand
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.leases import (
     AcquireLease,
@@ -164,6 +165,7 @@ Command: TypeAlias = (
     | BackupCommand
     | VolumeCommand
     | PostgresCommand
+    | FailoverCommand
     | MoveCommand
     | StandbyCommand
     | CleanupCommand

@@ -7,6 +7,7 @@ import msgspec
 from consensus.postgres.group import PostgresGroup
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
 from consensus.state.commands.credentials import EncryptedEntry
+from consensus.state.failover_records import FailoverGroup
 from consensus.state.records import JobResult
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
@@ -186,10 +187,10 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
 
     It is rejected if any scheduler input has changed since. `is_balanced` means that no move is worthwhile.
     `results` replace those of their service. `upcoming` replicas are announced, but not placed yet.
-    `postgres` has the changed groups of replicated databases; None ends one.
+    `postgres` has the changed groups of replicated databases, and `failover` those of projects; None ends one.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"results": 3, "upcoming": 3, "postgres": 3}
+    fields_since: ClassVar[dict[str, int]] = {"results": 3, "upcoming": 3, "postgres": 3, "failover": 4}
 
     base: StateRevision
     placements: tuple[Allocation, ...] = ()
@@ -202,6 +203,7 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     results: dict[ServiceId, tuple[JobResult, ...]] = msgspec.field(default_factory=dict)
     upcoming: tuple[Allocation, ...] = ()
     postgres: dict[ServiceId, PostgresGroup | None] = msgspec.field(default_factory=dict)
+    failover: dict[ProjectName, FailoverGroup | None] = msgspec.field(default_factory=dict)
 
 
 ServiceCommand: TypeAlias = (

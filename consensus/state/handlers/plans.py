@@ -5,6 +5,7 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan, RolloutUpdate
 from consensus.state.handlers.automatic_rollback import auto_rollback, settle_rollout
+from consensus.state.handlers.failover import end_failover_group, put_failover_group
 from consensus.state.handlers.postgres import dissolve_group, put_group
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.services import promote
@@ -104,6 +105,11 @@ def _update_groups(state: ClusterState, plan: CommitPlan) -> None:
             put_group(state, service, group, plan.at_ms)
         elif service in state.postgres:
             dissolve_group(state, service, state.postgres[service].primary, plan.at_ms)
+    for project, copies in plan.failover.items():
+        if copies is not None:
+            put_failover_group(state, copies, plan.at_ms)
+        elif project in state.failover:
+            end_failover_group(state, project, plan.at_ms)
 
 
 def _update_upcoming(state: ClusterState, plan: CommitPlan) -> None:

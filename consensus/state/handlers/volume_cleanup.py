@@ -20,6 +20,7 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.handlers.volumes import forget_copy
 from consensus.state.replicated_data.interface import MemberGroup
 from consensus.state.replicated_data.lookup import (
+    failover_group_of,
     group_of_service,
     group_of_volumes,
     transfer_conflict,
@@ -102,6 +103,7 @@ def _remove(state: ClusterState, command: RemoveVolume) -> None:
     _check_unused(state, command.volume)
     if (group := group_of_volumes(state, (command.volume,))) is not None:
         _remove_replicated(state, group, command)
+    _release_from_pool(state, command.volume)
     record = state.volumes.pop(command.volume, None)
     volume = VolumeRef(id=command.volume) if record is None else reference(record)
     for move in [one for one in state.volume_moves.values() if one.volume_ids == {volume.id}]:
@@ -109,6 +111,16 @@ def _remove(state: ClusterState, command: RemoveVolume) -> None:
     if not volume.path and not volume.engine_name:  # Orca did not create the others
         for node in (*command.nodes, *owners(record)):
             add_leftovers(state, command.removal, (volume,), node, Cleanup.DELETE, command.at_ms)
+
+
+def _release_from_pool(state: ClusterState, volume: str) -> None:
+    """Files that Orca did not create stay. The scheduler moves them out of the pool once their record is gone."""
+    if (group := failover_group_of(state, (volume,))) is None:
+        return
+    if group.change is not None and volume in group.change.volume_ids:
+        raise CommandRejected("conflict", f"volume {volume} is moving into or out of its pool; try again shortly")
+    others = tuple(one for one in group.volumes if one.id != volume or one.path or one.engine_name)
+    state.failover[group.project] = group.revised(volumes=others)
 
 
 def _remove_copy(state: ClusterState, command: RemoveVolume, node: NodeId) -> None:

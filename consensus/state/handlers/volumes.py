@@ -17,7 +17,7 @@ from consensus.state.commands import (
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
-from consensus.state.replicated_data.lookup import replicating_service
+from consensus.state.replicated_data.lookup import transfer_conflict
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
 from consensus.state.volume_links import relink_conflict
@@ -149,7 +149,7 @@ def release_volumes(state: ClusterState, removed: ServiceSpec) -> None:
             standbys_of(state, (volume,)) or active_moves(state, (volume,))
         ):
             continue
-        if replicating_service(state, (volume,)) is not None:
+        if transfer_conflict(state, (volume,)):
             continue
         kept = (_new_location(state, one.node) if one.node in state.nodes else one for one in record.locations)
         state.volumes[volume] = replace(record, locations=tuple(kept))

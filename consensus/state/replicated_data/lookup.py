@@ -5,12 +5,14 @@ from typing import TypeAlias
 
 from consensus.postgres.group import PostgresGroup
 from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.file_standby import FileStandby
 from consensus.state.replicated_data.interface import MemberGroup, ReplicatedData
 from consensus.state.replicated_data.postgres import PostgresDatabase
+from consensus.state.replicated_data.project_volumes import ProjectVolumes
 from consensus.state.transfer_queries import standbys_of
 from orca.model.allocation import Allocation
-from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 
 GroupRecord: TypeAlias = PostgresGroup
 """What the state stores about a `MemberGroup`."""
@@ -31,11 +33,23 @@ def group_of_volumes(state: ClusterState, volumes: Collection[str]) -> MemberGro
     return next((group for group in member_groups(state) if any(name in volumes for name in group.volumes)), None)
 
 
+def failover_group_of(state: ClusterState, volumes: Collection[str]) -> FailoverGroup | None:
+    """Return the group that has one of `volumes` in its pool, or is moving it there."""
+    for volume in volumes if state.failover else ():
+        group = state.failover.get(ProjectName(volume.partition("/")[0]))
+        if group is not None and volume in group.claimed_ids:
+            return group
+    return None
+
+
 def replicated_data(state: ClusterState, volumes: Collection[str], owner: NodeId) -> list[ReplicatedData]:
     """Return everything that keeps copies of what `owner` writes to any of `volumes`."""
     found: list[ReplicatedData] = [FileStandby(state, record) for record in standbys_of(state, volumes, owner)]
     if (group := group_of_volumes(state, volumes)) is not None and group.owner == owner:
         found.append(group)
+    pool = failover_group_of(state, volumes)
+    if pool is not None and pool.owner == owner and not pool.volume_ids.isdisjoint(volumes):
+        found.append(ProjectVolumes(state, pool))
     return found
 
 
@@ -53,6 +67,8 @@ def takes_traffic(state: ClusterState, allocation: Allocation) -> bool:
 
 def transfer_conflict(state: ClusterState, volumes: Collection[str]) -> str:
     """Return why `volumes` can be neither moved nor given a standby; empty if no group replicates them."""
+    if (pool := failover_group_of(state, volumes)) is not None:
+        return f"that volume fails over with its project; to move them, run `orca switchover {pool.project}`"
     if (service := replicating_service(state, volumes)) is None:
         return ""
     name = display_name(service)

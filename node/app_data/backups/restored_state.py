@@ -92,6 +92,7 @@ class _StateRestorer:
         adopt_volumes(state)
         for service, group in list(state.postgres.items()):
             dissolve_group(state, service, group.primary, self._at_ms)
+        state.failover.clear()
         self._adopt_repository(source)
         for one in old:
             self._apply(

@@ -1,0 +1,51 @@
+"""Read what the members of a group report."""
+
+from collections.abc import Mapping
+from typing import Final, TypeAlias
+
+from consensus.state.failover_records import FailoverGroup
+from orca.model.failover import CopyFault, CopyReport
+from orca.model.ids import NodeId
+from orca.model.node import NodeFacts
+
+Reports: TypeAlias = Mapping[NodeId, CopyReport]
+_CANNOT_SERVE: Final = frozenset({CopyFault.UNAVAILABLE, CopyFault.MISSING})
+
+
+def reports_of(group: FailoverGroup, alive: Mapping[NodeId, NodeFacts]) -> Reports:
+    """Return the reports of the members that are alive. They may be late."""
+    found = {}
+    for node in group.members:
+        pool = alive[node].pool if node in alive else None
+        report = None if pool is None else pool.copies.get(group.project)
+        if report is not None and report.group == group.id:
+            found[node] = report
+    return found
+
+
+def owner_report(group: FailoverGroup, reports: Reports) -> CopyReport | None:
+    """Return the owner's report if it has the data, under the mount of this epoch."""
+    report = reports.get(group.owner)
+    return report if report is not None and report.mount == group.mount and report.fault not in _CANNOT_SERVE else None
+
+
+def following_standbys(group: FailoverGroup, reports: Reports) -> list[NodeId]:
+    """Return the standbys that are alive and accept the owner's snapshots."""
+    owner = owner_report(group, reports)
+    following = () if owner is None else owner.following
+    return [node for node in group.standbys if node in following and is_electable(reports.get(node))]
+
+
+def is_electable(report: CopyReport | None) -> bool:
+    """Return whether a member has an intact snapshot, and could report it in an election."""
+    return report is not None and report.has_data and report.fault in {CopyFault.NONE, CopyFault.FULL}
+
+
+def absent_witnesses(group: FailoverGroup, reports: Reports) -> list[NodeId]:
+    """Return the witnesses that could not take part in an election now."""
+    return [node for node in group.witnesses if not is_electable(reports.get(node))]
+
+
+def can_fail_over(group: FailoverGroup, reports: Reports) -> bool:
+    """Return whether a standby could be proved to have every confirmed write."""
+    return group.is_protected and not absent_witnesses(group, reports)

@@ -1,0 +1,41 @@
+"""Move volumes into the pool or out of it: copy them while they are in use, stop their replicas, and copy the rest.
+
+The owner reports the end of each step. A volume belongs to the pool from the entry that ends the second one, and only
+then is the original set aside. Until then a failure or a takeover leaves it where it was.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus.failover.ownership import RETRY_MS, Evidence
+from consensus.state.failover_records import FailoverGroup, VolumeChange
+from orca.model.failover import ChangeReport
+from orca.model.units import WallMs
+
+COPY_RETRY_MS: Final = 30_000
+"""The pause after a failure that stopped no replica."""
+
+
+def advance_change(group: FailoverGroup, change: VolumeChange, evidence: Evidence) -> FailoverGroup:
+    """Return the group after the next step of its `change`, or unchanged if it has to wait."""
+    own = evidence.reports.get(group.owner)
+    report = None if own is None else own.change
+    if report is None or (report.change, report.is_switched) != (change.id, change.is_switching):
+        return group
+    if report.failure:
+        return _give_up(group, change, report, evidence.now_ms)
+    if not change.is_switching:
+        return group.revised(change=replace(change, is_switching=True)) if evidence.may_stop else group
+    others = tuple(volume for volume in group.volumes if volume.id not in change.volume_ids)
+    volumes = others if change.is_removal else (*others, *change.volumes)
+    return group.revised(volumes=volumes, change=None, failure="", retry_at_ms=None)
+
+
+def _give_up(group: FailoverGroup, change: VolumeChange, report: ChangeReport, now_ms: WallMs) -> FailoverGroup:
+    direction = "out of" if change.is_removal else "into"
+    return group.revised(
+        change=None,
+        failure=f"cannot move the volumes {direction} the pool: {report.failure}",
+        retry_at_ms=WallMs(now_ms + (RETRY_MS if change.is_switching else COPY_RETRY_MS)),
+    )

@@ -1,0 +1,139 @@
+"""Choose the nodes that hold the copies of a project's volumes."""
+
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from consensus.failover.reports import Reports, following_standbys
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover_volumes import FailoverProject
+from consensus.scheduler.feasible import check_availability, check_node, check_static_fit
+from consensus.scheduler.node_snapshot import NodeSnapshot
+from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.host_ties import home_of, host_tie
+from consensus.state.postgres_deploy_checks import machine_of
+from consensus.state.volume_groups import owners
+from consensus.state.volume_queries import data_nodes
+from orca.model.failover import CopyFault
+from orca.model.ids import NodeId
+from orca.model.storage import local_volumes
+from orca.model.units import WallMs
+
+URGENT_REBUILD_MS: Final = 15_000
+"""The longest wait for a standby while responses wait for it too."""
+
+
+def ownership_obstacle(
+    state: ClusterState, project: FailoverProject, volumes: Collection[str], site: NodeSnapshot
+) -> str:
+    """Return why the services that mount `volumes` could not all run on `site` if it had these; empty if they could."""
+    for spec in project.users(volumes):
+        if misfit := check_static_fit(spec, site):
+            return f"{misfit.reason}, for {spec.name}"
+        tie = host_tie(spec)
+        if tie is not None and tie.is_strict and home_of(state, spec) not in {None, site.id}:
+            return f"is not the node where {spec.name} {tie.reason}"
+        for volume in local_volumes(spec):
+            if volume.id not in volumes and site.id not in (data_nodes(state, spec, 0, volume) or {site.id}):
+                return f"does not have volume {volume.label}, which {spec.name} needs too"
+    return ""
+
+
+def pool_obstacle(site: NodeSnapshot) -> str:
+    """Return why `site` can keep no copy; empty if it can."""
+    return "has yet to report whether it can have a pool" if site.facts.pool is None else site.facts.pool.problem
+
+
+def first_owner(situation: SchedulingContext, project: FailoverProject) -> NodeId | None:
+    """Return the node that has the most of the project's data, or else the least work; None if no node suits it."""
+    state, fleet = situation.state, situation.places.fleet
+    volumes = [volume.id for volume in project.candidates()]
+    specs = project.users(volumes)
+
+    def rank(site: NodeSnapshot) -> tuple[int, int, bool, int, int, NodeId]:
+        usage = fleet.usage(site.id)
+        return (
+            -sum(site.id in owners(state.volumes.get(name)) for name in volumes),
+            -sum(project.is_at(name, site.id) for name in volumes),
+            bool(pool_obstacle(site)) or any(check_node(spec, site, usage) for spec in specs),
+            sum(group.owner == site.id for group in state.failover.values()),
+            usage.replicas,
+            site.id,
+        )
+
+    sites = [
+        site for site in fleet.sites if site.id in state.nodes and any(project.is_at(one, site.id) for one in volumes)
+    ]
+    sites = [site for site in sites if not ownership_obstacle(state, project, volumes, site)]
+    return min(sites, key=rank).id if sites else None
+
+
+def leaving_members(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, reports: Reports
+) -> frozenset[NodeId]:
+    """Return the members that are draining or cannot run the services, and the least useful beyond the count."""
+    state, sites, following = situation.state, situation.places.sites, following_standbys(group, reports)
+    volumes = _future_volumes(project, group)
+    misplaced = {
+        node
+        for node in group.members
+        if (site := sites.get(node)) is not None
+        if site.is_draining or site.facts.store_problem or ownership_obstacle(state, project, volumes, site)
+    }
+    staying = (node for node in group.standbys if node not in misplaced)
+    ranked = sorted(staying, key=lambda node: (node not in following, group.members.index(node)))
+    return frozenset(misplaced).union(ranked[group.settings.standbys :])
+
+
+def rebuild_times(
+    situation: SchedulingContext, group: FailoverGroup, reports: Reports
+) -> Iterator[tuple[NodeId, WallMs]]:
+    """Yield each standby that is out of order, with the time at which another node takes its place."""
+    wait_ms = round(group.settings.rebuild_after_s * 1000)
+    if not following_standbys(group, reports):
+        wait_ms = min(wait_ms, URGENT_REBUILD_MS)
+    for node in group.standbys:
+        if node in situation.places.away:
+            yield node, WallMs(situation.places.away[node] + wait_ms)
+        elif node in reports and reports[node].fault in {CopyFault.FULL, CopyFault.UNAVAILABLE}:
+            yield node, situation.now_ms
+
+
+def adjust_members(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, reports: Reports
+) -> FailoverGroup:
+    """Add standbys for those that are leaving or gone, and drop one once nothing depends on its copy."""
+    overdue = {node for node, at_ms in rebuild_times(situation, group, reports) if situation.now_ms >= at_ms}
+    removed = {node for node in group.standbys if node not in situation.state.nodes}
+    going = leaving_members(situation, project, group, reports) | overdue | removed
+    staying = [node for node in group.standbys if node not in going]
+    is_complete = group.is_protected and sum(node in group.synchronous for node in staying) >= group.settings.standbys
+    dropped = (going if is_complete else removed) - {group.owner, *group.witnesses}
+    if dropped:
+        return group.revised(members=tuple(node for node in group.members if node not in dropped))
+    if len(staying) < group.settings.standbys and (node := _next_standby(situation, project, group)) is not None:
+        return group.revised(members=(*group.members, node))
+    return group
+
+
+def _next_standby(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> NodeId | None:
+    state, sites, volumes = situation.state, situation.places.sites, _future_volumes(project, group)
+    machines = {machine_of(state.nodes[node]) for node in group.members if node in state.nodes}
+    zones = [sites[node].labels.get("zone") for node in group.members if node in sites]
+    suitable = [
+        site
+        for site in situation.places.fleet.sites
+        if site.record is not None and machine_of(site.record) not in machines
+        if not (site.ineligible_reason or pool_obstacle(site) or ownership_obstacle(state, project, volumes, site))
+        if not any(check_availability(spec, site) for spec in project.users(volumes))
+    ]
+
+    def rank(site: NodeSnapshot) -> tuple[int, int, NodeId]:
+        copies = sum(site.id in other.members for other in state.failover.values())
+        return zones.count(site.labels.get("zone")), copies, site.id
+
+    return min(suitable, key=rank).id if suitable else None
+
+
+def _future_volumes(project: FailoverProject, group: FailoverGroup) -> frozenset[str]:
+    return group.claimed_ids.union(volume.id for volume in project.candidates(group.volumes))

@@ -1,0 +1,134 @@
+"""The record of a project whose volumes fail over. It exists since schema 4; `consensus.failover` has its rules."""
+
+import enum
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from consensus.state.records import Record
+from consensus.state.transfer_records import VolumeRef
+from orca.model.failover import FailoverSpec, SnapshotId, WriteHold
+from orca.model.ids import NodeId, ProjectName
+from orca.model.units import WallMs
+
+UNATTACHED: Final = "failover:unattached inode=1 birth_ns=1"
+"""The fingerprint of a volume until its new owner has mounted it. No directory matches it."""
+EMPTIED: Final = "failover:emptied inode=1 birth_ns=1"
+"""The fingerprint of a volume whose files were deleted while no replica used it."""
+
+
+class FailoverPhase(enum.Enum):
+    """The owner serves, stops its writers for a switchover, or is being elected."""
+
+    SERVING = "serving"
+    STEPPING_DOWN = "stepping-down"
+    ELECTING = "electing"
+
+
+class VolumeChange(Record, frozen=True, kw_only=True):
+    """Volumes that move into the pool, or out of it. They are copied while in use until the change `is_switching`."""
+
+    id: str
+    volumes: tuple[VolumeRef, ...]
+    is_removal: bool = False
+    is_switching: bool = False
+
+    @property
+    def volume_ids(self) -> frozenset[str]:
+        """The IDs of `volumes`."""
+        return frozenset(volume.id for volume in self.volumes)
+
+
+class Takeover(Record, frozen=True, kw_only=True):
+    """The last change of owner. Unless it `is_planned`, unconfirmed writes after `data_at_ms` stayed on the source."""
+
+    at_ms: WallMs
+    source_name: str
+    is_planned: bool = False
+    data_at_ms: WallMs | None = None
+    failed_at_ms: WallMs | None = None
+
+
+class FailoverGroup(Record, frozen=True, kw_only=True):
+    """The `members` that have a copy of a project's `volumes`. Like them, it outlives the project's services.
+
+    `version` rises with every change that members act on. An ownership has the version at which it began as its
+    `epoch`, and lasts as long as the owner's pool stays mounted as `mount`. `ancestors` has the last snapshot of each
+    recent epoch that the present data descends from. `recovered_at` is the first version after a forced quorum
+    recovery. No earlier epoch may go on, because it may have ended in an entry that was discarded.
+
+    One of the `synchronous` standbys confirms a write, or the owner alone if the group `is_asynchronous`. If it
+    `is_protected`, every confirmed write is on one of the `witnesses`. `successor` is the standby that is meant to take
+    over, and with `accepts_loss` it does so whatever it lacks. `since_ms` is when the present wait began. Until
+    `retry_at_ms`, nothing stops the replicas again after the `failure` of a switchover or a change.
+    """
+
+    id: str
+    project: ProjectName
+    settings: FailoverSpec
+    members: tuple[NodeId, ...]
+    owner: NodeId
+    volumes: tuple[VolumeRef, ...] = ()
+    wasm_volumes: tuple[str, ...] = ()
+    change: VolumeChange | None = None
+    version: int = 1
+    epoch: int = 1
+    recovered_at: int = 0
+    mount: str = ""
+    ancestors: tuple[SnapshotId, ...] = ()
+    phase: FailoverPhase = FailoverPhase.SERVING
+    successor: NodeId | None = None
+    accepts_loss: bool = False
+    since_ms: WallMs | None = None
+    synchronous: tuple[NodeId, ...] = ()
+    witnesses: tuple[NodeId, ...] = ()
+    is_protected: bool = False
+    is_asynchronous: bool = True
+    has_had_standby: bool = False
+    failure: str = ""
+    retry_at_ms: WallMs | None = None
+    takeover: Takeover | None = None
+
+    @property
+    def volume_ids(self) -> frozenset[str]:
+        """The IDs of the volumes in the pool."""
+        return frozenset(volume.id for volume in self.volumes)
+
+    @property
+    def claimed_ids(self) -> frozenset[str]:
+        """The IDs of the volumes that are in the pool or on their way there, and so can only be on the owner."""
+        return self.volume_ids if self.change is None else self.volume_ids | self.change.volume_ids
+
+    @property
+    def closed_ids(self) -> frozenset[str]:
+        """The IDs of the volumes that no replica may open at the moment."""
+        if self.is_switching_over:
+            return self.claimed_ids
+        return self.change.volume_ids if self.change is not None and self.change.is_switching else frozenset()
+
+    @property
+    def is_switching_over(self) -> bool:
+        """Whether the owner has begun to hand over to a standby."""
+        return self.phase is not FailoverPhase.SERVING and self.successor is not None and not self.accepts_loss
+
+    @property
+    def standbys(self) -> tuple[NodeId, ...]:
+        """The members other than the owner."""
+        return tuple(node for node in self.members if node != self.owner)
+
+    @property
+    def hold(self) -> WriteHold | None:
+        """What a request that begins now needs for its confirmation; None while the pool has no volumes."""
+        if not self.volumes:
+            return None
+        return WriteHold(project=self.project, group=self.id, epoch=self.epoch, timeout_s=self.settings.hold_timeout_s)
+
+    def descends_from(self, snapshot: SnapshotId) -> bool:
+        """Return whether the present data is known to include all that `snapshot` has."""
+        if snapshot.epoch == self.epoch or self.epoch < min(snapshot.epoch, self.recovered_at):
+            return True  # after a recovery, the election has yet to show which data is the present one
+        return any(last.epoch == snapshot.epoch and snapshot <= last for last in self.ancestors)
+
+    def revised(self, **changes: Any) -> "FailoverGroup":
+        """Return the next version."""
+        return replace(self, version=self.version + 1, **changes)

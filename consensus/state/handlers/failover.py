@@ -1,0 +1,91 @@
+"""Store the groups of projects that fail over, and keep their volumes' records in step with the owner."""
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.commands.failover import FailoverCommand, RecordSetAside, SwitchProject
+from consensus.state.failover_records import EMPTIED, UNATTACHED, FailoverGroup, FailoverPhase
+from consensus.state.handlers.results_and_validation import (
+    NOTHING,
+    CommandRejected,
+    HandlerResult,
+    check_text,
+    touch_plans,
+)
+from consensus.state.handlers.volume_cleanup import PATH_MAX, check_transfer_id
+from consensus.state.handlers.volumes import hand_over
+from consensus.state.transfer_records import Cleanup, LeftoverRecord
+from consensus.state.volume_records import VolumeLocation, VolumeRecord
+from orca.model.ids import ProjectName, StateRevision
+from orca.model.units import WallMs
+
+
+def apply_failover(state: ClusterState, at: StateRevision, command: FailoverCommand) -> HandlerResult:
+    """Apply a switchover, or a node's report of data that it has set aside."""
+    if isinstance(command, SwitchProject):
+        _switch(state, command)
+    else:
+        _record_set_aside(state, command)
+    touch_plans(state, at)
+    return NOTHING
+
+
+def _switch(state: ClusterState, command: SwitchProject) -> None:
+    project, node = command.project, command.node
+    group = state.failover.get(project)
+    if group is None:
+        raise CommandRejected("not_found", f"project {project} does not fail over; deploy it with `failover: true`")
+    if node not in (group.standbys if command.accepts_loss else group.synchronous):
+        raise CommandRejected("conflict", f"that node has no current standby of {project}; see `orca status`")
+    if command.accepts_loss:
+        state.failover[project] = group.revised(
+            phase=FailoverPhase.ELECTING, successor=node, accepts_loss=True, since_ms=command.at_ms
+        )
+    elif group.phase is FailoverPhase.SERVING:
+        state.failover[project] = replace(group, successor=node, failure="", retry_at_ms=None)
+    else:
+        raise CommandRejected("conflict", f"the owner of {project} is changing already; see `orca status`")
+
+
+def _record_set_aside(state: ClusterState, command: RecordSetAside) -> None:
+    check_transfer_id(state, command.transfer)
+    check_text("the path", command.place, length_max=PATH_MAX)
+    if command.node not in state.nodes:
+        raise CommandRejected("not_found", f"node {command.node} is not in the cluster")
+    kept = LeftoverRecord(
+        transfer=command.transfer,
+        volume=command.volume,
+        node=command.node,
+        action=Cleanup.KEEP,
+        since_ms=command.at_ms,
+        place=command.place,
+    )
+    state.leftovers.setdefault(kept.key, kept)
+
+
+def put_failover_group(state: ClusterState, group: FailoverGroup, at_ms: WallMs) -> None:
+    """Store a group. A volume that enters or leaves the pool, or changes its owner, gets a new identity."""
+    before = state.failover.get(group.project, group)
+    state.failover[group.project] = group
+    added = [volume for volume in group.volumes if volume.id not in before.volume_ids]
+    for volume in added:
+        state.volumes.setdefault(volume.id, VolumeRecord(id=volume.id, homes=(), path=volume.path))
+    renewed = group.volume_ids if group.epoch != before.epoch else {volume.id for volume in added}
+    fingerprints = dict.fromkeys(sorted(before.volume_ids - group.volume_ids), "")
+    for name in sorted(renewed & state.volumes.keys()):
+        fingerprints[name] = EMPTIED if state.volumes[name].fingerprint(before.owner) == EMPTIED else UNATTACHED
+    recorded = {name: fingerprint for name, fingerprint in fingerprints.items() if name in state.volumes}
+    if recorded and group.owner in state.nodes:
+        hand_over(state, recorded, before.owner, group.owner, at_ms)
+
+
+def end_failover_group(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
+    """Remove a group. Volumes that are still in its pool are lost, and can be restored like any others."""
+    group = state.failover.pop(project)
+    for name in sorted(group.volume_ids & state.volumes.keys()) if group.owner in state.nodes else ():
+        record = state.volumes[name]
+        lost = VolumeLocation(
+            node=group.owner, node_name=state.nodes[group.owner].name, fingerprint=UNATTACHED, lost_at_ms=at_ms
+        )
+        others = (location for location in record.locations if location.node != group.owner)
+        state.volumes[name] = replace(record, locations=(*others, lost))

@@ -1,0 +1,108 @@
+"""Failover of a project's volumes: its settings, and what each node reports about its copy."""
+
+import enum
+from typing import Final
+
+import msgspec
+
+from orca.model.ids import NodeId, ProjectName
+from orca.model.postgres import Priority
+from orca.model.units import WallMs
+
+HELD_METHODS: Final = ("POST", "PUT", "PATCH", "DELETE")
+"""The requests whose responses are held, unless a route names others."""
+
+
+class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Keeps the project's volumes on `standbys` more nodes, one of which takes over if their owner fails.
+
+    A response waits for a standby for at most `hold_timeout_s`. A standby that is unreachable for `rebuild_after_s` is
+    rebuilt elsewhere, and the contents of each are compared with the owner's every `verify_every_s`.
+    """
+
+    standbys: int = 2
+    prefer: Priority = Priority.DURABILITY
+    hold_timeout_s: float = 30.0
+    rebuild_after_s: float = 300.0
+    verify_every_s: float = 86_400.0
+
+
+class WriteHold(msgspec.Struct, frozen=True, kw_only=True):
+    """The ownership under which a request began. No other may confirm its writes."""
+
+    project: ProjectName
+    group: str
+    epoch: int
+    timeout_s: float
+
+
+class SnapshotId(msgspec.Struct, frozen=True, order=True, array_like=True):
+    """Snapshot `number` of the ownership `epoch`. Of two that descend from each other, the later one is greater."""
+
+    epoch: int
+    number: int
+
+
+NO_SNAPSHOT: Final = SnapshotId(0, 0)
+"""The position of an owner that has yet to take its first snapshot."""
+
+
+class CopyFault(enum.Enum):
+    """What is wrong with a node's copy."""
+
+    NONE = "none"
+    FULL = "full"
+    """Its pool is nearly full and cannot grow."""
+    DAMAGED = "damaged"
+    """Some of its files cannot be read, or differ from the owner's."""
+    UNAVAILABLE = "unavailable"
+    """Its pool cannot be used at the moment, or hangs."""
+    MISSING = "missing"
+    """The node is the owner, but does not have the current data."""
+
+
+class ChangeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The owner has ended one of the two steps of the change of volumes `change`, with a `failure` if that is set."""
+
+    change: str
+    is_switched: bool = False
+    failure: str = ""
+
+
+class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a member says after it has stored `version` of its `group`. `mount` changes when unsynced writes are lost.
+
+    `final` is its newest snapshot. It is set only in an election, when it can no longer change, and has everything that
+    was written before `final_at_ms`. `problem` explains the `fault`, or else why responses cannot be confirmed.
+
+    The other fields are the owner's. `following` are the standbys that accept its snapshots, and `failures` says why
+    others do not. Those in `behind_since_ms` are more than a few seconds behind, and lack what was written since then.
+    `is_confirmed` means that a synchronous standby has all that was written before `version`, and `has_stepped_down`
+    that the writers have stopped and the successor has everything.
+    """
+
+    group: str
+    version: int = 0
+    mount: str = ""
+    has_data: bool = False
+    fault: CopyFault = CopyFault.NONE
+    problem: str = ""
+    final: SnapshotId | None = None
+    final_at_ms: WallMs | None = None
+    following: tuple[NodeId, ...] = ()
+    failures: dict[NodeId, str] = {}
+    behind_since_ms: dict[NodeId, WallMs] = {}
+    is_confirmed: bool = False
+    has_stepped_down: bool = False
+    change: ChangeReport | None = None
+
+
+class PoolReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A node's btrfs pool and the `copies` in it. `problem` says why it cannot have one.
+
+    `room_bytes` is about how much more it could take, including what it can grow by.
+    """
+
+    problem: str = ""
+    room_bytes: int = 0
+    copies: dict[ProjectName, CopyReport] = {}
