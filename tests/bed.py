@@ -9,7 +9,7 @@ etcd:3. The script gets these commands:
     bed address n1          print the host's address
     bed disk n1             print the host's root directory, as this machine sees it
     bed log n1              print the daemon's log
-    bed off|on n1           cut the power; boot and start the daemon
+    bed off|on n1           cut the power, which drops unsynced writes; boot and start the daemon
     bed shut-down n1        stop the daemon, the engine and the power in order, as a reboot does
     bed kill|start n1       kill -9 the daemon; start it (further words replace `up`)
     bed restart-engine n1   stop dockerd cleanly and start it again
@@ -153,7 +153,7 @@ def parse_arguments():
 def start_cluster(stack, arguments):
     release = export_commit(arguments.release) if arguments.release else working_tree()
     engines = [Docker(arguments.engine, arguments.containerd_store)] * arguments.hosts
-    cluster = stack.enter_context(powered_off_cluster(engines, has_registry=True))
+    cluster = stack.enter_context(powered_off_cluster(engines, has_registry=True, has_disks=True))
     if arguments.apps:
         push_app_images(cluster.registry)
     cluster.provision(cluster.hosts, release)

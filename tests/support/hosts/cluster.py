@@ -3,6 +3,7 @@
 import contextlib
 from dataclasses import dataclass
 
+from tests.support.hosts.disk import Disk
 from tests.support.hosts.host import WAIT_S, Host
 from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.network import Namespace, namespaces
@@ -216,10 +217,10 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def powered_off_cluster(engines, *, has_registry=False, is_on_disk=False, kinds=None):
-    """Yield one host without a disk or power for each of `engines`, where None stands for a host without one.
+def powered_off_cluster(engines, *, has_registry=False, has_disks=False, is_on_disk=False, kinds=None):
+    """Yield one host without files or power for each of `engines`, where None stands for a host without one.
 
-    `kinds` has the class of each host.
+    `kinds` has the class of each host. With `has_disks`, each has its own `Disk`.
     """
     kinds = kinds or [Host] * len(engines)
     with contextlib.ExitStack() as stack:
@@ -231,6 +232,8 @@ def powered_off_cluster(engines, *, has_registry=False, is_on_disk=False, kinds=
             for number, (kind, network, engine) in enumerate(zip(kinds, networks, engines, strict=True), 1)
         ]
         for host in hosts:
+            if has_disks:
+                host.disk = stack.enter_context(Disk(host.directory).mounted())
             stack.callback(host.cut_power)
         yield Cluster(hosts, client, registry)
 

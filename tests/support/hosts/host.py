@@ -3,7 +3,7 @@
 It is an init process in its own network, mount and PID namespaces. Everything on the host runs below that process, so
 killing it is a power cut. Only system programs and the Python environment are shared, read-only, along with the
 kernel's /dev and /sys. The host's `directory` (sockets, logs, Docker's and Orca's data) has the same path inside and
-outside.
+outside. If that directory is a `Disk`, a power cut also drops unsynced writes.
 """
 
 import contextlib
@@ -16,11 +16,14 @@ import signal
 import socket
 import subprocess
 import sys
+import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.support.commands import Finished
+from tests.support.hosts.disk import Disk
 from tests.support.hosts.engines import Docker, docker_plugins
+from tests.support.hosts.loop_devices import release_loop_devices
 from tests.support.hosts.network import Namespace
 from tests.support.hosts.releases import PACKAGES
 from tests.support.http_client import request
@@ -35,6 +38,7 @@ INSTALLATION = "/opt/orca-release"
 PROJECT = "/srv/project"
 """The working directory of every command."""
 HOME = "/var/lib/test-host"
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 SHARED = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/alternatives", "/etc/apparmor.d", "/etc/ssl/certs")
 COPIED = ("passwd", "group", "nsswitch.conf", "ld.so.cache", "os-release", "protocols", "services")
 RESOLV_CONF = "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n"
@@ -51,6 +55,8 @@ class Host:
     """Without one, the node runs with `--no-docker`."""
     mirror: str = ""
     """The URL of the engine's registry mirror."""
+    disk: Disk | None = None
+    """Without one, `directory` is on a file system that the hosts share."""
     options: tuple[str, ...] = ()
     """Further options of the next daemon."""
     env: dict[str, str] = field(default_factory=dict)
@@ -102,6 +108,8 @@ class Host:
         for package in PACKAGES:
             shutil.rmtree(target / package, ignore_errors=True)
         subprocess.run(["cp", "-a", *(release / package for package in PACKAGES), target], check=True)
+        if self.disk:
+            self.disk.sync()
 
     def edit(self, path, old, new):
         text = self.path(path).read_text()
@@ -114,6 +122,12 @@ class Host:
 
     def _mount(self, options, source, target=None):
         return ("mount", "-o", f"{options},X-mount.mkdir", source, self.path(target or source))
+
+    def _write_boot_id(self):
+        """Programs tell from a new boot ID that unsynced writes may be gone. The file is not on the host's disk."""
+        file = self.directory.with_suffix(".boot-id")
+        file.write_text(f"{uuid.uuid4()}\n")
+        return file
 
     def _boot_script(self):
         root, mount = self.path("/"), self._mount
@@ -130,6 +144,7 @@ class Host:
             mount("rbind", "/sys"),
             mount("bind", self.directory),
             ("mount", "-t", "proc", "proc", root / "proc"),
+            *([("mount", "--bind", self._write_boot_id(), self.path(BOOT_ID))] if self.disk else ()),
             ("mount", "-t", "tmpfs", "shm", root / "dev/shm"),
             ("cd", root),
             ("pivot_root", ".", "old-root"),
@@ -163,9 +178,24 @@ class Host:
         return children and "\nbooted /run tmpfs " in Path(f"/proc/{children[0]}/mounts").read_text() and children[0]
 
     def cut_power(self):
-        """Take the link down and kill every process at once."""
+        """Take the link down and kill every process at once. A `disk` keeps only what was synced, and the logs."""
+        self._unplug()
+        if not (self.disk and self.init):
+            self._kill_processes()
+            return
+        logs = {path: path.read_bytes() for path in self.directory.glob("*log")}
+        self.disk.cut_power()  # first, because the end of the last process unmounts the pool, which syncs it
+        self._kill_processes()
+        self.disk.remount()
+        for path, content in logs.items():
+            with contextlib.suppress(OSError):  # the disk may be full
+                path.write_bytes(content)
+
+    def _unplug(self):
         with contextlib.suppress(AssertionError):
             self.network.unplug()
+
+    def _kill_processes(self):
         if self.init:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self.init, signal.SIGKILL)
@@ -177,6 +207,9 @@ class Host:
         if self._shell:
             self._shell.stdin.close()
         self.init = 0
+        if not self.disk and self.pool_file.exists():
+            pool = self.pool_file.stat()
+            release_loop_devices(pool.st_dev, pool.st_ino)
 
     def shut_down(self):
         """Stop the daemon, then the engine, then the power, as systemd does. Each may have stopped already."""
@@ -185,7 +218,10 @@ class Host:
                 self.stop_daemon()
             if self._engine_process is not None and self._engine_process.poll() is None:
                 self.stop_engine()
-            self.cut_power()
+            self._unplug()
+            self._kill_processes()
+        if self.disk:
+            self.disk.remount()
 
     @contextlib.contextmanager
     def showing_shutdown(self):
@@ -319,6 +355,10 @@ class Host:
     @property
     def data(self):
         return self.directory / "data"
+
+    @property
+    def pool_file(self):
+        return self.data / "pool/pool.img"
 
     @property
     def log(self):

@@ -14,7 +14,6 @@ from pathlib import Path
 
 from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
-from tests.system.chaos.disk import Disk
 from tests.system.chaos.workload import SEED_JOB
 
 TIMEOUT = ("--timeout", "20s")
@@ -132,7 +131,7 @@ class Operator:
 
         def is_rejected():
             for host in self._cluster.hosts:  # a node frees space when its disk is full
-                Disk(host).refill()
+                host.disk.refill()
             self.host.orca("secrets", "set", "ballast", stdin=secrets.token_hex(30_000))
             nodes = self.host.get("/v1/status").get("nodes", ())
             return any(not one["facts"]["accepts_work"] for one in nodes)

@@ -7,7 +7,6 @@ import time
 from pathlib import Path
 
 from tests.support.waiting import pause
-from tests.system.chaos.disk import Disk
 
 GOSSIP_PORT = "7946"
 
@@ -90,13 +89,13 @@ class Faults:
                 other.network.block("-s", host.address, *match)
 
     def full_disk(self, host, _):
-        Disk(host).fill()
-        self._undo.append(Disk(host).free)
+        host.disk.fill()
+        self._undo.append(host.disk.free)
 
     def hung_disk(self, host, _):
         self.hung.add(host)
-        Disk(host).freeze()
-        self._undo.append(Disk(host).thaw)
+        host.disk.freeze()
+        self._undo.append(host.disk.thaw)
 
     def hung_databases(self, host, _):
         self.hung.add(host)
@@ -111,7 +110,7 @@ class Faults:
 
     def snapshot(self, host, _):
         self._snapshot_at = time.time()
-        Disk(host).take_snapshot()
+        host.disk.take_snapshot()
         pause(5)
 
     def restored_disk(self, host, _):
@@ -119,7 +118,7 @@ class Faults:
         self._may_have_ended.add(host)
         host.cut_power()
         self._announce_rollback(host, self._snapshot_at, time.time())
-        Disk(host).restore_snapshot()
+        host.disk.restore_snapshot()
         self._boot(host)
 
     def heal(self):

@@ -16,7 +16,6 @@ from tests.support.paths import ROOT
 from tests.support.waiting import pause
 from tests.system.chaos.actions import Operator
 from tests.system.chaos.checks import Health, JobRuns, Responses, Rows, check_one_server_per_volume, is_healthy
-from tests.system.chaos.disk import Disk
 from tests.system.chaos.faults import Faults
 from tests.system.chaos.history import History
 from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, episodes
@@ -27,11 +26,7 @@ from tests.system.chaos.workload import CLIENT, DATABASES, REPLICATED, SEED_JOB,
 @contextlib.contextmanager
 def chaos_cluster(commit=""):
     """Yield three hosts, each with a disk of its own, that run `commit` or else the working tree."""
-    with powered_off_cluster([current_docker()] * 3, has_registry=True) as cluster, contextlib.ExitStack() as stack:
-        for host in cluster.hosts:
-            disk = stack.enter_context(Disk(host).mounted())
-            stack.callback(host.cut_power)
-            stack.callback(disk.thaw)
+    with powered_off_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as cluster:
         cluster.provision(cluster.hosts, export_commit(commit) if commit else None)
         cluster.form()
         cluster.create_recovery_key()
