@@ -38,7 +38,8 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
-    if spec.failover is not None:
+    rules = (spec.ingress.rules, *(route.rules for route in spec.routes))
+    if spec.failover is not None or any(one is not None and one.hold is not None for one in rules):
         return 4
     if spec != without_file_owners(spec) or (spec.schedule is not None and spec.schedule.timeout_s is not None):
         return 3

@@ -20,6 +20,7 @@ from orca.model.event import EventKind
 from orca.model.job_derivation import job_of
 from orca.model.options_for_older_nodes import for_released_client
 from orca.model.rollout_settings import DeploySpec
+from orca.model.route_rules import RouteRules
 from orca.model.spec import (
     ContainerImage,
     DependencySpec,
@@ -54,6 +55,10 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
         FileSpec: "uid gid",
         PlacementSpec: "rebalance",
         ScheduleSpec: "timeout_s",
+    },
+    (0, 3): {
+        ServiceSpec: "failover",
+        RouteRules: "hold",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from orca.model.failover import HELD_METHODS
 from orca.model.units import Bytes
 
 
@@ -46,6 +47,8 @@ class RouteRules(_Part, frozen=True):
     `request_headers` and `response_headers` set headers; an empty value removes one. `security_headers` adds common
     security headers that the service does not send. `compress` gzips text responses. `sticky` names a cookie that keeps
     a browser on one replica while that is ready.
+
+    `hold` applies only to a service with `failover`. It replaces `HELD_METHODS`, so an empty one holds no response.
     """
 
     timeout_s: float | None = None
@@ -62,6 +65,12 @@ class RouteRules(_Part, frozen=True):
     security_headers: bool = False
     compress: bool = False
     sticky: str | None = None
+    hold: tuple[str, ...] | None = None
+
+    @property
+    def held_methods(self) -> tuple[str, ...]:
+        """The methods whose responses wait for a standby if the service has `failover`."""
+        return HELD_METHODS if self.hold is None else self.hold
 
 
 NO_RULES = RouteRules()

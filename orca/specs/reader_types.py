@@ -8,6 +8,7 @@ import msgspec
 
 from orca.errors import OrcaError, Problem
 from orca.model.build import BuildSpec
+from orca.model.failover import FailoverSpec
 from orca.model.ids import BlobDigest, ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
 from orca.specs.budget import FILE_STEPS
@@ -117,7 +118,8 @@ def note_origins(origins: dict[str, Item], field: str, item: Item) -> None:
 class Context(msgspec.Struct, frozen=True, kw_only=True):
     """Everything a reader needs besides the document.
 
-    `directory` is the file's absolute directory, or None for API requests.
+    `directory` is the file's absolute directory, or None for API requests. `failover` is the file's top-level setting,
+    which its services inherit.
     """
 
     findings: Findings
@@ -126,6 +128,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     environment: Mapping[str, str]
     profiles: frozenset[str]
     directory: str | None = None
+    failover: FailoverSpec | None = None
 
 
 class ReadService(msgspec.Struct, frozen=True, kw_only=True):

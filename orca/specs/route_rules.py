@@ -20,7 +20,7 @@ from orca.specs.typed_cursor import Item, Section
 
 RULE_KEYS: Final = (
     *("timeout", "body_max", "allow", "deny", "rate", "total_rate", "client_max", "users", "forward_auth"),
-    *("request_headers", "response_headers", "security_headers", "compress", "sticky"),
+    *("request_headers", "response_headers", "security_headers", "compress", "sticky", "hold"),
 )
 STICKY_COOKIE: Final = "orca"
 FIELD_NAME: Final = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,64}")
@@ -36,6 +36,15 @@ _RESERVED_HEADERS: Final = frozenset(
 )
 """Headers that control message framing or are managed by the proxy."""
 _ENTRIES_MAX: Final = 1_000
+_KNOWN_METHODS: Final = frozenset(
+    {
+        *("ACL", "BASELINE-CONTROL", "BIND", "CHECKIN", "CHECKOUT", "COPY", "DELETE", "GET", "HEAD", "LABEL", "LINK"),
+        *("LOCK", "MERGE", "MKACTIVITY", "MKCALENDAR", "MKCOL", "MKREDIRECTREF", "MKWORKSPACE", "MOVE", "OPTIONS"),
+        *("ORDERPATCH", "PATCH", "POST", "PROPFIND", "PROPPATCH", "PURGE", "PUT", "QUERY", "REBIND", "REPORT"),
+        *("SEARCH", "UNBIND", "UNCHECKOUT", "UNLINK", "UNLOCK", "UPDATE", "UPDATEREDIRECTREF", "VERSION-CONTROL"),
+    }
+)
+"""The methods of HTTP and its extensions that the proxy forwards."""
 
 
 def read_rules(
@@ -73,7 +82,16 @@ def read_rules(
             found[field] = getattr(nothing, field)
         elif (value := read(item)) is not None:
             found[field] = value
-    return RouteRules(**found)
+    if (item := table.get("hold")) is not None:
+        origins[f"{path}.hold"] = item
+    return RouteRules(**found, hold=base.hold if item is None else _hold(item))
+
+
+def _hold(item: Item) -> tuple[str, ...] | None:
+    """Read a list of methods, `false` for none, or `true` for the default ones."""
+    if item.is_true:
+        return None
+    return () if item.is_false else tuple(dict.fromkeys(name.upper() for name in item.strings_or_one()))
 
 
 def _rate(item: Item) -> RateSpec | None:
@@ -159,6 +177,18 @@ def _rules(path: str, rules: RouteRules) -> Iterator[Fault]:
             yield from header_faults(f"{path}.ask", name, "")
     if rules.sticky is not None and FIELD_NAME.fullmatch(rules.sticky) is None:
         yield Fault(f"{path}.sticky", f"invalid cookie name {shown(rules.sticky)}", "true, or a name like 'shop'")
+    yield from _hold_faults(f"{path}.hold", rules.hold or ())
+
+
+def _hold_faults(path: str, methods: tuple[str, ...]) -> Iterator[Fault]:
+    """Accept only known methods. A misspelt one would match no request, and so turn holding off unnoticed."""
+    if len(methods) > len(_KNOWN_METHODS):
+        yield Fault(path, "too many methods", "each method once")
+        return
+    for method in methods:
+        if method not in _KNOWN_METHODS:
+            message = f"unknown method {shown(method)}"
+            yield Fault(path, message, "a list of HTTP or WebDAV methods such as POST, PUT, PATCH and DELETE, or false")
 
 
 def _networks(path: str, networks: Iterable[str]) -> Iterator[Fault]:

@@ -21,6 +21,8 @@ from orca.model.spec import (
 )
 from orca.specs.build_section import read_build
 from orca.specs.container_options import SERVICE_FILE_KEYS, read_options
+from orca.specs.extension_names import EXTENSION
+from orca.specs.failover_setting import read_file_failover
 from orca.specs.network_options import with_service_file_networks
 from orca.specs.parse_tree import Node
 from orca.specs.placement import read_mode
@@ -53,11 +55,13 @@ _COMMON_KEYS: Final = (
     *("aliases", "restart", "stop_timeout", "labels", "depends_on", "log", "mode"),
 )
 SERVICE_KEYS: Final = (*_COMMON_KEYS, *SHARED_KEYS, *_CONTAINER_KEYS)
+_ELSEWHERE: Final = {EXTENSION: "write `failover = true` before the first table"}
 
 
 def read_service_file(root: Node, context: Context) -> list[ReadService]:
     """Read every service. Problems are recorded in `context.findings`."""
-    top = Section(Item(root, "", context.findings), ("project", "service"))
+    top = Section(Item(root, "", context.findings), ("project", "failover", "service"), elsewhere=_ELSEWHERE)
+    context = replace(context, failover=top.read("failover", read_file_failover, None))
     project = ProjectName(top.read("project", Item.filled_text, context.project or DEFAULT_PROJECT))
     services = top.get("service")
     if services is None:

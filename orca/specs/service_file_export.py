@@ -259,6 +259,8 @@ def _ingress(ingress: IngressSpec) -> Table:
 
 def _rules(rules: RouteRules, inherited: RouteRules) -> Table:
     table = _fields(rules, base=inherited)
+    if rules.hold is None and "hold" in table:
+        table["hold"] = True
     return table | {"users": _secret(rules.users)} if rules.users and "users" in table else table
 
 

@@ -29,6 +29,7 @@ from orca.model.units import BYTES_MAX, CPU_MILLI_MAX, Bytes
 from orca.specs.container_options import find_option_faults
 from orca.specs.cron_schedule import find_schedule_faults
 from orca.specs.error_collector import Fault, shown
+from orca.specs.failover_setting import find_failover_faults
 from orca.specs.healthcheck_validation import find_healthcheck_faults
 from orca.specs.ingress import find_page_faults
 from orca.specs.mount_options import find_mount_option_faults
@@ -83,6 +84,7 @@ def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
         find_backup_faults,
         find_standby_faults,
         find_postgres_faults,
+        find_failover_faults,
         find_scale_faults,
         _rollout,
     )

@@ -15,6 +15,7 @@ from orca.model.spec import (
 )
 from orca.specs.cron_schedule import read_schedule_and_triggers
 from orca.specs.error_collector import shown
+from orca.specs.failover_setting import read_service_failover
 from orca.specs.ingress import read_ingress
 from orca.specs.placement import read_disconnect, read_placement
 from orca.specs.postgres_setting import read_postgres
@@ -34,7 +35,7 @@ WASM_KEYS: Final = ("module", "world", "args", "request_timeout", "allowed_hosts
 SHARED_KEYS: Final = (
     *("runtime", "domain", "domains", "path", "routes", "triggers", "ingress", "internal", "drain_timeout"),
     *("health", "readiness", "liveness", "startup", "files", "deploy", "placement", "priority", "preempt"),
-    *("disconnect", "schedule", "singleton", "scale", "backup", "standby", "postgres", *WASM_KEYS),
+    *("disconnect", "schedule", "singleton", "scale", "backup", "standby", "postgres", "failover", *WASM_KEYS),
 )
 _WASM_PORT: Final = 80
 """Default port of a Wasm service with a route. Only the proxy sees it."""
@@ -47,6 +48,7 @@ def with_shared_settings(
     for key in ("placement", "deploy", "priority", "disconnect", "schedule", "singleton", "scale", "backup", "standby"):
         note_key(origins, section, key, key)
     note_key(origins, section, "postgres", "postgres")
+    note_key(origins, section, "failover", "failover")
     note_key(origins, section, "preempts", "preempt")
     note_key(origins, section, "drain_timeout_s", "drain_timeout")
     ingress = read_ingress(section.get("ingress"), origins, spec.name, context)
@@ -72,6 +74,7 @@ def with_shared_settings(
         backup=section.read("backup", read_backup, None),
         standby=section.read("standby", read_standby, None),
         postgres=section.read("postgres", read_postgres, None),
+        failover=read_service_failover(section.get("failover"), context.failover),
     )
 
 

@@ -14,7 +14,7 @@ from orca.specs.budget import FILE_STEPS
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.merge import SERVICE, merge, without_tags
 from orca.specs.compose.relative_paths import join_path, rebase, with_build_contexts
-from orca.specs.compose.x_orca import check_top_level
+from orca.specs.compose.top_level_block import check_included_failover, checked_top_level, failover_item
 from orca.specs.error_collector import shown
 from orca.specs.interpolation import Interpolator
 from orca.specs.parse_tree import Node, as_list, as_table, size_of, text_at
@@ -38,11 +38,16 @@ class _Scope(msgspec.Struct, frozen=True):
 
 def assemble(documents: Sequence[Node], context: Context) -> Node | None:
     """Merge parsed `documents` in order. Problems are recorded in `context.findings`."""
-    return _Assembler(context).merged(documents, _Scope(".", context.environment))
+    assembler = _Assembler(context)
+    document = assembler.merged(documents, _Scope(".", context.environment))
+    if document is not None:
+        check_included_failover(assembler.included_failover, document, context.findings)
+    return document
 
 
 class _Assembler:
     def __init__(self, context: Context) -> None:
+        self.included_failover: list[Item] = []
         self._context = context
         self._bases: dict[tuple[str, tuple[str, ...]], dict[str, Node] | None] = {}
 
@@ -54,7 +59,7 @@ class _Assembler:
             if not isinstance(document.value, dict):
                 self._item(document, "").entries()  # reports it
                 continue
-            check_top_level(self._item(document, ""))
+            document = checked_top_level(self._item(document, ""))
             document = self._with_extends(self._with_includes(document, scope), scope)
             result = document if result is None else merge(result, document)
             self._item(raw, "").spend(steps=10 + size_of(result)[0])
@@ -124,6 +129,8 @@ class _Assembler:
         found = self.merged(documents, _Scope(inner, {**variables, **scope.environment}, (*scope.trail, files[0])))
         if found is None:
             return None
+        if (failover := failover_item(found, self._context.findings)) is not None:
+            self.included_failover.append(failover)
         own = {name: value for name, value in variables.items() if name not in scope.environment}
         values, characters = size_of(found)
         item.spend(steps=2 * values + values * len(directory) // 64)

@@ -2,10 +2,13 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceName, dns_label
 from orca.specs.compose.networks import connect_services
 from orca.specs.compose.restart_dependencies_and_updates import waits_for_completion
 from orca.specs.compose.service import read_service
+from orca.specs.compose.top_level_block import FAILOVER, read_top_level_failover
 from orca.specs.compose.top_level_declarations import ComposeService, Declared
 from orca.specs.compose.volumes import read_volume_definitions, share_volumes
 from orca.specs.error_collector import shown
@@ -19,13 +22,15 @@ FILE_UNSUPPORTED: Final = {
     "models": "run the model as a service",
 }
 
+_ELSEWHERE: Final = {FAILOVER: "put it in a top-level `x-orca:` block"}
 _EVERY_PROFILE: Final = "*"
 
 
 def read_compose_file(root: Node, context: Context) -> list[ReadService]:
     """Read every active service. Problems are recorded in `context.findings`."""
     item = Item(root, "", context.findings)
-    top = Section(item, FILE_KEYS, refused=FILE_UNSUPPORTED, allows_extensions=True)
+    top = Section(item, FILE_KEYS, refused=FILE_UNSUPPORTED, elsewhere=_ELSEWHERE, allows_extensions=True)
+    context = replace(context, failover=read_top_level_failover(root, context.findings))
     if (version := top.get("version")) is not None:
         version.ignore("the version key is obsolete")
     project = context.project or ProjectName(top.read("name", Item.filled_text, DEFAULT_PROJECT))

@@ -14,7 +14,7 @@ from orca.specs.compose.key_support import SERVICE_KEYS
 from orca.specs.compose.top_level_declarations import ComposeService
 from orca.specs.container_options import COMPOSE_KEYS
 from orca.specs.error_collector import shown
-from orca.specs.extension_names import EXTENSION, is_misspelt_extension, is_own_extension, placement_advice
+from orca.specs.extension_names import EXTENSION
 from orca.specs.gpu import read_gpu
 from orca.specs.parse_tree import Node, as_table, size_of
 from orca.specs.reader_types import Context
@@ -67,8 +67,13 @@ def open_block(service: Section) -> Section | None:
     """Open the service's block, if it has one."""
     if (item := service.get(EXTENSION)) is None:
         return None
+    return Section(as_untyped(item), BLOCK_KEYS, elsewhere=_ELSEWHERE)
+
+
+def as_untyped(item: Item) -> Item:
+    """Return `item` in the form for the readers of service files, in which a variable can give any type."""
     item.spend(steps=20 + size_of(item.node)[0])
-    return Section(Item(_untyped(item.node, ()), item.key, item.findings), BLOCK_KEYS, elsewhere=_ELSEWHERE)
+    return Item(_untyped(item.node, ()), item.key, item.findings)
 
 
 def _untyped(node: Node, path: tuple[str, ...]) -> Node:
@@ -80,18 +85,6 @@ def _untyped(node: Node, path: tuple[str, ...]) -> Node:
     elif value == "" and path in _OPTIONAL:
         value = None
     return replace(node, value=value, is_loose=False, is_untyped=True)
-
-
-def check_top_level(document: Item) -> None:
-    """Report a block at the top level of a file, unless it is there to define YAML anchors."""
-    for key, item in document.entries():
-        if (is_own_extension(key) or is_misspelt_extension(key)) and not _has_anchor(item.node):
-            report = item.refuse if key == EXTENSION else item.ignore
-            report(f"{shown(key)} has no effect at the top level; {placement_advice(key)}")
-
-
-def _has_anchor(node: Node) -> bool:
-    return node.has_anchor or any(map(_has_anchor, as_table(node).values()))
 
 
 def read_wasm(block: Section, service: Section, context: Context, origins: dict[str, Item]) -> WasmModule | None:

@@ -96,7 +96,7 @@ def test_service_toml_lists_exactly_the_accepted_keys(monkeypatch):
         for alias, standard in KEY_ALIASES.items()
         if path.rpartition(".")[2] == standard
     }
-    assert set(opened[""]) == {"project", "service"}
+    assert set(opened[""]) == {"project", "failover", "service"}
     assert set(SERVICE_ROWS) == accepted | aliases
 
 
@@ -141,7 +141,12 @@ def table_rows(page, heading):
 @pytest.mark.parametrize(
     ("heading", "supported", "ignored", "rejected"),
     [
-        ("Top-level keys", {*project.FILE_KEYS, "include"} - {"version"}, ["version"], project.FILE_UNSUPPORTED),
+        (
+            "Top-level keys",
+            {*project.FILE_KEYS, "include", "x-orca"} - {"version"},
+            ["version"],
+            project.FILE_UNSUPPORTED,
+        ),
         (
             "Service keys",
             {*key_support.SERVICE_KEYS, "extends"},

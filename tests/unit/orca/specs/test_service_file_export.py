@@ -26,6 +26,7 @@ VALUES = {
     "IngressSpec.proxy_protocol": 2,
     "ScaleSpec.cpu_percent": 70,
     "RouteSpec.methods": ("GET",),
+    "RouteRules.hold": ("GET",),
     "WasmModule.module": DIGEST,
     "FileSpec.content": DIGEST,
     "MountSpec.content": DIGEST,

@@ -1,0 +1,148 @@
+"""`failover` at the top level and in a service, and the `hold` rule."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.state.schema import schema_of_spec
+from node.core.spec_diff import field_changes
+from orca.errors import InvalidSpecError
+from orca.model.failover import HELD_METHODS, FailoverSpec
+from orca.model.postgres import Priority
+from orca.model.route_rules import RouteRules
+from orca.specs.file_loader import load_path
+from orca.specs.project_validation import check_services
+from orca.specs.service_file_export import inexact_fields
+from orca.specs.text_loader import load_text
+from tests.support.docker_compose import write_files
+
+SERVICES = "services:\n  web: {image: nginx}\n  db: {image: db, volumes: ['a:/a'], x-orca: {OWN}}\nvolumes: {a: }"
+TOML = '[[service]]\nname = "web"\nimage = "nginx"\nport = 80\n'
+ON, ONE = FailoverSpec(), FailoverSpec(standbys=1)
+
+
+def compose(top, own="", **options):
+    return load_text(f"{top}\n{SERVICES.replace('OWN', own)}", filename="compose.yaml", **options)
+
+
+def toml(top="", own=""):
+    (spec,) = load_text(f"{top}\n{TOML}{own}", filename="service.toml").specs
+    return spec
+
+
+def settings(loaded):
+    return [spec.failover for spec in loaded.specs]
+
+
+@pytest.mark.parametrize(
+    ("top", "own", "expected"),
+    [
+        ("x-orca: {failover: true}", "", [ON, ON]),
+        ("x-orca: {failover: false}", "", [None, None]),
+        ("x-orca:", "", [None, None]),
+        ("x-orca: {failover: {standbys: 1}}", "failover: true", [ONE, ONE]),
+        ("x-orca: {failover: true}", "failover: false", [ON, None]),
+        ("", "failover: true", [None, ON]),
+        ("x-orca: {failover: {standbys: '${N:-1}'}}", "", [ONE, ONE]),
+        ("x-orca: {failover: '${ON:-true}'}", "", [ON, ON]),
+        ("x-orca: {failover: true, shared: &a {priority: 1}}", "<<: *a", [ON, ON]),
+        ("x-orca: &a {failover: true, priority: 1}", "<<: *a", [ON, ON]),
+        ("x-orca: {failover: true}", "postgres: true", [ON, ON]),
+    ],
+)
+def test_services_inherit_the_top_level_setting(top, own, expected):
+    loaded = compose(top, own)
+    assert (settings(loaded), loaded.ignored) == (expected, ())
+
+
+@pytest.mark.parametrize(
+    ("top", "own", "line", "advice"),
+    [
+        ("x-orca: {failover: {standbys: 5}}", "", 1, "out of range"),
+        ("x-orca: {failover: {verify_every: 4s}}", "", 1, "out of range"),
+        ("x-orca: {failover: {hold_timeout: 0}}", "", 1, "out of range"),
+        ("x-orca: {failover: {standby: 1}}", "", 1, "did you mean 'standbys'"),
+        ("x-orca: {failover: $UNSET}", "", 1, "true or false"),
+        ("x-orca: {failovr: true, shared: &a {}}", "", 1, "did you mean 'failover'"),
+        ("x-orca: {failover: true, priority: 1}", "", 1, "top level"),
+        ("x-orca: failover", "", 1, "must be a table"),
+        ("failover: true", "", 1, "x-orca"),
+        ("x-orca: {failover: true}", "standby: true", 4, "cannot be combined"),
+        ("", "failover: {rebuild_after: 0}", 4, "out of range"),
+        ("", "ingress: {hold: [PSOT]}", 4, "unknown method"),
+    ],
+)
+def test_mistake_is_reported_once_at_its_line(top, own, line, advice):
+    with pytest.raises(InvalidSpecError) as raised:
+        compose(top, own)
+    (problem,) = raised.value.problems
+    assert (problem.line, advice in problem.message) == (line, True)
+
+
+def test_misspelt_block_says_how_to_turn_failover_on():
+    (ignored,) = compose("x-ocra: {failover: true}").ignored
+    assert "x-orca: { failover: true }" in ignored.message
+
+
+@pytest.mark.parametrize(
+    ("override", "expected"),
+    [
+        ("x-orca: {failover: {prefer: availability}}", FailoverSpec(standbys=1, prefer=Priority.AVAILABILITY)),
+        ("x-orca: {failover: false}", None),
+        ("x-orca: !reset null", None),
+        ("x-orca: &a {priority: 1}", ONE),
+        ("x-orca: &a [1]", ONE),
+    ],
+)
+def test_override_file_is_merged(tmp_path, override, expected):
+    base = "x-orca: {failover: {standbys: 1}}\nservices: {web: {image: nginx}}"
+    assert settings(load_path(write_files(tmp_path, {"compose.yaml": base, "compose.override.yaml": override}))) == [
+        expected
+    ]
+
+
+def test_main_file_decides_for_included_services(tmp_path):
+    main, inner = "include: [a.yaml]\n", "x-orca: {failover: true}\nservices: {web: {image: nginx}}"
+    with pytest.raises(InvalidSpecError, match="main Compose file"):
+        load_path(write_files(tmp_path, {"compose.yaml": main, "a.yaml": inner}))
+    loaded = load_path(write_files(tmp_path, {"compose.yaml": main + "x-orca: {failover: {standbys: 1}}"}))
+    assert (settings(loaded), [one.line for one in loaded.ignored]) == ([ONE], [1])
+
+
+def test_service_of_an_active_profile_inherits_it():
+    text = "x-orca: {failover: true}\nservices: {web: {image: nginx, profiles: [a]}}"
+    assert settings(load_text(text, filename="compose.yaml", profiles=frozenset("a"))) == [ON]
+
+
+def test_toml_is_read_exported_and_compared():
+    table = 'standbys = 3, prefer = "availability", hold_timeout = "5s", rebuild_after = "1h", verify_every = "5s"'
+    spec = toml(f"failover = {{ {table} }}")
+    assert spec.failover == FailoverSpec(
+        standbys=3, prefer=Priority.AVAILABILITY, hold_timeout_s=5, rebuild_after_s=3600, verify_every_s=5
+    )
+    assert toml("failover = true") == toml(own="failover = true") == replace(toml(), failover=ON)
+    assert toml("failover = true", "failover = false") == toml()
+    assert inexact_fields(spec) == inexact_fields(toml("failover = true")) == ()
+    assert [one.key for one in field_changes(toml(), toml("failover = true"))] == ["failover"]
+
+
+@pytest.mark.parametrize(
+    ("ingress", "route", "expected"),
+    [
+        ('hold = ["post", "GET"]', "compress = true", ("POST", "GET")),
+        ("", "hold = false", ()),
+        ('hold = "PUT"', "hold = []", ()),
+        ("hold = false", "hold = true", HELD_METHODS),
+    ],
+)
+def test_route_inherits_or_overrides_hold(ingress, route, expected):
+    spec = toml(own=f'ingress = {{ {ingress} }}\nroutes = [{{ path = "/a", {route} }}]')
+    assert spec.routes[0].rules.held_methods == expected
+    assert (inexact_fields(spec), schema_of_spec(spec)) == ((), 4)
+    assert schema_of_spec(toml(own="ingress = { hold = true }")) == 1
+
+
+def test_raw_spec_is_validated():
+    spec = toml()
+    ingress = replace(spec.ingress, rules=RouteRules(hold=("post",)))
+    problems = check_services([replace(spec, failover=FailoverSpec(standbys=0), ingress=ingress)])
+    assert [one.key for one in problems] == ["services[0].ingress.rules.hold", "services[0].failover.standbys"]
