@@ -19,6 +19,7 @@ from tests.support.wheels import REQUIREMENTS, node_wheels, pip_conf
 SUITE = "forky"
 PACKAGES = (
     "apparmor",
+    "btrfs-progs",
     "busybox-static",
     "ca-certificates",
     "curl",
@@ -33,6 +34,7 @@ PACKAGES = (
     "openssh-server",
     "procps",
     "python3-venv",
+    "rsync",
     "systemd-sysv",
     "udev",
     "wireguard-tools",
@@ -50,6 +52,7 @@ BARE_PACKAGES = (
 )
 MIRRORED = (
     "apparmor",
+    "btrfs-progs",
     "ca-certificates",
     "docker-buildx",
     "docker-cli",

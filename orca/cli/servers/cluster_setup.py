@@ -13,7 +13,7 @@ from orca.cli.servers.hosts import ask_node, install_packages, on_each, read_sta
 from orca.cli.servers.join_plan import check_not_removed, node_names
 from orca.cli.servers.node_settings import Settings, config_of, inherited, merged, parse_settings, render_settings
 from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports
-from orca.cli.servers.prerequisites import buildkit_hint, packages_to_install
+from orca.cli.servers.prerequisites import btrfs_warning, buildkit_hint, packages_to_install
 from orca.cli.servers.release_archive import pack_release
 from orca.cli.servers.remote import daemon, enrollment, ports, releases
 from orca.cli.servers.remote.daemon import NodeState
@@ -121,6 +121,8 @@ class ClusterSetup:
             remember(host, self._states[host.label])
             if self._configs[host].docker and (hint := buildkit_hint(host.survey)):
                 self._console.note(f"{host.label}: {hint}", "yellow")
+            if warning := btrfs_warning(host.label, host.survey):
+                self._console.note(warning, "yellow")
         self._console.note("waiting until the nodes are ready")
         ends_at = time.monotonic() + _MEMBERS_S
         while problem := next(filter(None, map(self._why_not_ready, self._named)), ""):

@@ -14,6 +14,7 @@ _DOCKER_PACKAGES: Final = {
 """Its keys are the supported systems."""
 _PACKAGES: Final = {
     "python": ("python3-venv", "ca-certificates"),
+    "btrfs": ("btrfs-progs",),
     "git": ("git",),
     "ip": ("iproute2",),
     "iptables": ("iptables",),
@@ -29,6 +30,8 @@ _DESCRIPTIONS: Final = {
     "wg": "wireguard-tools",
     "wireguard": "the WireGuard kernel module or wireguard-go",
 }
+_OPTIONAL: Final = ("btrfs", "restic")
+"""Only failover and a backup repository need these, so a system on which Orca installs nothing may lack them."""
 
 
 class Survey(NamedTuple):
@@ -68,8 +71,8 @@ def packages_to_install(host: str, survey: Survey, *, needs_docker: bool) -> tup
         raise InvalidRequestError(
             f"{host} does not run systemd", hint="install Orca there by hand, and run it from your init system"
         )
-    if "restic" in missing and survey.system not in _DOCKER_PACKAGES:
-        missing.remove("restic")  # only a backup repository needs it, and says so
+    if survey.system not in _DOCKER_PACKAGES:
+        missing = [one for one in missing if one not in _OPTIONAL]
     if missing and survey.system not in _DOCKER_PACKAGES:
         raise InvalidRequestError(
             f"{host} runs {survey.system} and lacks: {'; '.join(_DESCRIPTIONS.get(one, one) for one in missing)}",
@@ -80,6 +83,16 @@ def packages_to_install(host: str, survey: Survey, *, needs_docker: bool) -> tup
     for one in missing:
         packages += _DOCKER_PACKAGES[survey.system] if one == "docker" else _PACKAGES[one]
     return tuple(dict.fromkeys(packages))
+
+
+def btrfs_warning(host: str, survey: Survey) -> str:
+    """Return a warning if the host lacks btrfs-progs and Orca cannot install it; otherwise empty."""
+    if "btrfs" not in survey.missing.split() or survey.system in _DOCKER_PACKAGES:
+        return ""
+    return (
+        f"warning: {host} runs {survey.system} and lacks btrfs-progs; until you install it, that node cannot store "
+        "the volumes of a project that fails over"
+    )
 
 
 def buildkit_hint(survey: Survey) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from orca.cli.console import Console
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, install_packages, on_each, read_state, take_over, wait_out
-from orca.cli.servers.prerequisites import packages_to_install
+from orca.cli.servers.prerequisites import btrfs_warning, packages_to_install
 from orca.cli.servers.release_archive import Release
 from orca.cli.servers.remote import trial
 from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk, service_regression
@@ -68,6 +68,8 @@ def _missing_packages(console: Console, hosts: Sequence[Connection]) -> dict[Con
     """Return what this release needs on each host. A running node has the engine that it wants, or none."""
     missing = {}
     for host in hosts:
+        if warning := btrfs_warning(host.label, host.survey):
+            console.note(warning, "yellow")
         try:
             missing[host] = packages_to_install(host.label, host.survey, needs_docker=False)
         except InvalidRequestError as error:

@@ -24,7 +24,7 @@ missing=''
 [ -d /run/systemd/system ] || missing="$missing systemd"
 "$python" -I -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python"
 has dockerd || [ -S /var/run/docker.sock ] || [ -e /snap/bin/docker ] || missing="$missing docker"
-for one in git ip iptables restic rsync wg; do
+for one in btrfs git ip iptables restic rsync wg; do
   has "$one" || missing="$missing $one"
 done
 [ -d /sys/module/wireguard ] || modprobe -n wireguard 2>/dev/null || has wireguard-go || missing="$missing wireguard"

@@ -21,7 +21,7 @@ placement.node = "{node}"
 def test_init_installs_the_packages_and_forms_a_working_cluster(tmp_path):
     with bare_guests() as (guests, orca):
         for guest in guests:
-            assert not guest.shell("for one in dockerd python3 wg rsync orca; do command -v $one || true; done")
+            assert not guest.shell("for one in btrfs dockerd python3 wg rsync orca; do command -v $one || true; done")
 
         done = orca("init", *(f"root@{guest.address}" for guest in guests), "--yes").good()
 
@@ -30,6 +30,7 @@ def test_init_installs_the_packages_and_forms_a_working_cluster(tmp_path):
         assert {one["name"]: one["state"] for one in members} == {"g1": "alive", "g2": "alive"}
         for guest in guests:
             assert guest.shell("systemctl is-enabled orca docker").split() == ["enabled", "enabled"]
+            assert guest.shell("btrfs --version").startswith("btrfs-progs")
             guest.shell(IMPORT_BUSYBOX)
             (tmp_path / "service.toml").write_text(SERVICE.format(node=guest.name, image=BUSYBOX_IMAGE))
             orca("deploy", str(tmp_path / "service.toml")).good()

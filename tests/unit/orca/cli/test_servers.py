@@ -24,7 +24,7 @@ from orca.cli.servers.addresses import (
 from orca.cli.servers.commands import read_settings
 from orca.cli.servers.join_plan import choose_first_host, node_names
 from orca.cli.servers.node_settings import inherited, render_settings
-from orca.cli.servers.prerequisites import Survey, buildkit_hint, packages_to_install
+from orca.cli.servers.prerequisites import Survey, btrfs_warning, buildkit_hint, packages_to_install
 from orca.cli.servers.release_archive import pack_release
 from orca.cli.servers.remote.daemon import NodeState
 from orca.cli.servers.remote.releases import EXTRAS, REQUIREMENTS, copy_extras
@@ -96,6 +96,19 @@ def test_ubuntu_26_04_gets_docker_with_buildx():
     assert {"python3-venv", "docker.io", "docker-buildx", "restic"} <= {
         *packages_to_install("a", survey, needs_docker=True)
     }
+
+
+@pytest.mark.parametrize("system", ["debian 12", "debian 13", "ubuntu 24.04", "ubuntu 26.04"])
+def test_supported_system_gets_btrfs_progs_without_a_warning(system):
+    survey = Survey(system=system, missing="btrfs")
+    assert (packages_to_install("a", survey, needs_docker=True), btrfs_warning("a", survey)) == (("btrfs-progs",), "")
+
+
+def test_other_system_without_btrfs_progs_is_accepted_with_a_warning():
+    survey = Survey(system="rocky 9", missing="btrfs restic")
+    assert packages_to_install("a", survey, needs_docker=True) == ()
+    assert "a runs rocky 9 and lacks btrfs-progs" in btrfs_warning("a", survey)
+    assert not btrfs_warning("a", Survey(system="rocky 9", missing="restic"))
 
 
 def test_only_debian_12_without_buildx_is_told_to_download_it():
