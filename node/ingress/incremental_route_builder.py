@@ -10,8 +10,9 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import member_groups
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
-from node.ingress.route_builder import is_served, routed_service, takes_requests
+from node.ingress.route_builder import hold_of, is_served, routed_service, takes_requests
 from node.proxy.route_table import RoutedService, RouteTable, Target, build_route_table
+from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.spec import RouteSpec
 from orca.model.webhook_view import CALL_PATH
@@ -23,6 +24,7 @@ class _Seen(msgspec.Struct, frozen=True):
     record: ServiceRecord
     copies: int
     statuses: int
+    hold: WriteHold | None
 
 
 class RouteCache:
@@ -58,8 +60,9 @@ class RouteCache:
         for name, record in state.services.items():
             replicas, statuses = state.allocation_table.version_of(name), versions.get(name, 0)
             seen = None if name in replicated else self._seen.get(name)  # its owner may have changed
-            if seen is None or seen.record is not record or (seen.copies, seen.statuses) != (replicas, statuses):
-                self._seen[name] = _Seen(record, replicas, statuses)
+            inputs = replicas, statuses, hold_of(state, record)
+            if seen is None or seen.record is not record or (seen.copies, seen.statuses, seen.hold) != inputs:
+                self._seen[name] = _Seen(record, *inputs)
                 is_other |= self._rebuild(state, record, beliefs)
         for name in [name for name in self._routed if name not in state.services]:
             del self._routed[name]

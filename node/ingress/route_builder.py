@@ -10,6 +10,7 @@ from node.core.zones import zone_of
 from node.proxy.limits import WAKE_S
 from node.proxy.route_table import Preview, RoutedService, Target
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
+from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId
 from orca.model.ingress import Balance, CopyProtocol, HttpsMode
 from orca.model.node import NodeFacts
@@ -68,7 +69,13 @@ def routed_service(
             found = _targets(allocation, status, own, address, distance=distance, speaks_http2=speaks_http2)
             wanted = [one for one in found if one.protocol is Protocol.TCP or one.port in datagram_ports]
             (heard if is_heard else silent).extend(wanted)
-    return _routed(record, heard or silent)
+    return _routed(record, heard or silent, hold_of(state, record))
+
+
+def hold_of(state: ClusterState, record: ServiceRecord) -> WriteHold | None:
+    """Return the ownership that must confirm the service's modifying requests; None if they are not held."""
+    group = None if record.spec.failover is None else state.failover.get(record.spec.project)
+    return None if group is None else group.hold
 
 
 def direct_address(record: ServiceRecord, status: AllocationStatus, reachable: Container[NodeId]) -> str:
@@ -105,7 +112,7 @@ def _targets(
     ]
 
 
-def _routed(record: ServiceRecord, targets: list[Target]) -> RoutedService:
+def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None) -> RoutedService:
     header = record.spec.ingress.preview_header
     return RoutedService(
         service=record.id,
@@ -130,6 +137,7 @@ def _routed(record: ServiceRecord, targets: list[Target]) -> RoutedService:
         maintenance=None if record.maintenance is None else record.maintenance.message,
         pages=record.spec.ingress.pages,
         may_sleep=_may_sleep(record),
+        hold=hold,
     )
 
 

@@ -46,6 +46,10 @@ all requests for a failing service, is an option of `outlier_detection`.
 Retries. A failed connect is always retried on another target. An idempotent request without a body is retried if its
 connection died before the first response byte, for at most a fifth of all requests. Nothing else is safe to retry.
 
+Holding. On the routes of a service that fails over, a success of a modifying request waits until a standby has its
+writes (`output_gate`). Such a request always takes the slow path and is never sent twice. It is confirmed under the
+`WriteHold` of the route that chose its target, and stays in flight until then, so that a drain waits for it.
+
 Draining. Before a replica stops, its node asks every live node to drain it (`cluster_drain`). Each acknowledges when
 the target has left its table and again when its last request has finished, so no request fails. A node that shuts down
 drains all its replicas together, marks each remaining response as the last on its connection and stops accepting. On an

@@ -31,6 +31,7 @@ RESET_POLL_S: Final = 1.0
 """Polling interval for resets on a socket that has unread bytes or is half-closed."""
 
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
+_FLUSH_ON_CLOSE: Final = struct.pack("ii", 0, 0)
 _LINGER_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
@@ -236,6 +237,12 @@ class BufferedSocket:
         """Close with a TCP reset, so that the peer sees an error rather than end of stream."""
         self._notify_closing()
         reset_socket(self.socket)
+
+    def set_reset_on_close(self, *, is_on: bool) -> None:
+        """Make every close a reset, including the kernel's if this process dies."""
+        bare = self.socket.bare if isinstance(self.socket, TlsSocket) else self.socket
+        with contextlib.suppress(OSError):
+            bare.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE if is_on else _FLUSH_ON_CLOSE)
 
     def _notify_closing(self) -> None:
         """Wake tasks waiting on the socket before its descriptor can be reused."""

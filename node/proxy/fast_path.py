@@ -3,8 +3,8 @@
 A connection stays here while it is idle or its requests are plain: the request arrived in one read, a replica is ready
 and either in-process or reachable without waiting, the route's policy is plain, and the response has a length or is
 chunked. Anything else (a fragmented head, a streamed body, Expect, Upgrade, a close-delimited response, no ready
-replica, an error) moves the socket, the bytes read and any upstream request (`Handover`) to a slow path task. The
-connection returns afterwards.
+replica, a request whose response must be held, an error) moves the socket, the bytes read and any upstream request
+(`Handover`) to a slow path task. The connection returns afterwards.
 
 The fast path never retries. The only responses it generates are policy rejections (`fast_path_rejections`), so that a
 rate-limited client costs no more than one that is served.
@@ -200,6 +200,9 @@ class FastConnection:
             self._update_origin(request)
         route = tools.traffic.find(request.host, request.path)
         if route is None or (route.to_https and not self.origin.is_secure):
+            self._to_slow_path()
+            return
+        if request.method in route.held_methods:
             self._to_slow_path()
             return
         self._consumed = end + 4 + request.length

@@ -10,6 +10,7 @@ from node.proxy.path_normalization import segments_of
 from node.proxy.route_policy import RoutePolicy, compile_policy
 from node.proxy.weighted_round_robin import turns_of
 from orca.model.domains import covering
+from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision, split_service_id
 from orca.model.ingress import RelayedPort
 from orca.model.route_rules import NO_RULES, RouteRules
@@ -57,7 +58,7 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     revision; if empty, all targets are equal. While no replica is ready, up to `queue_max` requests wait for
     `queue_timeout_s` each. `to_https` redirects plaintext requests for domains that have a certificate. Activity is
     tracked if the service `may_sleep`. For `copy_max`, `has_breaker`, `tcp`, `udp`, `passes_tls` and `proxy_protocol`,
-    see `IngressSpec`.
+    see `IngressSpec`. `hold` is set if the service fails over, and comes from the same state as `targets`.
     """
 
     service: ServiceId
@@ -82,6 +83,7 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     has_breaker: bool = False
     preview: Preview | None = None
     may_sleep: bool = False
+    hold: WriteHold | None = None
 
 
 class Relay(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,6 +106,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     round-robin order and `of_revision` holds their targets. `is_spread`: the targets are at different distances. A new
     replica ramps up to its full share over `slow_start_s`. `care` is the route's policy. A *fork* also matches on
     methods or headers: it has no targets, and the first of its `branches` that matches takes the request.
+    Responses to the `held_methods` are released only when their writes are confirmed under `hold`.
     """
 
     service: ServiceId
@@ -128,6 +131,12 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     has_breaker: bool = False
     methods: frozenset[bytes] = frozenset()
     fields: tuple[Field, ...] = ()
+    hold: WriteHold | None = None
+    held_methods: frozenset[bytes] = frozenset()
+
+    def hold_for(self, method: bytes) -> WriteHold | None:
+        """Return the hold of a request, or None if it is not held."""
+        return self.hold if method in self.held_methods else None
 
     def matches(self, head: RequestHead) -> bool:
         """Return whether `head` meets the method and header conditions; an empty header value matches any."""
@@ -381,6 +390,7 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
     targets = tuple(sorted(reachable, key=_target_order))
     sharing = {t.revision for t in targets if service.weights.get(t.revision, 0) > 0}
     turns = turns_of({revision: service.weights[revision] for revision in sorted(sharing)}) if sharing else ()
+    held = () if service.hold is None else (spec.rules or service.rules).held_methods
     return Route(
         service=service.service,
         prefix=normalize_prefix(spec.path),
@@ -402,6 +412,8 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
         has_breaker=service.has_breaker,
         methods=frozenset(method.encode("ascii") for method in spec.methods),
         fields=tuple((name.encode("ascii"), value.encode("ascii")) for name, value in sorted(spec.headers.items())),
+        hold=service.hold,
+        held_methods=frozenset(method.encode("ascii") for method in held),
     )
 
 

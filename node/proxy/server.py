@@ -26,6 +26,7 @@ from node.proxy.fast_path import FastPath
 from node.proxy.fast_path_upstream import EXPIRE_INTERVAL_S, FastPathProgress
 from node.proxy.idle_tracking import ServiceActivity
 from node.proxy.limits import ProxyLimits
+from node.proxy.output_gate import ConfirmWrites
 from node.proxy.proxy_protocol import read_proxy_header
 from node.proxy.rate_limit import client_key
 from node.proxy.request_metrics import ServiceTraffic
@@ -102,6 +103,15 @@ class ProxyServer:
         self._is_ahead: Callable[[int], bool] = lambda _: False
         self._elsewhere: set[int] = set()
         """Descriptors of connections that are only tunnelled to another process."""
+
+    @property
+    def confirm_writes(self) -> ConfirmWrites:
+        """What a held response waits for. Until it is set, every such response is replaced by an error."""
+        return self._traffic.confirm_writes
+
+    @confirm_writes.setter
+    def confirm_writes(self, confirm: ConfirmWrites) -> None:
+        self._traffic.confirm_writes = confirm
 
     def set_remote_dialer(self, dial: Dial) -> None:
         """Use `dial` to reach targets on other nodes."""

@@ -22,6 +22,7 @@ from node.proxy.idle_tracking import ServiceActivity
 from node.proxy.in_flight_tracking import InFlight
 from node.proxy.limits import ProxyLimits
 from node.proxy.outlier_detection import BREAK_S_MAX, EJECT_S_MAX, OutlierDetector, RetryBudget
+from node.proxy.output_gate import ConfirmWrites, confirm_nothing
 from node.proxy.path_normalization import stays_below
 from node.proxy.request_metrics import RequestMetrics
 from node.proxy.request_queue import RequestQueue
@@ -112,6 +113,7 @@ class ProxyState:
         """The request tracer, if enabled."""
         self.breaker_changed: Callable[[ServiceId, bool], None] = lambda _service, _is_open: None
         """Called when a service's circuit breaker opens or closes."""
+        self.confirm_writes: ConfirmWrites = confirm_nothing
         self._open_breakers: set[ServiceId] = set()
         self._guarded: set[AllocationId] = set()
         self._limited: dict[AllocationId, ServiceId] = {}
@@ -364,16 +366,19 @@ class ProxyState:
 
     def record_response(self, route: Route, allocation: AllocationId, status: int, seconds: float) -> None:
         """Count a final response from `allocation` whose head arrived after `seconds`."""
-        service = route.service
         if status >= 500:
             self._failed(allocation)
         elif allocation in self.outliers.failing:
-            self.outliers.succeeded(allocation, self.clock.now())
-            if service in self._open_breakers:
-                self._open_breakers.remove(service)
-                self.breaker_changed(service, False)
+            self.record_recovery(route.service, allocation)
         self.counters.responses[status // 100] += 1
-        self.metrics.add(service, route.name, status, seconds)
+        self.metrics.add(route.service, route.name, status, seconds)
+
+    def record_recovery(self, service: ServiceId, allocation: AllocationId) -> None:
+        """Record that a failing replica has responded without a server error."""
+        self.outliers.succeeded(allocation, self.clock.now())
+        if service in self._open_breakers:
+            self._open_breakers.remove(service)
+            self.breaker_changed(service, False)
 
     def record_rejection(self, route: Route, status: int) -> None:
         """Count a request on `route` that was immediately rejected with `status`."""

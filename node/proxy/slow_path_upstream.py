@@ -1,7 +1,7 @@
 """The slow path's upstream side: forward one request and relay its response."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import h11
 import trio
@@ -24,9 +24,12 @@ from node.proxy.header_forwarding_rules import (
     without,
 )
 from node.proxy.header_parser import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
+from node.proxy.output_gate import read_ahead, unconfirmed
 from node.proxy.route_policy import RoutePolicy, cookie_in
 from node.proxy.route_table import Route, Target
 from node.proxy.shared_state import ProxyState
+from orca.errors import OrcaError
+from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId
 
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -85,6 +88,11 @@ class Exchange:
         self._admission = Admission()
         self._cookie = b""
         self._gzip: Gzip | None = None
+        self._hold: WriteHold | None = None
+        """From the route that chose the present target; None if the response need not be held."""
+        self._withheld: Callable[[], bytes] | None = None
+        """Returns the part of a fully read response that the client gets after the last confirmation."""
+        self._is_confirming = False
         self._received = 0
         self._body_bytes_max = math.inf
         self._response_timeout_s = traffic.limits.response_timeout_s
@@ -100,7 +108,7 @@ class Exchange:
         """Try targets until one responds, and return whether the client connection can be reused.
 
         Waits for a table change while no replica is ready or all refuse connections. Raises RejectedRequestError (404,
-        503 or a malformed body), UpstreamLostError and ClientGoneError.
+        503, a malformed body or unconfirmed writes), UpstreamLostError and ClientGoneError.
         """
         proof = None if self.handover else self._traffic.acme_challenges.file(self._head.path)
         if proof is not None:
@@ -122,7 +130,10 @@ class Exchange:
                     break
                 tried.clear()
                 continue
-            if failure is not None and not self._traffic.may_retry(is_unsent=failure.is_unsent):
+            self._hold = route.hold_for(self._head.method)
+            if failure is not None and not (
+                self._is_safe_to_retry(failure) and self._traffic.may_retry(is_unsent=failure.is_unsent)
+            ):
                 break
             tried.append(target.allocation)
             self.copy = target.allocation
@@ -133,17 +144,29 @@ class Exchange:
                     failure = error
                 finally:
                     self._count_if_unanswered(route)
-            self._traffic.record_upstream_error(
-                target.allocation, has_refused=failure is not None and failure.is_unsent
-            )
-            if scope.cancelled_caught:
-                raise UpstreamLostError("upstream was drained")
+            self._record_failure(target, failure, is_drained=scope.cancelled_caught)
             assert failure is not None, "attempt ended without a response or an error"
-            if not failure.is_unsent and not (failure.is_silent and is_replayable(self._head)):
+            if not self._is_safe_to_retry(failure):
                 break
         if failure is None:
             raise RejectedRequestError(503, may_keep_alive=not self._head.has_body)
         raise failure
+
+    def _record_failure(self, target: Target, failure: UpstreamLostError | None, *, is_drained: bool) -> None:
+        """Count a failed attempt against `target`, and raise the error for the client if a drain ended it."""
+        if self._is_confirming:  # The drain cut that wait short, which is not the replica's fault.
+            raise unconfirmed(may_keep_alive=False)
+        self._traffic.record_upstream_error(target.allocation, has_refused=failure is not None and failure.is_unsent)
+        if is_drained:
+            raise UpstreamLostError("upstream was drained")
+
+    @property
+    def _may_replay(self) -> bool:
+        """Whether the request may be sent twice. A held one may already have changed data that fails over."""
+        return self._hold is None and is_replayable(self._head)
+
+    def _is_safe_to_retry(self, failure: UpstreamLostError) -> bool:
+        return failure.is_unsent or (failure.is_silent and self._may_replay)
 
     def _count_if_unanswered(self, route: Route) -> None:
         if not self.has_responded:
@@ -226,7 +249,7 @@ class Exchange:
         return has_copy
 
     async def _try_target(self, route: Route, target: Target) -> bool:
-        may_replay = is_replayable(self._head)
+        may_replay = self._may_replay
         wire = self.handover.wire if self.handover else self._traffic.pool.take(target, is_replayable=may_replay)
         if wire is not None:
             try:
@@ -252,6 +275,10 @@ class Exchange:
             self._traffic.pool.put(target, wire)
         else:
             wire.close()
+        # Only now, because the pool must know how long a connection has really been idle.
+        if self._withheld is not None:
+            await self._confirm()
+            await self._client.send(self._withheld())
         return self._keep_alive and self.is_request_read
 
     async def _send_and_relay(self, wire: BufferedSocket, route: Route, target: Target) -> bool:
@@ -435,7 +462,76 @@ class Exchange:
                 await self._client.send(self._client_h11.send(interim))
 
     async def _relay_response(self, wire: BufferedSocket, answer: ResponseHead) -> bool:
-        """Send `answer` and its body to the client; return whether `wire` can be reused."""
+        """Send what is not withheld of `answer` and its body to the client; return whether `wire` can be reused."""
+        is_held = self._hold is not None and answer.status < 400
+        if is_held and self.copy in self._traffic.outliers.failing:
+            self._traffic.record_recovery(self.service, self.copy)  # whether or not the confirmation succeeds
+        if answer.status == 101:
+            if is_held:
+                await self._confirm()
+            await self._switch_protocols(wire, answer)
+            return False
+        body = make_reader(answer.framing, answer.length)
+        if is_held:
+            await self._relay_held(wire, answer, body)
+        else:
+            await self._client.send(await self._relay_body(wire, answer, body, self._start_response(answer)))
+        return answer.is_keep_alive and not wire.buffer and may_reuse_after(self._head)
+
+    async def _relay_held(self, wire: BufferedSocket, answer: ResponseHead, body: BodyReader) -> None:
+        """Read the whole response. Withhold it if it arrives promptly; otherwise stream it and withhold its end."""
+        start = await read_ahead(wire, body)
+
+        def beginning() -> bytes:
+            return self._start_response(answer) + self._encode(answer, body, start)
+
+        if body.is_over:
+            self._withheld = beginning
+            return
+        await self._confirm()
+        # For an HTTP/1.0 client, an orderly close would complete the response.
+        self._client.set_reset_on_close(is_on=True)
+        await self._client.send(beginning())
+        end = await self._relay_body(wire, answer, body, b"")
+
+        def ending() -> bytes:
+            self._client.set_reset_on_close(is_on=False)
+            return end
+
+        self._withheld = ending
+
+    async def _confirm(self) -> None:
+        """Wait until a standby has everything that was written so far. Raises RejectedRequestError."""
+        assert self._hold is not None, "only a held request is confirmed"
+        self._is_confirming = True
+        try:
+            await self._traffic.confirm_writes(self._hold)
+        except OrcaError as error:
+            raise unconfirmed(may_keep_alive=self.is_request_read) from error
+        self._is_confirming = False
+
+    async def _switch_protocols(self, wire: BufferedSocket, answer: ResponseHead) -> None:
+        """Send the 101 and relay bytes until either side closes."""
+        switch = h11.InformationalResponse(status_code=101, headers=self._commit_to(answer), reason=answer.reason)
+        await self._client.send(self._client_h11.send(switch))
+        self._keep_alive = False
+        # The tunnel reads from the client from now on.
+        wire.partner = None
+        self._watch_scope.cancel()
+        if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s):
+            self._client.reset()
+            raise ClientGoneError("tunnel was interrupted")
+
+    def _start_response(self, answer: ResponseHead) -> bytes:
+        """Return the head of the final response, which no error page can replace from now on."""
+        fields = self._commit_to(answer)
+        self._keep_alive = self._keep_alive and not self._traffic.shutting_down.is_set()
+        if not self._keep_alive:
+            fields.append((b"Connection", b"close"))
+        return self._client_h11.send(h11.Response(status_code=answer.status, headers=fields, reason=answer.reason))
+
+    def _commit_to(self, answer: ResponseHead) -> list[Field]:
+        """Record `answer` as the response to the request, and return the headers for the client."""
         fields = response_fields(answer, self._head, request_id=self._request_id)
         if self._policy is not None:
             fields = self._apply_response_policy(self._policy, answer, fields)
@@ -443,23 +539,7 @@ class Exchange:
         self.status = answer.status
         assert self.route is not None, "response without a route"
         self._traffic.record_response(self.route, self.copy, answer.status, self._traffic.clock.now() - self._since)
-        if answer.status == 101:
-            switch = h11.InformationalResponse(status_code=101, headers=fields, reason=answer.reason)
-            await self._client.send(self._client_h11.send(switch))
-            self._keep_alive = False
-            # The tunnel reads from the client from now on.
-            wire.partner = None
-            self._watch_scope.cancel()
-            if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s):
-                self._client.reset()
-                raise ClientGoneError("tunnel was interrupted")
-            return False
-        self._keep_alive = self._keep_alive and not self._traffic.shutting_down.is_set()
-        if not self._keep_alive:
-            fields.append((b"Connection", b"close"))
-        response = h11.Response(status_code=answer.status, headers=fields, reason=answer.reason)
-        await self._relay_body(wire, answer, self._client_h11.send(response))
-        return answer.is_keep_alive and not wire.buffer and may_reuse_after(self._head)
+        return fields
 
     def _apply_response_policy(self, care: RoutePolicy, answer: ResponseHead, fields: list[Field]) -> list[Field]:
         """Apply the route's policy to the response headers and add the sticky cookie."""
@@ -471,16 +551,14 @@ class Exchange:
         cookie = care.cookie_for(self.copy, self._cookie, is_secure=self.origin.is_secure)
         return fields if cookie is None else [*fields, cookie]
 
-    async def _relay_body(self, wire: BufferedSocket, answer: ResponseHead, pending: bytes) -> None:
-        body, gzip = make_reader(answer.framing, answer.length), self._gzip
-        is_encoded = self._head.minor == 1 and answer.framing in (Framing.CHUNKED, Framing.UNTIL_CLOSE)
-        is_encoded = is_encoded or gzip is not None
+    async def _relay_body(self, wire: BufferedSocket, answer: ResponseHead, body: BodyReader, pending: bytes) -> bytes:
+        """Send `pending` and the body as it arrives. Return the unsent bytes that complete the response."""
         while True:
             try:
                 piece = body.take(wire.buffer)
                 if not piece and not body.is_over:
                     # Flush pending output before waiting for more.
-                    if gzip is not None and (held := gzip.flush()):
+                    if self._gzip is not None and (held := self._gzip.flush()):
                         pending += encode_chunk(held)
                     if pending:
                         await self._client.send(pending)
@@ -489,15 +567,21 @@ class Exchange:
                         body.on_end_of_stream()
             except BadBodyError as error:
                 raise UpstreamLostError(f"truncated upstream response: {error}") from error
-            if gzip is not None:
-                piece = (gzip.add(piece) if piece else b"") + (gzip.end() if body.is_over else b"")
-            if piece:
-                self.sent += len(piece)
-                pending += encode_chunk(piece) if is_encoded else piece
+            encoded = self._encode(answer, body, piece)
+            pending += encoded
             if body.is_over:
-                break
-            if piece:
+                return pending
+            if encoded:
                 await self._client.send(pending)
                 pending = b""
-        end = last_chunk(body.trailers if self._head.accepts_trailers else []) if is_encoded else b""
-        await self._client.send(pending + end)
+
+    def _encode(self, answer: ResponseHead, body: BodyReader, piece: bytes) -> bytes:
+        """Compress and frame the `piece` that was last taken from `body`, and add the end if that is over."""
+        gzip = self._gzip
+        if gzip is not None:
+            piece = (gzip.add(piece) if piece else b"") + (gzip.end() if body.is_over else b"")
+        self.sent += len(piece)
+        if gzip is None and not (self._head.minor == 1 and answer.framing in (Framing.CHUNKED, Framing.UNTIL_CLOSE)):
+            return piece
+        end = last_chunk(body.trailers if self._head.accepts_trailers else []) if body.is_over else b""
+        return (encode_chunk(piece) if piece else b"") + end

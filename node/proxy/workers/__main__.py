@@ -34,6 +34,8 @@ from node.proxy.workers.messages import (
     AddChallenge,
     Begin,
     Certificates,
+    Confirm,
+    Confirmed,
     ConnectionsFinished,
     Dial,
     Dialed,
@@ -50,6 +52,8 @@ from node.proxy.workers.messages import (
     StopAccepting,
     for_worker,
 )
+from orca.errors import NotAvailableError
+from orca.model.failover import WriteHold
 from orca.model.ids import ServiceId
 
 _log = structlog.get_logger("orca.proxy")
@@ -76,11 +80,13 @@ class WorkerProcess:
         if self._tracer is not None:
             self._proxy.set_tracer(self._tracer)
         self._proxy.set_remote_dialer(self._dial)
+        self._proxy.confirm_writes = self._confirm_writes
         self._proxy.run_as_worker(self._pass_on, AcceptBalancer(counts, begin.place, begin.workers).is_ahead)
         self._services: dict[ServiceId, RoutedService] = {}
         self._chains: dict[bytes, Chain] = {}
         self._numbers = itertools.count()
         self._dials: dict[int, tuple[trio.Event, list[socket.socket | str]]] = {}
+        self._confirmations: dict[int, trio.MemorySendChannel[bool]] = {}
         self._tunnels = 0
         self._tunnel_ended = trio.Event()
         self._is_shutting_down = False
@@ -91,11 +97,7 @@ class WorkerProcess:
             case Services():
                 self._route(order)
             case Certificates():
-                self._chains |= {one.pem: one for one in order.chains}
-                for pem in order.gone:
-                    del self._chains[pem]
-                if order.is_last:
-                    self._proxy.set_certificates(build_certificate_table(self._chains.values(), order.anonymous))
+                self._update_certificates(order)
             case AddChallenge():
                 self._proxy.acme_challenges.add(order.proof)
             case Serve():
@@ -107,6 +109,9 @@ class WorkerProcess:
                 self._nursery.start_soon(self._drain, order)
             case Dialed():
                 self._connected(order)
+            case Confirmed():
+                if (waiting := self._confirmations.get(order.number)) is not None:  # unless it was cancelled
+                    waiting.send_nowait(order.is_stored)
             case FinishConnections():
                 self._nursery.start_soon(self._finish_connections, order.patience_s)
             case StopAccepting():
@@ -121,6 +126,13 @@ class WorkerProcess:
         if order.number:
             self._proxy.set_table(build_route_table(self._services.values(), order.revision))
             self._channel.send(RoutesApplied(number=order.number))
+
+    def _update_certificates(self, order: Certificates) -> None:
+        self._chains |= {one.pem: one for one in order.chains}
+        for pem in order.gone:
+            del self._chains[pem]
+        if order.is_last:
+            self._proxy.set_certificates(build_certificate_table(self._chains.values(), order.anonymous))
 
     async def _drain(self, order: Drain) -> None:
         cut_off = await self._proxy.drain(order.allocation, order.timeout_s, aborts=order.aborts)
@@ -162,6 +174,18 @@ class WorkerProcess:
             is_there.set()
         elif isinstance(found, socket.socket):
             found.close()  # The request was cancelled.
+
+    async def _confirm_writes(self, hold: WriteHold) -> None:
+        """Ask the node for a confirmation; the node bounds the wait. Raises NotAvailableError."""
+        number = next(self._numbers)
+        self._confirmations[number], reply = trio.open_memory_channel[bool](1)
+        self._channel.send(Confirm(number=number, hold=hold))
+        try:
+            is_stored = await reply.receive()
+        finally:
+            del self._confirmations[number]
+        if not is_stored:
+            raise NotAvailableError(f"the writes of {hold.project} were not confirmed")
 
     async def _pass_on(self, connected: Connected, peer: str, received: bytes) -> None:
         """Pass a client to the node's process; TLS connections are tunnelled through this worker."""

@@ -12,6 +12,7 @@ from node.proxy.route_table import RoutedService, Target
 from node.proxy.shared_state import ProxyStats
 from node.proxy.sni_table import Chain
 from orca.config import LogFormat, ProxySection
+from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.route_rules import NO_RULES, RouteRules
 
@@ -79,6 +80,13 @@ class Dialed(msgspec.Struct, frozen=True, kw_only=True, tag="Dialed"):
     reason: str = ""
 
 
+class Confirmed(msgspec.Struct, frozen=True, kw_only=True, tag="Confirmed"):
+    """The reply to `Confirm`: whether a standby has the writes."""
+
+    number: int
+    is_stored: bool
+
+
 class FinishConnections(msgspec.Struct, frozen=True, kw_only=True, tag="GiveLastAnswers"):
     """Close each connection after its next response, and report when the current clients are done."""
 
@@ -113,6 +121,13 @@ class Dial(msgspec.Struct, frozen=True, kw_only=True, tag="Dial"):
 
     number: int
     target: Target
+
+
+class Confirm(msgspec.Struct, frozen=True, kw_only=True, tag="Confirm"):
+    """Ask the node to confirm everything that was written so far under `hold`."""
+
+    number: int
+    hold: WriteHold
 
 
 class PassedOn(msgspec.Struct, frozen=True, kw_only=True, tag="PassedOn"):
@@ -150,10 +165,19 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, tag="Report"):
 
 
 NodeMessage: TypeAlias = (
-    Begin | Serve | Services | Certificates | AddChallenge | Drain | Dialed | FinishConnections | StopAccepting
+    Begin
+    | Serve
+    | Services
+    | Certificates
+    | AddChallenge
+    | Drain
+    | Dialed
+    | Confirmed
+    | FinishConnections
+    | StopAccepting
 )
 """Messages from the node."""
-WorkerMessage: TypeAlias = RoutesApplied | Drained | ConnectionsFinished | Dial | PassedOn | Report
+WorkerMessage: TypeAlias = RoutesApplied | Drained | ConnectionsFinished | Dial | Confirm | PassedOn | Report
 """Messages from a worker."""
 
 

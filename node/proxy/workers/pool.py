@@ -28,6 +28,8 @@ from node.proxy.workers.messages import (
     AddChallenge,
     Begin,
     Certificates,
+    Confirm,
+    Confirmed,
     ConnectionsFinished,
     Dial,
     Dialed,
@@ -42,6 +44,7 @@ from node.proxy.workers.messages import (
     StopAccepting,
     WorkerMessage,
 )
+from orca.errors import OrcaError
 from orca.model.ids import AllocationId, ServiceId
 
 _log = structlog.get_logger("orca.proxy")
@@ -351,6 +354,8 @@ class MultiProcessProxy(ProxyServer):
                         self._tracer.add(one.span())
             case Dial():
                 nursery.start_soon(self._dial_for, worker, word.number, word.target)
+            case Confirm():
+                nursery.start_soon(self._confirm_for, worker, word)
             case PassedOn():
                 (connected,) = worker.channel.take_sockets(1)
                 connected.setblocking(False)
@@ -382,6 +387,20 @@ class MultiProcessProxy(ProxyServer):
             worker.channel.send(Dialed(number=number, reason=str(error) or type(error).__name__))
         else:
             worker.channel.send(Dialed(number=number), bare_socket(stream))
+
+    async def _confirm_for(self, worker: Worker, asked: Confirm) -> None:
+        """Confirm writes on behalf of a worker; never raises."""
+        is_stored = False
+        try:
+            await self.confirm_writes(asked.hold)
+        except OrcaError:
+            pass  # The worker tells the client.
+        except Exception:  # noqa: BLE001 - a bug in one request must not end the others
+            self._traffic.counters.bugs += 1
+            _log.exception("proxy_confirmation_failed", project=asked.hold.project)
+        else:
+            is_stored = True
+        worker.channel.send(Confirmed(number=asked.number, is_stored=is_stored))
 
     def _remember(self, report: Report) -> None:
         """Keep a dead worker's counters, so that the totals never decrease."""

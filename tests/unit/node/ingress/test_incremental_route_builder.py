@@ -4,13 +4,17 @@ import random
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.transfer_records import VolumeRef
 from node.core.observed_state import ObservedTable
 from node.ingress.incremental_route_builder import RouteCache
 from node.ingress.route_builder import routed_services
 from node.proxy.route_table import RouteTable, build_route_table
 from orca.model.allocation import Endpoint, Phase
-from orca.model.ids import NodeId
+from orca.model.failover import FailoverSpec
+from orca.model.ids import NodeId, ProjectName
 from orca.model.spec import PortSpec, RouteSpec, ServiceSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
@@ -86,6 +90,30 @@ def test_silent_node_and_removed_service_change_the_table() -> None:
     assert node.made == 4
     assert node.table is not None
     assert [route.service for route in node.table.routes()] == ["default/web"]
+
+
+def test_hold_follows_the_epoch_although_the_service_is_unchanged() -> None:
+    node, project = Node(), ProjectName("default")
+    node.world.put(spec("web"), spec("api"))
+    node.world.think_all()
+    node.make_ready()
+    state = node.world.state
+    web = next(record for record in state.services.values() if record.spec.name == "web")
+    revision = replace(web.current, spec=replace(web.spec, failover=FailoverSpec()))
+    state.services[web.id] = replace(web, revisions=(revision,))
+
+    def epochs() -> list[int | None]:
+        node.look()
+        assert node.table is not None
+        return [None if route.hold is None else route.hold.epoch for route in node.table.routes()]
+
+    assert epochs() == [None, None]
+    group = FailoverGroup(id="g", project=project, settings=FailoverSpec(), members=(OWN,), owner=OWN)
+    for epoch in (1, 2):
+        state.failover[project] = replace(group, epoch=epoch, volumes=(VolumeRef(id="default/data"),))
+        assert epochs() == [None, epoch], "only web has failover"
+    del state.failover[project]
+    assert epochs() == [None, None]
 
 
 @pytest.mark.parametrize("seed", range(10))
