@@ -86,7 +86,10 @@ def volume_feature(
     operations = VolumeOperations(context, cluster.proposer, cluster.reader, inventory)
     declared = StandbyReconciler(cluster.replica, operations)
     return Feature(
-        routes=routes_of(VolumeAdminEndpoints(operations), SwitchoverEndpoints(cluster.proposer, node.observed)),
+        routes=routes_of(
+            VolumeAdminEndpoints(operations),
+            SwitchoverEndpoints(cluster.proposer, node.observed, cluster.replica.situation),
+        ),
         mesh_handlers={Purpose.VOLUME: sender.serve, Purpose.VOLUME_LIST: inventory.serve},
         early_tasks={"paused writers": pause.recover},
         tasks={

@@ -16,6 +16,7 @@ from orca.model.allowed_hosts import private_entries
 from orca.model.build import BuildOptions
 from orca.model.container_options import BlockIo, ContainerOptions, DeviceRequest, Hook
 from orca.model.core_api_view import DeployRequest, ImageBuild
+from orca.model.failover import FailoverSpec
 from orca.model.gpu import GpuRequest
 from orca.model.healthcheck import Healthcheck
 from orca.model.ingress import IngressSpec, RelayedPort, TlsSpec
@@ -158,8 +159,11 @@ LIMITS: Final = (
     Limit(
         Reach.OWN,
         "Storage",
-        "Mount the project's volumes, a tmpfs and shipped files; back up, restore and remove those volumes",
+        "Mount the project's volumes, a tmpfs and shipped files; back up, restore and remove those volumes, and let "
+        "them fail over",
         fields={
+            ServiceSpec: "failover",
+            FailoverSpec: "standbys prefer hold_timeout_s rebuild_after_s verify_every_s",
             MountSpec: "target kind source read_only shared is_data must_exist options",
             MountOptions: "no_copy selinux tmpfs",
         },
@@ -186,7 +190,7 @@ LIMITS: Final = (
         fields={
             RouteSpec: "strip_path port new_path rules",
             RouteRules: "timeout_s body_bytes_max allow deny rate total_rate client_max ask request_headers "
-            "response_headers security_headers compress sticky",
+            "response_headers security_headers compress sticky hold",
             RateSpec: "requests per_s burst",
             AskSpec: "headers",
             RedirectSpec: "to is_permanent keeps_path",
@@ -439,7 +443,7 @@ LIMITS: Final = (
         "POST /v1/backups/repository/backups, POST /v1/backups/repository/verify, "
         "POST /v1/backups/repository/restore, DELETE /v1/backups/repository/restore, "
         f"POST {_VOLUME}/move, POST {_VOLUME}/move/cancel, POST {_VOLUME}/standby, POST {_VOLUME}/standby/remove, "
-        f"POST {_SERVICE}/switchover, "
+        f"POST {_SERVICE}/switchover, POST /v1/projects/{{project}}/switchover, "
         f"POST {_VOLUME}/promote, POST /v1/compose-projects/{{name}}/adopt, POST /v1/compose-projects/{{name}}/revert",
     ),
 )

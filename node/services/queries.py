@@ -5,6 +5,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
+from consensus.scheduler.failover_status import failover_views, uses_failover
 from consensus.state.cluster import ServiceRecord
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core import request_to_command
@@ -28,6 +29,7 @@ from orca.model.ids import (
     ProjectName,
     ServiceId,
     SpecRevision,
+    split_service_id,
 )
 from orca.model.image_pin import without_pin
 from orca.model.spec import ServiceSpec
@@ -69,6 +71,7 @@ class ServiceQueries:
             nodes=nodes,
             services=found.services,
             locks=self._locks.list().locks,
+            failover=found.failover,
         )
 
     def node(self) -> NodeView:
@@ -82,7 +85,10 @@ class ServiceQueries:
         if project is not None:
             chosen = [record for record in chosen if record.spec.project == project]
         observation = self._reader.observation()
-        return ServicesReply(observation=observation, services=await self._snapshot().services(chosen))
+        projects = {project} if project is not None else {split_service_id(service)[0] for service in only}
+        failover = failover_views(self._replica.situation(), projects) if uses_failover(self._replica.state) else ()
+        services = await self._snapshot().services(chosen)
+        return ServicesReply(observation=observation, services=services, failover=failover)
 
     def service(self, service: ServiceId) -> ServiceReply:
         """Return one service. Raises NotFoundError."""

@@ -1,7 +1,7 @@
 """Build API views from desired and observed state. No I/O."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
@@ -16,7 +16,7 @@ from node.core.outage_recovery import recovery_advice
 from node.core.spec_diff import field_changes, secret_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.core_api_view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
-from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ServiceId, singleton_lease
+from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ProjectName, ServiceId, singleton_lease
 from orca.model.image_pin import pin_of
 from orca.model.lock_and_lease_view import LeaseView
 from orca.model.node import NodeAvailability, NodeFacts
@@ -181,6 +181,15 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
         )
         before = one
     return tuple(reversed(views))
+
+
+def with_copies_of(node: NodeView, projects: Collection[ProjectName]) -> NodeView:
+    """Hide the copies in a node's pool from a reader who is limited to other `projects`."""
+    pool, replace = node.facts.pool, msgspec.structs.replace
+    if pool is None or not projects:
+        return node
+    copies = {project: report for project, report in pool.copies.items() if project in projects}
+    return replace(node, facts=replace(node.facts, pool=replace(pool, copies=copies)))
 
 
 def node_views(

@@ -69,9 +69,10 @@ def mark_services(services: tuple[ServiceView, ...], nodes: Mapping[NodeId, Node
 
 
 def seen_by(caller: Caller, members: Iterable[MemberView], reply: R) -> R:
-    """Return `reply` with only the services that `caller` may see, and with stale replicas marked."""
+    """Return `reply` with only the projects that `caller` may see, and with stale replicas marked."""
     kept = tuple(one for one in reply.services if caller.can_access(one.project))
-    return msgspec.structs.replace(reply, services=mark_services(kept, known_nodes(members)))
+    failover = tuple(one for one in reply.failover if caller.can_access(one.project))
+    return msgspec.structs.replace(reply, services=mark_services(kept, known_nodes(members)), failover=failover)
 
 
 def without_ages(services: tuple[ServiceView, ...]) -> tuple[ServiceView, ...]:

@@ -26,7 +26,8 @@ async def ls_command(session: Session, names: tuple[str, ...], project: str | No
     reply = await session.reads().services()
     services = select_services(names, reply.services, project)
     if console.as_json:
-        console.data(msgspec.structs.replace(reply, services=services))
+        failover = tuple(view for view in reply.failover if any(one.project == view.project for one in services))
+        console.data(msgspec.structs.replace(reply, services=services, failover=failover))
     elif console.is_quiet:
         for service in services:
             console.line(display_name(service.id))

@@ -20,7 +20,9 @@ def narrowed(reply: StatusReply, resource: Resource) -> StatusReply:
             replace(one, allocations=tuple(replica for replica in one.allocations if replica.node == resource.facts.id))
             for one in reply.services
         )
-        return replace(reply, nodes=(resource,), services=tuple(one for one in here if one.allocations), locks=())
+        services = tuple(one for one in here if one.allocations)
+        failover = tuple(one for one in reply.failover if resource.facts.id in one.members)
+        return replace(reply, nodes=(resource,), services=services, locks=(), failover=failover)
     service = resource.service
     if isinstance(resource, OneReplica):
         service = replace(service, allocations=(resource.copy,))
@@ -30,6 +32,7 @@ def narrowed(reply: StatusReply, resource: Resource) -> StatusReply:
         services=(service,),
         nodes=tuple(one for one in reply.nodes if one.facts.id in used),
         locks=tuple(one for one in reply.locks if one.project == service.project),
+        failover=tuple(one for one in reply.failover if one.project == service.project),
     )
 
 
@@ -42,7 +45,9 @@ def show_resource(reply: StatusReply, resource: Resource, console: Console) -> N
         _summary(resource.service, reply.observation, console)
         response_tables.data_advice(reply.services, console)
     console.line()
-    replicas = replicas_of(reply.services, reply.observation, with_ended=isinstance(resource, OneReplica))
+    replicas = replicas_of(
+        reply.services, reply.observation, with_ended=isinstance(resource, OneReplica), failover=reply.failover
+    )
     response_tables.replicas_table(replicas, console)
     if isinstance(resource, WholeService):
         for line in (*response_tables.lease_lines(reply), *response_tables.lock_lines(reply.locks, now_ms)):

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from orca.cli.failover_output import show_failover
 from orca.cli.postgres_output import lag_text, members_text, problem_lines, role_text
 from orca.cli.text_layout import Cell, Column, clean, cut, fits, wrap
 from orca.commands.name_resolution import current_replicas, slot_name
@@ -249,6 +250,7 @@ def status(reply: "StatusReply", console: "Console") -> None:
             console.line(cut(line, console.width), "dim")
     else:
         console.line("no services; try: orca deploy service.toml")
+    show_failover(reply.failover, now_ms, console)
     for line in lock_lines(reply.locks, now_ms):
         console.line(cut(line, console.width), "yellow")
     console.line()
@@ -390,6 +392,7 @@ def replicas_table(found: "ReplicaList", console: "Console") -> None:
         console.line("no running replicas")
     for service, view in found.postgres.items():
         _postgres_problems(display_name(service), view, console)
+    show_failover(found.failover, now_ms, console)
     diagnoses(found.degraded, console)
     if found.hidden:
         console.note(f"{found.hidden} stopped replicas are hidden; use --all to show them", "dim")

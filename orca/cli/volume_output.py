@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from orca.cli.console import Console
+from orca.cli.failover_output import show_failover, standbys_text
 from orca.cli.response_tables import age
 from orca.cli.text_layout import Cell, Column, clean
 from orca.model.backup import SavedVolumeView
@@ -27,6 +28,7 @@ def volumes_table(reply: VolumesReply, console: Console) -> None:
         *(Column("USED BY", shrinks_to=10), Column("LAST BACKUP"), Column("STANDBY", shrinks_to=10)),
     )
     rows: list[list[Cell | str]] = []
+    pooled = {volume: view for view in reply.failover for volume in view.volumes}
     for volume in reply.volumes:
         users = ", ".join(dict.fromkeys(display_name(one.service) for one in volume.mounts))
         for place in volume.locations or (None,):
@@ -34,6 +36,8 @@ def volumes_table(reply: VolumesReply, console: Console) -> None:
             backup_ms = None if place is None else place.last_backup_at_ms
             standby = volume.standby if volume.standby and volume.standby.source == name else None
             role = f"Postgres {clean(place.postgres_role)}" if place and place.postgres_role else "-"
+            if volume.id in pooled and place is not None and place.node == pooled[volume.id].owner:
+                role = standbys_text(pooled[volume.id], reply.observation.at_ms) or "-"
             rows.append(
                 [
                     clean(volume.id),
@@ -55,6 +59,8 @@ def volumes_table(reply: VolumesReply, console: Console) -> None:
     for volume in reply.volumes:
         for line in _notes(volume):
             console.line(clean(f"{volume.id}: {line}"), "yellow")
+    projects = {volume.project for volume in reply.volumes}
+    show_failover((view for view in reply.failover if view.project in projects), reply.observation.at_ms, console)
     if reply.unreachable:
         console.problem(clean(f"warning: no sizes from {', '.join(reply.unreachable)}: no response"), "yellow")
 

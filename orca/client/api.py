@@ -196,6 +196,11 @@ class NodeClient(NodeReads):
         request = msgspec.structs.replace(request, request_id=request.request_id or self._new_request_id())
         return await self._post(service_path(service, "/switchover"), request, SwitchoverReply)
 
+    async def switch_project(self, project: ProjectName, request: SwitchoverRequest) -> SwitchoverReply:
+        """Ask for another owner of a project that fails over."""
+        request = msgspec.structs.replace(request, request_id=request.request_id or self._new_request_id())
+        return await self._post(f"/v1/projects/{quote(project, safe='')}/switchover", request, SwitchoverReply)
+
     async def pause(self, service: ServiceId) -> ChangeReply:
         """Pause the rollout."""
         return await self._change(service, "/pause")

@@ -10,6 +10,7 @@ from orca.client.reads import NodeReads
 from orca.commands.name_resolution import expand_projects, resolve_services
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
 from orca.model.core_api_view import AllocationView, Observation, ServiceView
+from orca.model.failover_view import FailoverView
 from orca.model.ids import ServiceId
 from orca.model.postgres import PostgresView
 
@@ -30,6 +31,7 @@ class ReplicaList(msgspec.Struct, frozen=True, kw_only=True):
     hidden: int = 0
     degraded: tuple[Degraded, ...] = ()
     postgres: dict[ServiceId, PostgresView] = {}
+    failover: tuple[FailoverView, ...] = ()
 
 
 async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_ended: bool = False) -> ReplicaList:
@@ -39,7 +41,7 @@ async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_en
     """
     reply = await client.services()
     services = resolve_services(expand_projects(names, reply.services), reply.services) if names else reply.services
-    return replicas_of(services, reply.observation, with_ended=with_ended)
+    return replicas_of(services, reply.observation, with_ended=with_ended, failover=reply.failover)
 
 
 def degraded_of(services: Sequence[ServiceView]) -> tuple[Degraded, ...]:
@@ -47,8 +49,15 @@ def degraded_of(services: Sequence[ServiceView]) -> tuple[Degraded, ...]:
     return tuple(Degraded(service=one.id, alert=one.alert, diagnosis=one.diagnosis) for one in services if one.degraded)
 
 
-def replicas_of(services: Sequence[ServiceView], observation: Observation, *, with_ended: bool) -> ReplicaList:
-    """List the replicas of `services`."""
+def replicas_of(
+    services: Sequence[ServiceView],
+    observation: Observation,
+    *,
+    with_ended: bool,
+    failover: Sequence[FailoverView] = (),
+) -> ReplicaList:
+    """List the replicas of `services`, with the `failover` of their projects."""
+    projects = {service.project for service in services}
     replicas = [replica for service in services for replica in service.allocations]
     replicas.sort(key=lambda replica: (replica.service, replica.slot, -replica.revision, -replica.created_at_ms))
     shown = [replica for replica in replicas if with_ended or not _is_stopped(replica)]
@@ -58,6 +67,7 @@ def replicas_of(services: Sequence[ServiceView], observation: Observation, *, wi
         hidden=len(replicas) - len(shown),
         degraded=degraded_of(services),
         postgres={one.id: one.postgres for one in services if one.postgres is not None},
+        failover=tuple(view for view in failover if view.project in projects),
     )
 
 

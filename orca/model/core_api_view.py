@@ -11,6 +11,7 @@ import msgspec
 from orca.model.allocation import DesiredStatus, Endpoint, Health, Phase, PrepareProgress
 from orca.model.build import BuildOptions
 from orca.model.event import NodeEvent
+from orca.model.failover_view import FailoverView
 from orca.model.ids import (
     AllocationId,
     ClusterId,
@@ -154,10 +155,11 @@ class ServiceView(_View, frozen=True):
 
 
 class ServicesReply(_View, frozen=True):
-    """Services, sorted by ID."""
+    """Services, sorted by ID, and those of their projects that fail over."""
 
     observation: Observation
     services: tuple[ServiceView, ...]
+    failover: tuple[FailoverView, ...] = ()
 
 
 class ServiceReply(_View, frozen=True):
@@ -206,6 +208,7 @@ class StatusReply(_View, frozen=True):
     nodes: tuple[NodeView, ...]
     services: tuple[ServiceView, ...]
     locks: tuple[LockView, ...] = ()
+    failover: tuple[FailoverView, ...] = ()
 
 
 class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

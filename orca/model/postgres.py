@@ -122,7 +122,7 @@ class PostgresView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SwitchoverRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Makes the standby on node `to`, or any, the primary. With `accept_loss`, even if it may lack commits."""
+    """Makes the standby on node `to`, or any, take over. With `accept_loss`, even if it may lack writes."""
 
     to: str | None = None
     accept_loss: bool = False
@@ -130,11 +130,15 @@ class SwitchoverRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknow
 
 
 class SwitchoverReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The node that is to become the primary. `is_forced` means that commits may be lost."""
+    """The node that is to become the primary, or a project's owner. `is_forced` means that writes may be lost.
+
+    For a project, responses show the request from `state_revision` on.
+    """
 
     node: NodeId
     node_name: str
     is_forced: bool
+    state_revision: int = 0
 
 
 def describe_major_change(present: int, wanted: int) -> str:

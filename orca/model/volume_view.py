@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from orca.model.core_api_view import Observation
+from orca.model.failover_view import FailoverView
 from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId
 from orca.model.units import WallMs, format_bytes, format_duration
 
@@ -154,12 +155,14 @@ class VolumeView(_View, frozen=True, kw_only=True):
 class VolumesReply(_View, frozen=True, kw_only=True):
     """Volumes that a service mounts or that still hold data, sorted by project and name.
 
-    `unreachable` names the nodes that did not report their volumes and sizes when asked.
+    `unreachable` names the nodes that did not report their volumes and sizes when asked. `failover` has the standbys
+    of the volumes that fail over with their project.
     """
 
     observation: Observation
     volumes: tuple[VolumeView, ...]
     unreachable: tuple[str, ...] = ()
+    failover: tuple[FailoverView, ...] = ()
 
 
 class VolumeChangeReply(_View, frozen=True, kw_only=True):

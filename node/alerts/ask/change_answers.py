@@ -53,6 +53,7 @@ _SERVICE_ACTIONS: Final = {
 """Audited actions that make no revision. They are needed when their events are no longer among the newest."""
 _OTHER_ACTIONS: Final = {
     "switch_primary": "The primary of {} was switched",
+    "switch_project": "A switchover of {} was requested",
     "move_volume": "A move of {} was started",
     "restore_volume": "The data of {} was restored",
     "set_standby": "A standby of {} was set up",

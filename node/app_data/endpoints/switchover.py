@@ -1,10 +1,16 @@
-"""Change the primary of a replicated database: `/v1/services/{project}/{name}/switchover`."""
+"""Switch a replicated database or a project over to a standby: `…/switchover`."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_copies
 from consensus.postgres.health import reports_of
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover_status import failover_view
+from consensus.scheduler.failover_switchover import successors
+from consensus.scheduler.failover_volumes import failover_projects
 from consensus.state.cluster import ClusterState
+from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.replicated_data.postgres_status import describe_problem
 from node.api.permissions import ADMIN, Permission, Scope
@@ -13,17 +19,19 @@ from node.core.observed_state import ObservedTable
 from node.core.proposer import Proposer
 from node.core.request_to_command import require_service
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView
+from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.node import NodeAvailability
 from orca.model.postgres import SwitchoverReply, SwitchoverRequest
 
 
 @dataclass(frozen=True)
 class SwitchoverEndpoints:
-    """The request returns at once; the service's `postgres` field shows the progress."""
+    """The request returns at once; the `postgres` or `failover` field of `GET /v1/services` shows the progress."""
 
     proposer: Proposer
     observed: ObservedTable
+    situation: Callable[[], SchedulingContext]
 
     @route(
         "POST",
@@ -51,6 +59,70 @@ class SwitchoverEndpoints:
             kind = ResetReplication if is_forced else SwitchPrimary
             await self.proposer.commit(kind(**stamp, service=service, node=node))
         return reply
+
+    @route(
+        "POST",
+        "/v1/projects/{project}/switchover",
+        Permission(ADMIN, Scope.CLUSTER, action="switch_project"),
+        summary="Make a standby the owner of a project that fails over",
+        tag="services",
+        reply=SwitchoverReply,
+        body=BodyKind.JSON_OR_EMPTY,
+        request=SwitchoverRequest,
+        errors=CHANGE_ERRORS,
+        variables={"project": "the project's name"},
+    )
+    async def switch_project(self, call: Call[NoQuery, SwitchoverRequest]) -> SwitchoverReply:
+        name, request = ProjectName(call.path["project"]), call.body
+        node = choose_owner(self.situation(), name, request)
+        state = self.proposer.state
+        node_name = state.nodes[node].name
+        group = state.failover[name]
+        if node != group.owner and (request.accept_loss or node != group.successor):
+            stamp = self.proposer.stamp(call.author, request.request_id)
+            await self.proposer.commit(
+                SwitchProject(**stamp, project=name, node=node, accepts_loss=request.accept_loss)
+            )
+        revision = self.proposer.state.revision
+        return SwitchoverReply(node=node, node_name=node_name, is_forced=request.accept_loss, state_revision=revision)
+
+
+def choose_owner(situation: SchedulingContext, name: ProjectName, request: SwitchoverRequest) -> NodeId:
+    """Return the node that `request` makes the owner of a project. Raises OrcaError if there is none."""
+    if (project := failover_projects(situation.state).get(name)) is None:
+        raise NotFoundError(f"project {name[:80]!r} does not fail over", hint=f"add {FAILOVER_SETTING} and deploy")
+    view, wanted = failover_view(situation, name, project), _named(situation.state, request.to)
+    if not view.volumes:
+        raise ConflictError(f"{name} has no volumes in a pool", hint="see orca status")
+    if request.accept_loss:
+        return _surviving_standby(view, wanted)
+    if view.successor is not None and wanted in {None, view.successor}:
+        return view.successor
+    if view.has_owner_failed or view.state is FailoverState.SWITCHING:
+        raise ConflictError(f"{name} cannot switch over: {view.problem or view.change}")
+    if wanted is not None and wanted == view.owner:
+        if view.successor is not None:
+            raise ConflictError(f"{name} is {view.change}", hint="wait for that, then switch back")
+        return wanted
+    for node in successors(situation, project, view):
+        if wanted in {None, node}:
+            return node
+    where = "" if wanted is None else f" on {situation.state.nodes[wanted].name}"
+    why = next(iter(view.concerns), "it must be current, on a node that is not draining and can run the services")
+    raise ConflictError(f"{name} has no standby{where} that can take over: {why}", hint="see orca status")
+
+
+def _surviving_standby(view: FailoverView, wanted: NodeId | None) -> NodeId:
+    name = view.project
+    if not view.has_owner_failed:
+        raise ConflictError(f"the owner of {name}, {view.owner_name}, works", hint="leave out --accept-loss")
+    if view.can_fail_over:
+        raise ConflictError(f"{name} is failing over by itself and will lose no confirmed write; wait for that")
+    usable = {one.node: one.node_name for one in view.standbys if one.has_data and one.fault in {"", "full"}}
+    if wanted is None or wanted not in usable:
+        names = ", ".join(sorted(usable.values())) or "none has one"
+        raise InvalidRequestError(f"name a node with a complete copy of {name}: {names}")
+    return wanted
 
 
 def _named(state: ClusterState, name: str | None) -> NodeId | None:

@@ -2,6 +2,7 @@
 
 import math
 
+from consensus.scheduler.failover_status import failover_views
 from consensus.scheduler.volume_moves import choose_target, target_refusal
 from consensus.state.commands.volume_transfers import (
     CancelMove,
@@ -64,12 +65,15 @@ class VolumeOperations:
     async def list(self, request: InventoryRequest, *, asks_nodes: bool) -> VolumesReply:
         """List volumes. With `asks_nodes`, include their sizes and the volumes that the state does not track."""
         found = await self._inventory.collect(request) if asks_nodes else {}
-        views = volume_views(self._context.replica.situation(), _sizes(found), request.volume)
+        situation = self._context.replica.situation()
+        views = volume_views(situation, _sizes(found), request.volume)
+        failover = failover_views(situation, request.projects)
         silent = (one.name for one in self._context.state.nodes.values() if asks_nodes and one.id not in found)
         return VolumesReply(
             observation=self._reader.observation(),
             volumes=tuple(one for one in views if not request.projects or one.project in request.projects),
             unreachable=tuple(sorted(silent)),
+            failover=tuple(one for one in failover if not request.volume or request.volume in one.volumes),
         )
 
     async def move(self, volume: str, request: MoveRequest, by: Author) -> VolumeChangeReply:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.volume_moves import move_message
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.lookup import group_of_volumes
+from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
 from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys_of
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, MoveRecord, StandbyRecord
 from consensus.state.volume_links import removal_conflict
@@ -71,6 +71,8 @@ def _locations(
         # These have a volume of that name only to hold a copy.
         transfers = (*active_moves(state, (record.id,)), *standbys_of(state, (record.id,)))
         holders = {node for one in transfers for node in (one.source, one.target)} | {one.node for one in leftovers}
+        if (pool := failover_group_of(state, (record.id,))) is not None:
+            holders.update(pool.standbys)
         nodes += sorted(set(found) - holders)
     group = group_of_volumes(state, (record.id,))
     roles = {} if group is None else dict.fromkeys(group.members, "standby") | {group.owner: "primary"}

@@ -15,6 +15,7 @@ from node.core.open_alerts import AlertSource, with_alerts
 from node.services.endpoints.deploys import TOML
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
+from node.services.views import with_copies_of
 from node.workloads.stale_status import known_nodes, mark_replicas, mark_services, seen_by
 from orca.errors import (
     InvalidRequestError,
@@ -94,13 +95,14 @@ class ServiceEndpoints:
         reply = seen_by(call.caller, self.membership.members(), await self.queries.status())
         return msgspec.structs.replace(
             reply,
+            nodes=tuple(with_copies_of(node, call.caller.projects) for node in reply.nodes),
             services=with_alerts(reply.services, alerts, call.caller.projects),
             locks=tuple(one for one in reply.locks if call.caller.can_access(one.project)),
         )
 
     @route("GET", "/v1/node", Permission(VIEWER), summary="Get this node", tag="cluster", reply=NodeView)
     async def show_node(self, call: Call[NoQuery, NoBody]) -> NodeView:
-        return self.queries.node()
+        return with_copies_of(self.queries.node(), call.caller.projects)
 
     @route(
         "GET",

@@ -21,6 +21,7 @@ from node.services.queries import ServiceQueries
 from node.workloads.stale_status import seen_by, without_ages
 from orca.http import Request, StreamResponse
 from orca.model.core_api_view import ServicesReply, ServiceView
+from orca.model.failover_view import FailoverView
 from orca.model.ids import ServiceId
 
 PAUSE_S: Final = 0.1
@@ -53,7 +54,7 @@ class WatchEndpoints:
     async def _services(
         self, request: Request, caller: Caller, only: tuple[ServiceId, ...]
     ) -> AsyncGenerator[bytes, None]:
-        told: tuple[ServiceView, ...] | None = None
+        told: tuple[tuple[ServiceView, ...], tuple[FailoverView, ...]] | None = None
         seen = self.observed.changes
         said_at = trio.current_time()
         while True:
@@ -63,7 +64,7 @@ class WatchEndpoints:
             reply = msgspec.structs.replace(
                 reply, services=with_alerts(reply.services, self.alerts.latest(), caller.projects)
             )
-            shown = without_ages(reply.services)
+            shown = without_ages(reply.services), reply.failover
             if shown != told:
                 told = shown
                 yield sse_message("services", for_client(request, reply))

@@ -114,7 +114,7 @@ class Endpoints:
             RepositoryEndpoints(no_repository(fake)),
             VolumeEndpoints(fake.volumes, fake),
             VolumeAdminEndpoints(fake.admitted.volume_operations),
-            SwitchoverEndpoints(fake.admitted.proposer, ObservedTable()),
+            SwitchoverEndpoints(fake.admitted.proposer, ObservedTable(), fake.admitted.situation),
             DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             PublicAddressEndpoints(PublicAddressOperations(fake.admitted.proposer, fake, None, {}), fake.secrets),
             RouteEndpoints(fake, fake),

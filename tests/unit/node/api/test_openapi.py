@@ -71,7 +71,7 @@ def test_expected_routes_are_served() -> None:
         "GET /metrics", "POST /v1/services/{project}/{name}/promote", "POST /v1/services/{project}/{name}/pause",
         "POST /v1/services/{project}/{name}/resume", "POST /v1/services/{project}/{name}/switchover",
         "POST /v1/services/{project}/{name}/restart", "POST /v1/services/{project}/{name}/rollback",
-        "POST /v1/projects/{project}/rollback",
+        "POST /v1/projects/{project}/rollback", "POST /v1/projects/{project}/switchover",
         "POST /v1/services/{project}/{name}/accept-empty",
         "GET /v1/routes", "POST /v1/services/{project}/{name}/maintenance/begin",
         "POST /v1/services/{project}/{name}/maintenance/end",

@@ -12,6 +12,8 @@ export const isWanted = (replica) => replica.desired === "running";
 export const isVoter = (node) => node.role === "leader" || node.role === "voter";
 export const findNode = (id) => cluster.nodes.value.find((node) => node.id === id || node.name === id);
 export const nodeName = (id) => findNode(id)?.name ?? id;
+export const failoverOf = (project) => cluster.status.data?.failover?.find((one) => one.project === project);
+export const failoverOfService = ({ id }) => cluster.status.data?.failover?.find((one) => one.services.includes(id));
 export const servicesOfAlert = (alert) => [...new Set([alert.root_service, alert.service, ...(alert.affected ?? [])])].filter(Boolean);
 
 /** Keep `cluster` up to date for the lifetime of the calling component. */
@@ -32,10 +34,10 @@ export function useCluster() {
 function listServices() {
   const errors = cluster.firing.value.filter((alert) => alert.severity === "error");
   const alerting = new Set(errors.flatMap((alert) => [alert.service, ...(alert.affected ?? [])]));
-  return (cluster.status.data?.services ?? []).map((service) => ({
-    ...service,
-    health: serviceHealth(service, alerting.has(service.id)),
-  }));
+  return (cluster.status.data?.services ?? []).map((service) => {
+    const failover = failoverOfService(service);
+    return { ...service, failover, health: serviceHealth(service, alerting.has(service.id), failover) };
+  });
 }
 
 /** Merge what gossip, Raft and the scheduler know about each node. */

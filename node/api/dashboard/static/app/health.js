@@ -10,7 +10,11 @@ export const SEVERITY_TONES = { error: "bad", warning: "warn", info: "info" };
 
 export const needsAttention = ({ tone }) => tone === "bad" || tone === "warn";
 
-export function serviceHealth(service, hasErrorAlert) {
+const FAILOVER_TONES = { protected: "good", partial: "warn", unprotected: "warn", down: "bad", unneeded: "muted" };
+
+export const failoverHealth = (failover) => state(capitalize(failover.state), FAILOVER_TONES[failover.state] ?? "info");
+
+export function serviceHealth(service, hasErrorAlert, failover) {
   const { rollout, ready, replicas } = service;
   if (service.is_stopped) return state("Stopped", "muted");
   if (service.has_lost_data) return state("Data lost", "bad");
@@ -26,7 +30,9 @@ export function serviceHealth(service, hasErrorAlert) {
   if (replicas === 0) return state("Scaled to zero", "muted");
   if (service.postgres?.accepts_writes === false) return state("Down", "bad");
   if (service.postgres?.problem) return state("Cannot fail over", "warn");
+  if (failover?.state === "down") return state("Down", "bad");
   if (ready < replicas) return ready === 0 ? state("Down", "bad") : state("Partly ready", "warn");
+  if (failover?.state === "unprotected") return state("Cannot fail over", "warn");
   return state("Healthy", "good");
 }
 

@@ -11,7 +11,7 @@ export const routeText = (route) => `${route.domain ?? "*"}${route.path ?? "/"}`
 export const byUrgency = (services) => services.toSorted((a, b) => URGENCY[a.health.tone] - URGENCY[b.health.tone]);
 
 function status(service) {
-  const detail = printable(service.blocked || service.postgres?.problem || service.diagnosis || "");
+  const detail = printable(service.blocked || service.postgres?.problem || service.failover?.problem || service.diagnosis || "");
   return [badge(service.health), detail && el("div.detail.clamp.wide", { title: detail }, detail)];
 }
 

@@ -1,7 +1,8 @@
 // Volumes, the services that mount them and the nodes that hold their data.
 
-import { findNode } from "../app/cluster.js";
+import { failoverOf, findNode } from "../app/cluster.js";
 import { bytes, matches, serviceName } from "../app/format.js";
+import { failoverHealth } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
 import { nodeLink } from "../app/router.js";
 import { component, el } from "../app/vue.js";
@@ -11,7 +12,14 @@ import { table } from "./table.js";
 const nameOf = (volume) => serviceName(`${volume.project}/${volume.name}`);
 const isAway = (location) => location.lost_at_ms || findNode(location.node)?.state === "failed";
 
-function health({ locations, mounts }) {
+function poolOf({ project, name }) {
+  const failover = failoverOf(project);
+  return failover?.volumes.includes(`${project}/${name}`) ? failover : null;
+}
+
+function health(volume) {
+  const { locations, mounts } = volume;
+  if (poolOf(volume)) return failoverHealth(poolOf(volume));
   if (locations.some((one) => one.postgres_role === "primary" && !isAway(one))) {
     return locations.some(isAway) ? { label: "Standby missing", tone: "warn" } : { label: "Replicated", tone: "good" };
   }
@@ -20,10 +28,12 @@ function health({ locations, mounts }) {
   return mounts.length > 0 ? { label: "In use", tone: "good" } : { label: "Unused", tone: "muted" };
 }
 
-function nodes({ locations, is_shared }) {
+function nodes(volume) {
+  const { locations, is_shared } = volume;
   if (is_shared) return "Shared";
   const location = (one) => el("div", link(nodeLink(one.node), one.node_name), one.postgres_role && muted(` ${one.postgres_role}`), one.lost_at_ms && muted(" (lost)"));
-  return locations.length > 0 ? locations.map(location) : none();
+  const standby = (one) => el("div", link(nodeLink(one.node), one.node_name), muted(" standby"));
+  return locations.length > 0 ? [locations.map(location), poolOf(volume)?.standbys.map(standby)] : none();
 }
 
 function users({ mounts }) {

@@ -1,6 +1,6 @@
 // One project: its alerts, services, volumes and secrets, and the actions on all of its services.
 
-import { cluster, servicesOfAlert } from "../app/cluster.js";
+import { cluster, failoverOf, servicesOfAlert } from "../app/cluster.js";
 import { count } from "../app/format.js";
 import { projectHealth, replicaCounts } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
@@ -9,6 +9,7 @@ import { canAccess } from "../app/session.js";
 import { component, h } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
 import { badge, card, empty, link, loaded, notice, pageHeader } from "../components/basics.js";
+import { failoverCard, failoverNotices } from "../components/failover-card.js";
 import { projectActions } from "../components/project-actions.js";
 import { addSecretButton, secretTable } from "../components/secret-table.js";
 import { byUrgency, serviceTable } from "../components/service-table.js";
@@ -24,6 +25,7 @@ export default component(["id"], ({ id: project }) => {
     const services = cluster.services.value.filter(({ id }) => isOwn(id));
     const alerts = cluster.firing.value.filter((alert) => servicesOfAlert(alert).some(isOwn));
     const lock = locks.find((one) => one.project === project);
+    const failover = failoverOf(project);
     const { ready, total } = replicaCounts(services);
     return [
       pageHeader({
@@ -34,8 +36,10 @@ export default component(["id"], ({ id: project }) => {
         actions: services.length > 0 && projectActions(project, services),
       }),
       lock && notice("warn", `Deploys are locked by ${lock.holder}`, lock.note && `: ${lock.note}`),
+      failover && failoverNotices(failover),
       alerts.length > 0 && card("Firing alerts", alertList(alerts)),
       card("Services", serviceTable(byUrgency(services), empty("No services")), link(logsLink({ scope: project }), "Search logs")),
+      failover && failoverCard(failover),
       card("Volumes", h(VolumeTable, { project })),
       card("Secrets", loaded(secrets, (reply) => secretTable(ownSecrets(reply), empty("No secrets"))), addSecretButton("small", project)),
     ];

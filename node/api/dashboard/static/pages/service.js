@@ -1,7 +1,7 @@
 // One service: its status, actions and tabs.
 
 import { servicePath } from "../app/api.js";
-import { cluster } from "../app/cluster.js";
+import { cluster, failoverOfService } from "../app/cluster.js";
 import { serviceName } from "../app/format.js";
 import { serviceHealth } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
@@ -10,6 +10,7 @@ import { component, el, h } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
 import { badge, card, empty, link, loaded, pageHeader } from "../components/basics.js";
 import { eventTable, useEvents } from "../components/event-table.js";
+import { failoverNotices } from "../components/failover-card.js";
 import { serviceActions } from "../components/service-actions.js";
 import { ExecTab } from "./service-exec.js";
 import { LogsTab } from "./service-logs.js";
@@ -38,16 +39,18 @@ function content({ service, spec }) {
   const alerts = cluster.firing.value.filter(
     (alert) => alert.service === service.id || alert.id === service.alert || alert.affected?.includes(service.id),
   );
+  const failover = failoverOfService(service);
   const tab = (one) => el("a", { href: serviceLink(service.id, one.path), "aria-current": one === current ? "page" : null }, one.label);
   return [
     pageHeader({
       title: serviceName(service.id),
       parent: { href: "#/services", label: "Services" },
-      status: badge(serviceHealth(service, alerts.some((alert) => alert.severity === "error"))),
+      status: badge(serviceHealth(service, alerts.some((alert) => alert.severity === "error"), failover)),
       subtitle: [`${service.workload} · revision ${service.revision} · project `, link(projectLink(service.project), service.project)],
       actions: serviceActions(service),
     }),
     el("nav.tabs", { "aria-label": "Service" }, TABS.map(tab)),
+    current === TABS[0] && failover && failoverNotices(failover),
     current === TABS[0] && alerts.length > 0 && card("", alertList(alerts)),
     h(current.view, { service, spec }),
   ];

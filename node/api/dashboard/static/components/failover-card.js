@@ -1,0 +1,54 @@
+// The owner and the standbys of a project that fails over, and its last takeover.
+
+import { capitalize, dateTime, duration, nodeNow, printable } from "../app/format.js";
+import { failoverHealth } from "../app/health.js";
+import { nodeLink } from "../app/router.js";
+import { el } from "../app/vue.js";
+import { badge, card, facts, link, none, notice, time, withCode } from "./basics.js";
+import { table } from "./table.js";
+
+function standbyRole({ is_alive, fault, has_data, is_following }) {
+  if (!is_alive) return { label: "Standby, unreachable", tone: "warn" };
+  if (fault) return { label: `Standby, ${fault}`, tone: "warn" };
+  if (!has_data) return { label: "Standby, no copy yet", tone: "info" };
+  return is_following ? { label: "Standby", tone: "info" } : { label: "Standby, not following", tone: "warn" };
+}
+
+function lag({ behind_since_ms, is_following }) {
+  if (behind_since_ms) return duration(Math.max(1000, nodeNow() - behind_since_ms));
+  return is_following ? "Current" : none();
+}
+
+function lastTakeover({ at_ms, source, is_planned, data_at_ms, failed_at_ms }) {
+  if (is_planned) return [`Switched over from ${source} `, time(at_ms), ". Nothing was lost."];
+  const endMs = failed_at_ms ?? at_ms;
+  const span = data_at_ms ? `from ${dateTime(data_at_ms)} to ${dateTime(endMs + 999)}` : `shortly before ${dateTime(endMs + 999)}`;
+  const loss = data_at_ms >= endMs ? "It has every write until the failure." : `Unconfirmed writes (workers, WebSockets, raw TCP) ${span} may be lost.`;
+  return [`Took over from ${source} `, time(at_ms), `. ${loss}`];
+}
+
+const COLUMNS = [
+  { title: "Node", cell: (one) => link(nodeLink(one.node), one.node_name) },
+  { title: "Role", cell: (one) => [badge(one.role), one.problem && el("div.detail", printable(one.problem))] },
+  { title: "Confirms responses", kind: "wide", cell: (one) => (one.is_synchronous ? "Yes" : none()) },
+  { title: "Lag", kind: "number", cell: lag },
+];
+
+/** Everything that needs attention, the most urgent first. */
+export function failoverNotices({ state, problem, warnings, excluded }) {
+  const texts = [problem, ...warnings, ...excluded.map(({ volume, reason }) => `volume ${volume} cannot fail over: ${reason}`)];
+  return texts.filter(Boolean).map((text) => notice(state === "down" && text === problem ? "bad" : "warn", withCode(capitalize(printable(text)))));
+}
+
+export function failoverCard(failover) {
+  const role = failover.has_owner_failed ? { label: "Owner, failed", tone: "bad" } : { label: "Owner", tone: "good" };
+  const owner = failover.owner ? [{ node: failover.owner, node_name: failover.owner_name, role }] : [];
+  const members = [...owner, ...failover.standbys.map((one) => ({ ...one, role: standbyRole(one) }))];
+  const details = facts([
+    ["Volumes", failover.volumes.join(", ") || "None in the pool"],
+    ["In progress", capitalize(printable(failover.change))],
+    ["Last change of owner", failover.takeover && lastTakeover(failover.takeover)],
+  ]);
+  const content = [members.length > 0 && table(COLUMNS, members, null, { rowKey: (one) => one.node }), el("div.card-body", details)];
+  return card("Failover", content, badge(failoverHealth(failover)));
+}

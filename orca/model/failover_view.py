@@ -1,0 +1,115 @@
+"""API bodies for the projects whose volumes fail over."""
+
+from typing import Final
+
+import msgspec
+
+from orca.model._open_enum import OpenEnum
+from orca.model.ids import NodeId, ProjectName, ServiceId
+from orca.model.units import WallMs
+
+FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"
+
+
+class FailoverState(OpenEnum):
+    """Where a project stands, in one word."""
+
+    PROTECTED = "protected"
+    """A standby would take over with every confirmed write."""
+    PARTIAL = "partial"
+    """The volumes in the pool are protected, but others cannot fail over."""
+    UNPROTECTED = "unprotected"
+    """The owner serves, but no standby could take over."""
+    PREPARING = "preparing"
+    """The volumes are on their way into the pool, or to their first standby."""
+    SWITCHING = "switching"
+    """Another node is taking over."""
+    DOWN = "down"
+    """The owner has failed and no standby can take over, or responses cannot be confirmed."""
+    ENDING = "ending"
+    """Failover is turned off, and the volumes are leaving the pool."""
+    UNNEEDED = "unneeded"
+    """The project has no volumes for a pool."""
+
+
+class _View(msgspec.Struct, frozen=True, kw_only=True):
+    """Response body. Unknown fields are ignored, so that newer nodes can add some."""
+
+
+class FailoverStandbyView(_View, frozen=True, kw_only=True):
+    """A standby. One that `is_following` is at most a few seconds behind, or lacks all writes after `behind_since_ms`.
+
+    One that `is_synchronous` confirms responses, and can be the target of a switchover. `fault` is empty, `full`,
+    `damaged` or `unavailable`. `problem` explains it, or why the standby does not follow.
+    """
+
+    node: NodeId
+    node_name: str
+    is_alive: bool = False
+    has_data: bool = False
+    is_following: bool = False
+    is_synchronous: bool = False
+    behind_since_ms: WallMs | None = None
+    fault: str = ""
+    problem: str = ""
+
+
+class TakeoverView(_View, frozen=True, kw_only=True):
+    """The last change of owner, away from the node named `source`. One that `is_planned` lost nothing.
+
+    Otherwise writes that no response confirmed may be lost, from `data_at_ms` until the failure at `failed_at_ms`.
+    """
+
+    at_ms: WallMs
+    source: str
+    is_planned: bool = False
+    data_at_ms: WallMs | None = None
+    failed_at_ms: WallMs | None = None
+
+
+class ExcludedVolume(_View, frozen=True, kw_only=True):
+    """A volume that should fail over, and the reason why it cannot."""
+
+    volume: str
+    reason: str
+
+
+class FailoverView(_View, frozen=True, kw_only=True):
+    """A project that asks for failover, or still has `volumes` in the pool of its `owner`. `services` mount them.
+
+    `problem` says why it does not serve or could not fail over, and what to do. `warnings` are lesser problems.
+    `change` describes work in progress, and `failure` the last switchover or change of volumes if that failed.
+    It is among the `warnings` for as long as it matters.
+    `pending` are the volumes that have yet to enter the pool, and `successor` is the node that is meant to take over.
+    """
+
+    project: ProjectName
+    state: FailoverState
+    owner: NodeId | None = None
+    owner_name: str = ""
+    has_owner_failed: bool = False
+    epoch: int = 0
+    standbys: tuple[FailoverStandbyView, ...] = ()
+    volumes: tuple[str, ...] = ()
+    pending: tuple[str, ...] = ()
+    excluded: tuple[ExcludedVolume, ...] = ()
+    services: tuple[ServiceId, ...] = ()
+    can_fail_over: bool = False
+    can_confirm: bool = True
+    successor: NodeId | None = None
+    change: str = ""
+    problem: str = ""
+    failure: str = ""
+    warnings: tuple[str, ...] = ()
+    takeover: TakeoverView | None = None
+
+    @property
+    def members(self) -> tuple[NodeId, ...]:
+        """The owner and the standbys."""
+        return () if self.owner is None else (self.owner, *(standby.node for standby in self.standbys))
+
+    @property
+    def concerns(self) -> tuple[str, ...]:
+        """Everything that needs attention, the most urgent first."""
+        excluded = (f"volume {one.volume} cannot fail over: {one.reason}" for one in self.excluded)
+        return tuple(filter(None, (self.problem, *self.warnings, *excluded)))

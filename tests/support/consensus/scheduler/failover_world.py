@@ -1,0 +1,101 @@
+"""A cluster whose fake pools do at once what the groups of failing-over projects say."""
+
+from msgspec.structs import replace
+
+from consensus.scheduler.failover_status import failover_views
+from consensus.scheduler.planner import make_plan
+from consensus.state.commands import AdmitNode, RaiseSchema
+from consensus.state.failover_records import FailoverPhase
+from orca.model.allocation import DesiredStatus, Phase
+from orca.model.failover import ChangeReport, CopyReport, FailoverSpec, PoolReport, SnapshotId
+from orca.model.spec import MountSpec
+from tests.support.consensus.desired_state import make_spec
+from tests.support.consensus.scheduler.fake_world import make_node
+from tests.support.node.scheduling import Admitted
+
+ROOM_BYTES = 10 * 2**30
+SETTING = FailoverSpec()
+
+
+def app(name="web", volume="data", failover=SETTING, **fields):
+    mounts = fields.pop("mounts", (MountSpec(target="/data", source=volume),) if volume else ())
+    return replace(make_spec(name, **fields), project="shop", mounts=mounts, failover=failover)
+
+
+class FailoverWorld(Admitted):
+    """`faults` override the fields of a node's `CopyReport`, and `pools` those of its `PoolReport`, by node name."""
+
+    @classmethod
+    def running(cls, *specs, nodes="abc", **pools):
+        world = cls(nodes=tuple(map(make_node, nodes)))
+        world.faults, world.pools = {}, pools
+        for node in world.nodes:
+            world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=4))
+        world.order(RaiseSchema, to=4)
+        outcome = world.put(*(specs or (app(),)))
+        assert not outcome.error, outcome.message
+        world.run()
+        return world
+
+    @property
+    def group(self):
+        return self.state.failover["shop"]
+
+    def view(self):
+        (view,) = failover_views(self.situation())
+        return view
+
+    def order(self, command, **fields):
+        outcome = self.apply(command(**self._stamp(), **fields))
+        assert not outcome.error, outcome.message
+        self.report_pools()
+
+    def run(self, seconds=6):
+        for _ in range(seconds + 1):
+            for _ in range(100):
+                if not self.plan_once():
+                    break
+            self.at_ms += 1000
+        self.at_ms -= 1000
+
+    def plan_once(self):
+        self.report_pools()
+        command = make_plan(self.state, self.observed, self.at_ms, self.ids).command
+        if command is None:
+            return False
+        assert not self.apply(command).error
+        for one in self.state.allocations.values():
+            if one.node not in self.departed:
+                is_wanted = one.desired is DesiredStatus.RUNNING
+                self.report(one.id, Phase.RUNNING if is_wanted else Phase.STOPPED, is_ready=is_wanted)
+        self.report_pools()
+        return True
+
+    def report_pools(self):
+        self.nodes = tuple(replace(node, pool=self._pool(node)) for node in self.nodes)
+
+    def _pool(self, node):
+        groups = [group for group in self.state.failover.values() if node.id in group.members]
+        copies = {
+            group.project: replace(self._copy(group, node.id), **self.faults.get(node.name, {})) for group in groups
+        }
+        return replace(PoolReport(room_bytes=ROOM_BYTES, copies=copies), **self.pools.get(node.name, {}))
+
+    def _copy(self, group, node):
+        report = CopyReport(group=group.id, version=group.version, mount=f"mount-{node}", has_data=True)
+        if group.phase is FailoverPhase.ELECTING:
+            return replace(
+                report,
+                final=SnapshotId(group.epoch, 7),
+                final_at_ms=min(self.departed.values(), default=self.at_ms) - 3000,
+            )
+        if node != group.owner:
+            return report
+        following = tuple(other for other in group.standbys if other not in self.departed)
+        return replace(
+            report,
+            following=following,
+            is_confirmed=any(other in following for other in group.synchronous),
+            has_stepped_down=group.phase is FailoverPhase.STEPPING_DOWN,
+            change=group.change and ChangeReport(change=group.change.id, is_switched=group.change.is_switching),
+        )
