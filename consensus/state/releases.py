@@ -157,8 +157,9 @@ def rollback_scope(state: ClusterState, record: ServiceRecord) -> str:
 
 
 def is_safe_rollback(current: ServiceSpec, earlier: ServiceSpec) -> bool:
-    """Return whether `earlier` still has the volumes of `current`, and their replication, standby and backups."""
+    """Return whether `earlier` keeps the volumes of `current` and their failover, replication, standby and backups."""
     protections = (
+        (current.failover, earlier.failover),
         (current.postgres, earlier.postgres),
         (current.standby, earlier.standby),
         (current.backup, earlier.backup),

@@ -18,6 +18,7 @@ all releases behave the same at the same log index.
 """
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -38,8 +39,7 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
-    rules = (spec.ingress.rules, *(route.rules for route in spec.routes))
-    if spec.failover is not None or any(one is not None and one.hold is not None for one in rules):
+    if _failover_key(spec):
         return 4
     if spec != without_file_owners(spec) or (spec.schedule is not None and spec.schedule.timeout_s is not None):
         return 3
@@ -51,6 +51,14 @@ def schema_of_spec(spec: ServiceSpec) -> int:
     has_options = has_options or spec != without_wasm_options(spec)
     has_options = has_options or (spec.schedule is not None and _CRON_SINCE_2.search(spec.schedule.cron) is not None)
     return 2 if is_resolved or has_options or spec != without_lifecycle_options(without_storage_options(spec)) else 1
+
+
+def _failover_key(spec: ServiceSpec) -> str:
+    """Return `failover` or `hold` if `spec` has that setting; otherwise an empty string."""
+    if spec.failover is not None:
+        return "failover"
+    rules = (spec.ingress.rules, *(route.rules for route in spec.routes))
+    return "hold" if any(one is not None and one.hold is not None for one in rules) else ""
 
 
 def schema_of(command: CommandStruct) -> int:
@@ -90,6 +98,15 @@ def explain_lag(state: ClusterState, schema: int) -> str:
     )
     more = f" and {len(lagging) - 10} more" if len(lagging) > 10 else ""
     return f"update {names}{more}, or remove nodes that will not return"
+
+
+def explain_failover_lag(state: ClusterState, specs: Iterable[ServiceSpec]) -> str:
+    """Return why this cluster cannot store the `failover` or `hold` of `specs` yet; empty if it can."""
+    for spec in specs:
+        if (key := _failover_key(spec)) and (needed := schema_of_spec(spec)) > state.schema:
+            lag = explain_lag(state, needed) or "wait for the leader to upgrade the schema"
+            return f"`{key}` works only once every node is upgraded; {lag}"
+    return ""
 
 
 def check_proposable(state: ClusterState, command: CommandStruct) -> None:

@@ -12,6 +12,7 @@ import msgspec
 from consensus.state.apply import is_up_to_date
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
+from consensus.state.failover_deploy_checks import failover_conflict
 from consensus.state.handlers.dependent_restarts import dependents_to_restart
 from consensus.state.handlers.deploy_jobs import AFTER, BEFORE, job_id
 from consensus.state.handlers.deploy_locks import lock_conflict
@@ -21,6 +22,7 @@ from consensus.state.handlers.services import has_same_secrets, pruned_by, quota
 from consensus.state.own_secrets import is_own_name, own_names_in, own_secret_message, withheld
 from consensus.state.postgres_deploy_checks import deploy_conflict
 from consensus.state.records import RevisionRecord
+from consensus.state.schema import explain_failover_lag
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
 from consensus.state.volume_writers import added_writers, writer_conflict
@@ -394,7 +396,8 @@ def review_writers(state: ClusterState, planned: ClusterState, request: DeployRe
     added = list(added_writers(state, request.specs, leaving, planned))
     warnings = dict.fromkeys(one.describe() for one in added if not one.is_forbidden)
     conflict = writer_conflict(added, {spec.id for spec in request.specs})
-    return conflict or deploy_conflict(state, request.specs, leaving), tuple(warnings)
+    conflict = conflict or explain_failover_lag(state, request.specs) or deploy_conflict(state, request.specs, leaving)
+    return conflict or failover_conflict(state, request.specs, leaving), tuple(warnings)
 
 
 def check_quotas(state: ClusterState, request: DeployRequest) -> None:

@@ -6,7 +6,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from orca.commands.progress import Report, SpecWarning
-from orca.errors import InvalidRequestError, OrcaError, UpgradePendingError
+from orca.errors import InvalidRequestError, NotAvailableError, OrcaError, UpgradePendingError
 from orca.model.core_api_view import DeployRequest
 from orca.model.options_for_older_nodes import (
     OPTIONS_PENDING,
@@ -26,7 +26,28 @@ async def send_specs(
     unshipped: tuple[ServiceSpec, ...],
     report: Report,
 ) -> _Reply:
-    """Send `request`, and again without what the node or the cluster is too old for."""
+    """Send `request`, and again without what the node or the cluster is too old for.
+
+    `failover` and `hold` are never left out: NotAvailableError is raised instead.
+    """
+    try:
+        return await _send_supported(send, request, unshipped, report)
+    except InvalidRequestError as error:
+        for key in ("failover", "hold"):
+            if f"unknown field `{key}`" in error.message:
+                raise NotAvailableError(
+                    f"`{key}` works only once every node is upgraded; this node runs an earlier release",
+                    hint="upgrade the nodes, and deploy again",
+                ) from error
+        raise
+
+
+async def _send_supported(
+    send: Callable[[DeployRequest], Awaitable[_Reply]],
+    request: DeployRequest,
+    unshipped: tuple[ServiceSpec, ...],
+    report: Report,
+) -> _Reply:
     if request.credentials:
         try:
             return await send(request)

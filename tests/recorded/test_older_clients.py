@@ -109,6 +109,24 @@ def test_write_back_and_run_keep_hidden_settings(header):
         with_hidden_settings(release, DATABASE, replace(shown, files=(replace(shown.files[0], target="/moved"),)))
 
 
+@pytest.mark.parametrize("release", RELEASES.values())
+def test_write_back_keeps_failover_and_hold(release):
+    fields = {"name": "web", "source": {"type": "container", "image": "web"}, "failover": {"standbys": 1}}
+    fields |= {"ingress": {"rules": {"hold": ["GET"]}}, "routes": [{"path": "/a", "rules": {"hold": []}}]}
+    stored = msgspec.convert(fields, ServiceSpec)
+    shown = for_client(request(("user-agent", "orca/{}.{}.0".format(*release))), stored)
+    text = msgspec.json.encode(shown)
+    assert (b"failover" in text, b"hold" in text) == (False, False)
+
+    def edited(spec):
+        rules = replace(spec.ingress.rules, compress=True)
+        return replace(spec, replicas=3, ingress=replace(spec.ingress, rules=rules))
+
+    assert with_hidden_settings(release, stored, edited(msgspec.json.decode(text, type=ServiceSpec))) == edited(stored)
+    with pytest.raises(ConflictError, match="/a"):
+        with_hidden_settings(release, stored, replace(shown, routes=(replace(shown.routes[0], path="/b"),)))
+
+
 def test_unknown_kinds_pass_through_except_to_released_clients():
     event = {"sequence": 1, "at_ms": 1, "node": "n-1", "kind": "moon.rose", "message": "up"}
     observation = {"observer": "n-1", "at_ms": 1, "state_revision": 1}

@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.failover_deploy_checks import pooled_database_conflict
 from consensus.state.handlers.deploy_jobs import end_jobs, settle_waiting
 from consensus.state.handlers.revisions import add_revision, set_stopped
 from consensus.state.handlers.secret_versions import restore_versions
@@ -34,6 +35,8 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
         return
     if state.schema >= SchemaGate.VOLUME_WRITERS and writer_conflict(added_writers(state, [base.spec])):
         return
+    if pooled_database_conflict(state, base.spec):
+        return
     roll_back_followers(state, record, base.revision, at_ms)
     _return_to(state, record, base, f"revision {record.current.revision} failed: {message}", at_ms, is_stopped=False)
 
@@ -56,14 +59,22 @@ def roll_back_followers(
 
 
 def _endangers_data(state: ClusterState, target: RevisionRecord) -> bool:
-    return bool(writer_conflict(added_writers(state, [target.spec])) or deploy_conflict(state, [target.spec], []))
+    conflict = writer_conflict(added_writers(state, [target.spec])) or deploy_conflict(state, [target.spec], [])
+    return bool(conflict or pooled_database_conflict(state, target.spec))
+
+
+def _with_present_failover(record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
+    """Keep `failover`, or one service would silently differ from its project. It cannot be combined with `standby`."""
+    if target.spec.failover == record.spec.failover or target.spec.standby is not None:
+        return target
+    return replace(target, spec=replace(target.spec, failover=record.spec.failover))
 
 
 def _return_to(
     state: ClusterState, record: ServiceRecord, target: RevisionRecord, reason: str, at_ms: WallMs, *, is_stopped: bool
 ) -> ServiceChange:
     number, cause = SpecRevision(record.current.revision + 1), f"automatic rollback to {target.revision}"
-    new = replace(target, revision=number, at_ms=at_ms, cause=cause, actor="", note="")
+    new = replace(_with_present_failover(record, target), revision=number, at_ms=at_ms, cause=cause, actor="", note="")
     change = add_revision(state, new, is_promoted=True, is_stopped=is_stopped)
     restore_versions(state, record.current, new)
     after = state.services[record.id]

@@ -136,8 +136,8 @@ def _check_data_is_kept(state: ClusterState, restored: Sequence[RevisionRecord])
         if has_been_placed(state, record) and not is_safe_rollback(record.spec, revision.spec):
             raise CommandRejected(
                 "conflict",
-                f"{display_name(record.id)} would lose a volume, or its replication, standby or backups; nothing was "
-                "changed. Deploy the earlier code with the present storage settings instead",
+                f"{display_name(record.id)} would lose a volume, or its failover, replication, standby or backups; "
+                "nothing was changed. Deploy the earlier code with the present storage settings instead",
             )
 
 

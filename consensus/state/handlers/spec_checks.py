@@ -6,6 +6,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     SpecEntry,
 )
+from consensus.state.failover_deploy_checks import failover_conflict
 from consensus.state.handlers.results_and_validation import (
     CommandRejected,
 )
@@ -47,5 +48,6 @@ def check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: l
 def check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: list[ServiceId]) -> None:
     """Reject `specs` that would open data beside a service that is not `leaving`."""
     added = added_writers(state, specs, leaving) if state.schema >= SchemaGate.VOLUME_WRITERS else ()
-    if reason := writer_conflict(added, {spec.id for spec in specs}) or deploy_conflict(state, specs, leaving):
+    reason = writer_conflict(added, {spec.id for spec in specs}) or deploy_conflict(state, specs, leaving)
+    if reason := reason or failover_conflict(state, specs, leaving):
         raise CommandRejected("conflict", reason)

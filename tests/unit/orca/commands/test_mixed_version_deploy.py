@@ -1,11 +1,13 @@
 """A file that an older node accepted still deploys through it."""
 
 import msgspec
+import pytest
 
 from orca.commands.mixed_version_deploy import send_specs
-from orca.errors import InvalidRequestError
+from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.connectivity import with_options
 from orca.model.core_api_view import DeployRequest
+from orca.model.failover import FailoverSpec
 from orca.model.spec import FileSpec
 from tests.support.consensus.desired_state import make_spec
 
@@ -22,3 +24,13 @@ async def test_node_without_file_owners_still_gets_the_other_options():
     warnings = []
     assert await send_specs(send, request(1000), (), warnings.append) == request(0)
     assert len(warnings) == 1
+
+
+async def test_failover_is_never_left_out_for_an_older_node():
+    async def send(sent):
+        assert sent.specs[0].failover is not None
+        raise InvalidRequestError("Object contains unknown field `failover` - at `$.specs[0]`")
+
+    request = DeployRequest(specs=(with_options(make_spec(failover=FailoverSpec()), tty=True),))
+    with pytest.raises(NotAvailableError, match="`failover` works only once every node is upgraded"):
+        await send_specs(send, request, (), [].append)

@@ -1,0 +1,53 @@
+"""Find the deploys that a project with `failover` could not run, or that would endanger its volumes."""
+
+from collections.abc import Collection, Sequence
+
+from consensus.state.cluster import ClusterState
+from consensus.state.postgres_deploy_checks import machine_of
+from consensus.state.replicated_data.lookup import failover_group_of
+from orca.model.ids import ServiceId, display_name
+from orca.model.job_derivation import is_run
+from orca.model.postgres import Priority
+from orca.model.spec import ServiceSpec
+from orca.model.storage import pinned_volumes
+
+
+def failover_conflict(state: ClusterState, specs: Sequence[ServiceSpec], leaving: Collection[ServiceId]) -> str:
+    """Return why `specs` must not be deployed, with `leaving` removed; empty if failover does not object."""
+    for spec in specs:
+        if reason := pooled_database_conflict(state, spec):
+            return reason
+    asking = {spec.project: spec for spec in specs if spec.failover is not None and not is_run(spec)}
+    if not asking:
+        return ""
+    after = {name: one.spec for name, one in state.services.items() if name not in leaving}
+    for other in (after | {one.id: one for one in specs}).values():
+        first = asking.get(other.project)
+        if first is not None and other.failover not in {None, first.failover} and not is_run(other):
+            return (
+                f"{display_name(first.id)} and {display_name(other.id)} would have different `failover` settings, but "
+                "a project has only one; set it at the top level of the file, and deploy both services together"
+            )
+    return next(filter(None, (_single_host_conflict(state, spec) for spec in asking.values())), "")
+
+
+def pooled_database_conflict(state: ClusterState, spec: ServiceSpec) -> str:
+    """Return why `spec` cannot replicate its database: two mechanisms would each choose an owner for one volume."""
+    for volume in () if spec.postgres is None else pinned_volumes(spec):
+        if failover_group_of(state, (volume.id,)) is not None:
+            return (
+                f"{display_name(spec.id)}: volume {volume.id} fails over with its project; first deploy that service "
+                "with `failover: false`, wait until the volume has left the pool, and then add `postgres`"
+            )
+    return ""
+
+
+def _single_host_conflict(state: ClusterState, spec: ServiceSpec) -> str:
+    """A project that has a group can still be deployed, for example to repair it after its other hosts are gone."""
+    is_strict = spec.failover is not None and spec.failover.prefer is Priority.DURABILITY
+    if not is_strict or spec.project in state.failover or len(set(map(machine_of, state.nodes.values()))) >= 2:
+        return ""
+    return (
+        f"{spec.project}: with `failover`, modifying requests would wait for a standby, but the cluster has one host; "
+        'add one, or set `prefer` to "availability", which accepts writes that have no second copy'
+    )

@@ -1,0 +1,88 @@
+"""Deploys and rollbacks that a project with `failover` refuses."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.state.commands.services_and_plans import RollbackProject
+from consensus.state.failover_deploy_checks import failover_conflict
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.transfer_records import VolumeRef
+from node.core.request_to_command import review_writers
+from orca.model.core_api_view import DeployRequest
+from orca.model.failover import FailoverSpec
+from orca.model.postgres import PostgresSpec, Priority
+from orca.model.route_rules import RouteRules
+from orca.model.spec import MountSpec, RouteSpec
+from tests.support.consensus.desired_state import make_spec
+from tests.support.consensus.state.command_builders import refused
+from tests.unit.consensus.scheduler.test_releases import Project
+
+STRICT, LENIENT = FailoverSpec(), FailoverSpec(prefer=Priority.AVAILABILITY)
+
+
+def add_group(state):
+    owner = next(iter(state.nodes))
+    state.failover["default"] = FailoverGroup(
+        id="g", project="default", settings=STRICT, members=(owner,), owner=owner, volumes=(VolumeRef(id="default/a"),)
+    )
+
+
+def test_one_host_needs_availability_or_an_existing_group():
+    state = Project.running(make_spec()).state
+    assert failover_conflict(state, [make_spec(failover=STRICT)], ()) == ""
+    state.nodes = dict(list(state.nodes.items())[:1])
+    assert "the cluster has one host" in failover_conflict(state, [make_spec(failover=STRICT)], ())
+    assert failover_conflict(state, [make_spec(failover=LENIENT)], ()) == ""
+    add_group(state)
+    assert failover_conflict(state, [make_spec(failover=STRICT)], ()) == ""
+
+
+def test_project_has_one_setting():
+    project = Project.running(make_spec("a", failover=STRICT), make_spec("b", failover=STRICT))
+    changed = make_spec("a", failover=LENIENT)
+    assert "different `failover` settings" in project.put(changed).message
+    assert "different `failover` settings" in project.put(changed, make_spec("b", failover=STRICT)).message
+    assert "different" in review_writers(project.state, project.state, DeployRequest(specs=(changed,)))[0]
+    assert failover_conflict(project.state, [changed], ["default/b"]) == ""
+    assert failover_conflict(project.state, [changed, make_spec("b")], ()) == ""
+    assert failover_conflict(project.state, [replace(changed, project="other")], ()) == ""
+    assert not project.put(changed, make_spec("b", failover=LENIENT)).error
+
+
+@pytest.mark.parametrize("failover", [STRICT, None])
+def test_pooled_volume_must_leave_before_postgres_is_added(failover):
+    state = Project.running(make_spec()).state
+    add_group(state)
+
+    def conflict(volume):
+        mounts = (MountSpec(source=volume, target="/data"),)
+        return failover_conflict(
+            state, [make_spec("db", mounts=mounts, postgres=PostgresSpec(), failover=failover)], ()
+        )
+
+    assert "first deploy that service with `failover: false`" in conflict("a")
+    assert conflict("b") == ""
+
+
+def test_project_rollback_does_not_take_failover_away():
+    project = Project.running(make_spec())
+    project.deploy(make_spec(failover=STRICT))
+    release = project.state.releases["default"].number
+    assert "its failover" in refused(project, "conflict", RollbackProject, project="default", release=release)
+
+
+def test_automatic_rollback_keeps_failover():
+    project = Project.running(make_spec())
+    project.bad_images.add("web web:2")
+    project.deploy(make_spec(image="web:2", failover=STRICT, deploy={"auto_rollback": True}))
+    assert project.record().spec == make_spec(failover=STRICT)
+
+
+@pytest.mark.parametrize(
+    ("key", "fields"),
+    [("failover", {"failover": STRICT}), ("hold", {"routes": (RouteSpec(rules=RouteRules(hold=())),)})],
+)
+def test_cluster_of_an_earlier_schema_names_the_setting(key, fields):
+    state = replace(Project.running(make_spec()).state, schema=3)
+    conflict, _ = review_writers(state, state, DeployRequest(specs=(make_spec(**fields),)))
+    assert conflict.startswith(f"`{key}` works only once every node is upgraded")
