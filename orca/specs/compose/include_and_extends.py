@@ -14,7 +14,8 @@ from orca.specs.budget import FILE_STEPS
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.merge import SERVICE, merge, without_tags
 from orca.specs.compose.relative_paths import join_path, rebase, with_build_contexts
-from orca.specs.compose.top_level_block import check_included_failover, checked_top_level, failover_item
+from orca.specs.compose.top_level_block import check_included_failover, failover_item, without_foreign_block
+from orca.specs.compose.x_orca import check_top_level
 from orca.specs.error_collector import shown
 from orca.specs.interpolation import Interpolator
 from orca.specs.parse_tree import Node, as_list, as_table, size_of, text_at
@@ -59,7 +60,8 @@ class _Assembler:
             if not isinstance(document.value, dict):
                 self._item(document, "").entries()  # reports it
                 continue
-            document = checked_top_level(self._item(document, ""))
+            check_top_level(self._item(document, ""))
+            document = without_foreign_block(document)
             document = self._with_extends(self._with_includes(document, scope), scope)
             result = document if result is None else merge(result, document)
             self._item(raw, "").spend(steps=10 + size_of(result)[0])

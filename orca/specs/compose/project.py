@@ -8,9 +8,10 @@ from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceName, dns_label
 from orca.specs.compose.networks import connect_services
 from orca.specs.compose.restart_dependencies_and_updates import waits_for_completion
 from orca.specs.compose.service import read_service
-from orca.specs.compose.top_level_block import FAILOVER, read_top_level_failover
+from orca.specs.compose.top_level_block import read_top_level_failover
 from orca.specs.compose.top_level_declarations import ComposeService, Declared
 from orca.specs.compose.volumes import read_volume_definitions, share_volumes
+from orca.specs.compose.x_orca import FAILOVER
 from orca.specs.error_collector import shown
 from orca.specs.parse_tree import Node
 from orca.specs.reader_types import SERVICES_MAX, Context, ReadService

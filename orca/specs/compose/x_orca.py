@@ -14,7 +14,7 @@ from orca.specs.compose.key_support import SERVICE_KEYS
 from orca.specs.compose.top_level_declarations import ComposeService
 from orca.specs.container_options import COMPOSE_KEYS
 from orca.specs.error_collector import shown
-from orca.specs.extension_names import EXTENSION
+from orca.specs.extension_names import EXTENSION, is_misspelt_extension, is_own_extension, placement_advice
 from orca.specs.gpu import read_gpu
 from orca.specs.parse_tree import Node, as_table, size_of
 from orca.specs.reader_types import Context
@@ -28,6 +28,9 @@ from orca.specs.shared_settings import (
 )
 from orca.specs.typed_cursor import Item, Section
 
+FAILOVER: Final = "failover"
+"""The only setting of the block at the top level."""
+FAILOVER_ADVICE: Final = f"write `{EXTENSION}: {{ {FAILOVER}: true }}` at the top level of the main Compose file"
 BLOCK_KEYS: Final = (*SHARED_KEYS, "port", "resources", "healthcheck")
 COMPOSE_WORDS: Final = {
     **{key: f"`{key}`" for key in SERVICE_KEYS if key not in {*BLOCK_KEYS, EXTENSION}},
@@ -85,6 +88,35 @@ def _untyped(node: Node, path: tuple[str, ...]) -> Node:
     elif value == "" and path in _OPTIONAL:
         value = None
     return replace(node, value=value, is_loose=False, is_untyped=True)
+
+
+def check_top_level(document: Item) -> None:
+    """Report what has no effect in a block at the top level of a file, unless it is there to define YAML anchors."""
+    for key, item in document.entries():
+        if key == EXTENSION:
+            _check_top_level_block(item)
+        elif (is_own_extension(key) or is_misspelt_extension(key)) and not _has_anchor(item.node):
+            is_failover = FAILOVER in key or FAILOVER in as_table(item.node)
+            advice = FAILOVER_ADVICE if is_failover else placement_advice(key)
+            item.ignore(f"{shown(key)} has no effect at the top level; {advice}")
+
+
+def _check_top_level_block(block: Item) -> None:
+    if not block.is_table:
+        if block.node.value is not None and not block.node.has_anchor:
+            block.refuse(f"{shown(EXTENSION)} at the top level must be a table", f"{{ {FAILOVER}: true }}")
+        return
+    others = [(key, item) for key, item in block.entries() if key != FAILOVER]
+    defines_anchors = block.node.has_anchor or any(_has_anchor(item.node) for _, item in others)
+    for key, item in others:
+        if not _has_anchor(item.node) and (guess := item.suggestion(key, (FAILOVER,))) and key.lower().startswith("fa"):
+            item.refuse(f"unknown key {shown(key)}{guess}", FAILOVER)
+        elif not defines_anchors:
+            item.refuse(f"{shown(key)} has no effect at the top level; {placement_advice(EXTENSION)}", FAILOVER)
+
+
+def _has_anchor(node: Node) -> bool:
+    return node.has_anchor or any(map(_has_anchor, as_table(node).values()))
 
 
 def read_wasm(block: Section, service: Section, context: Context, origins: dict[str, Item]) -> WasmModule | None:
