@@ -1,4 +1,4 @@
-"""WordPress, Django and Isso on three hosts, through releases that succeed and fail, with visitors throughout."""
+"""WordPress, Django and Isso on three hosts, with visitors, through releases and then through failovers."""
 
 import contextlib
 import os
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.steps
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster([current_docker()] * 3, has_registry=True) as running:
+    with running_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as running:
         push_app_images(running.registry)
         yield running
 
@@ -183,8 +183,10 @@ def test_apps_return_with_their_data_after_every_host_loses_power(cluster, sites
         wait_for(lambda: site.write(cluster.hosts[0], "back")[1], f"{site.name} takes writes")
         assert site.releases() == {2}
         site.check_stored()
+        site.check_integrity()
 
     for host in cluster.hosts:
+        host.disk.sync()  # the apps do not sync their uploads
         host.cut_power()
     cluster.power_on(*cluster.hosts)
     for_each(sites, recover)

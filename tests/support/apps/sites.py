@@ -29,10 +29,12 @@ class Site:
 
     name = ""
 
-    def __init__(self, cluster, host):
+    def __init__(self, cluster, host, name=""):
+        """`name` replaces the project's usual one."""
+        source, self.name = Path(__file__).with_name(self.name), name or self.name
         self.cluster, self.host, self.domain = cluster, host, f"{self.name}.test"
         self.visitors = Traffic(self, self.write, per_s=0.5)
-        shutil.copytree(Path(__file__).with_name(self.name), host.path(self.name))
+        shutil.copytree(source, host.path(self.name))
 
     def shell(self, script):
         """Run commands in the project's directory, and assert that they print no password."""
@@ -57,16 +59,25 @@ class Site:
     def replicas(self, service):
         return self.cluster.ready_replicas(f"{self.name}/{service}")
 
+    def execute(self, service, script):
+        """Run a Bash script that must succeed in a replica of `service`, and return its output."""
+        replica = self.replicas(service)[0]
+        return replica.host.run("docker", "exec", replica.container["Id"], "bash", "-ec", script).good().out
+
     def check(self, release):
         """Assert that all of the app runs `release`, takes writes, and has every acknowledged one."""
         assert self.releases() == {release}
         self.visitors.wait_for_writes()
         self.check_stored()
 
-    def check_stored(self):
+    def lost_writes(self):
         acknowledged = set(self.visitors.acknowledged)
         assert acknowledged
-        assert acknowledged - self.stored() == set()
+        return acknowledged - self.stored()
+
+    def check_stored(self):
+        lost = self.lost_writes()
+        assert not lost, f"{self.name} has lost acknowledged writes: {sorted(lost)}"
 
 
 class Blog(Site):
@@ -111,6 +122,10 @@ class Blog(Site):
         ((uploads,), _) = xmlrpc.client.loads(self._call("wp.getMediaLibrary", {"number": 100_000}).text)
         return {self.request(upload["link"].partition(self.domain)[2]).text for upload in uploads}
 
+    def check_integrity(self):
+        report = self.execute("db", "MYSQL_PWD=$MARIADB_PASSWORD mariadb-check -u wordpress --extended wordpress")
+        assert {line.split()[-1] for line in report.splitlines()} == {"OK"}, report
+
 
 class Docs(Site):
     """Django. A write is an upload that the worker then reads. A release is new source with a migration."""
@@ -152,7 +167,16 @@ class Migration(migrations.Migration):
         return response, response.status == 200
 
     def stored(self):
-        return set(self.request("/documents").json())
+        """A file that was not synced can come back empty, so compare its content."""
+        listed = self.request("/documents").json()
+        files = self.execute("web", "cd media; grep -r ''").split()
+        return {name for name in listed if f"{name}:{name}" in files}
+
+    def check_integrity(self):
+        """Redis must be idle, or its file may end in the middle of a command."""
+        assert "COPY public.files_document" in self.execute("db", "pg_dump -U docs docs")
+        report = self.execute("redis", "exec -a redis-check-aof redis-server /data/appendonlydir/*.manifest")
+        assert "All AOF files and manifest are valid" in report, report
 
     def check(self, release):
         super().check(release)
@@ -188,3 +212,6 @@ class Comments(Site):
 
     def stored(self):
         return {comment["text"] for comment in self.request("/?uri=/post&plain=1").json()["replies"]}
+
+    def check_integrity(self):
+        assert self.execute("isso", "sqlite3 -cmd '.timeout 10000' /db/comments.db 'pragma integrity_check'") == "ok\n"

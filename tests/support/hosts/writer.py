@@ -27,14 +27,22 @@ class Writer:
         self._numbers = itertools.count()
         self._last_acknowledged = {host.name: -1 for host in hosts}
         self._stopping = threading.Event()
-        self._threads = [threading.Thread(target=self._write, args=(host,)) for host in hosts]
+        self._threads = []
 
     def __enter__(self):
-        for thread in self._threads:
-            thread.start()
+        self.start()
         return self
 
     def __exit__(self, *_):
+        self.stop()
+
+    def start(self):
+        self._stopping.clear()
+        self._threads = [threading.Thread(target=self._write, args=(host,)) for host in self._hosts]
+        for thread in self._threads:
+            thread.start()
+
+    def stop(self):
         self._stopping.set()
         for thread in self._threads:
             thread.join()
@@ -49,17 +57,21 @@ class Writer:
 
     def _write(self, host):
         while not self._stopping.is_set():
-            number = next(self._numbers)
-            row = f"{host.name}-{number}"
-            response, is_acknowledged = self._send(host, row)
-            if is_acknowledged:
-                self.acknowledged.append(row)
-                self._acknowledged_at.append(time.monotonic())
-                self._wall_times[row] = time.time()
-                self._last_acknowledged[host.name] = number
-            else:
-                self._errors.append(f"{row}: {response.status} {response.text[:200]}")
-            self._stopping.wait(self._interval_s if is_acknowledged else INTERVAL_AFTER_ERROR_S)
+            self._stopping.wait(self._interval_s if self.write_once(host) else INTERVAL_AFTER_ERROR_S)
+
+    def write_once(self, host):
+        """Write a new row through `host`, record the outcome, and return whether it was acknowledged."""
+        number = next(self._numbers)
+        row = f"{host.name}-{number}"
+        response, is_acknowledged = self._send(host, row)
+        if is_acknowledged:
+            self.acknowledged.append(row)
+            self._acknowledged_at.append(time.monotonic())
+            self._wall_times[row] = time.time()
+            self._last_acknowledged[host.name] = max(number, self._last_acknowledged[host.name])
+        else:
+            self._errors.append(f"{row}: {response.status} {response.text[:200]}")
+        return is_acknowledged
 
     def wait_for_writes(self):
         """Wait until every live ingress host has acknowledged a write that was sent after this call."""
