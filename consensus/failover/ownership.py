@@ -196,6 +196,7 @@ def _hand_over(
         at_ms=evidence.now_ms,
         source_name=evidence.owner_name,
         is_planned=group.is_switching_over,
+        is_forced=group.accepts_loss,
         data_at_ms=report.final_at_ms,
         failed_at_ms=evidence.owner_failed_at_ms,
     )

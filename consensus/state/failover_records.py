@@ -40,11 +40,15 @@ class VolumeChange(Record, frozen=True, kw_only=True):
 
 
 class Takeover(Record, frozen=True, kw_only=True):
-    """The last change of owner. Unless it `is_planned`, unconfirmed writes after `data_at_ms` stayed on the source."""
+    """The last change of owner. Unless it `is_planned`, unconfirmed writes after `data_at_ms` stayed on the source.
+
+    If it `is_forced`, confirmed ones may have too.
+    """
 
     at_ms: WallMs
     source_name: str
     is_planned: bool = False
+    is_forced: bool = False
     data_at_ms: WallMs | None = None
     failed_at_ms: WallMs | None = None
 

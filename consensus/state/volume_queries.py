@@ -4,6 +4,7 @@ import msgspec
 
 from consensus.state.backup_queries import is_being_restored, restore_hold
 from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import EMPTIED
 from consensus.state.replicated_data.lookup import group_of_service, member_groups, replicated_data
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import barred_nodes, standbys_of
@@ -90,6 +91,10 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
         return f"{lost}, and no standby is known to have the latest commits. Go on without them: {force}"
     accept = f"`orca start {display_name(spec.id)} --accept-empty`"
     is_present = all(one.location.node in state.nodes for one in losses)
+    if any(one.location.fingerprint == EMPTIED for one in losses):
+        return (
+            f"{lost}, because it was emptied. `orca volume ls` shows where its files are; copy them back, then {accept}"
+        )
     for loss in losses:
         for replicated in replicated_data(state, (loss.volume.id,), loss.location.node):
             if replicated.successors(state.nodes):

@@ -120,7 +120,7 @@ class Agent:
             backups.feature(),
             network.feature(),
             ingress.feature(),
-            *workloads.features(),
+            *workloads.features(proxy),
             self._decommission.feature(),
             monitoring.feature(),
             services.feature(),

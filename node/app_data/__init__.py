@@ -1,6 +1,7 @@
 """Keep the data of applications.
 
 - `volumes` records where each volume is, checks it before a start, moves it and keeps its file standbys.
+- `failover` keeps all volumes of a project on several nodes, one of which can take over at any time.
 - `postgres` runs the members of replicated databases.
 - `backups` copies the cluster's state and the volumes to a destination, and restores them.
 

@@ -9,6 +9,8 @@ from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.backups.volumes import VolumeData
 from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
+from node.app_data.failover.driver import FailoverDriver
+from node.app_data.failover.preparation import fetch_for_takeover, gather_volumes
 from node.app_data.postgres.monitor import monitor_databases
 from node.app_data.volumes.standby_reconciler import StandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up
@@ -34,16 +36,15 @@ if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime
 
 
-def volume_feature(
+def transfer_context(
     node: NodeContext,
     cluster: ClusterServices,
     docker: "DockerRuntime | None",
     volumes: Mapping[RuntimeKind, VolumeData],
     ownership: OwnershipCheck,
-    restores: RestoreLocks,
-) -> Feature:
-    """Return the routes, mesh handlers and tasks."""
-    context = TransferContext(
+) -> TransferContext:
+    """Return what the components that copy volumes share."""
+    return TransferContext(
         node=node.identity.node,
         name=node.identity.name,
         clock=node.clock,
@@ -60,6 +61,19 @@ def volume_feature(
         record=node.record,
         directory=ownership.directory,
     )
+
+
+def volume_feature(
+    node: NodeContext,
+    cluster: ClusterServices,
+    context: TransferContext,
+    *,
+    docker: "DockerRuntime | None",
+    ownership: OwnershipCheck,
+    restores: RestoreLocks,
+    pool: FailoverDriver,
+) -> Feature:
+    """Return the routes, mesh handlers and tasks."""
 
     async def fetch(spec: ServiceSpec) -> None:
         await cluster.blob_sharing.ensure(blobs_of(spec))
@@ -78,7 +92,7 @@ def volume_feature(
             JobKind.DRAIN: moves.drain,
             JobKind.REFRESH: standbys.refresh,
             JobKind.PROMOTE: standbys.promote,
-            JobKind.CLEAN_UP: partial(clean_up, context),
+            JobKind.CLEAN_UP: partial(clean_up, context, in_pool=pool.clean_up),
         },
     )
     cluster.changes.on_state.subscribe(driver.on_state)
@@ -97,5 +111,7 @@ def volume_feature(
             "volume events": TransferEvents(context, node.events, lambda: declared.failures).run,
             "database monitor": partial(monitor_databases, cluster.replica, node.observed, node.events, node.record),
             "declared standbys": declared.run,
+            "failover images": partial(fetch_for_takeover, context, fetch),
+            "failover moves": partial(gather_volumes, context, operations),
         },
     )

@@ -34,6 +34,13 @@ class VolumeDirectory:
     def __init__(self, path: str | Path, *, must_exist: bool = False, is_resolved: bool = False) -> None:
         self.path = Path(path if is_resolved else os.path.realpath(path))
         self._must_exist = must_exist
+        self._is_beneath_mount = False
+
+    def beneath_mount(self) -> "VolumeDirectory":
+        """Return the directory that a mount at this path hides. Only its copies can be used while that is there."""
+        hidden = VolumeDirectory(self.path, must_exist=self._must_exist, is_resolved=True)
+        hidden._is_beneath_mount = True
+        return hidden
 
     def identity(self) -> str:
         """Return a value that is equal only for the very same file, or empty if there is none."""
@@ -141,7 +148,9 @@ class VolumeDirectory:
                 safe_paths.remove(entry)
 
     def delete_copy(self, transfer: str, *, is_set_aside: bool = False) -> None:
-        """Delete what a transfer staged or set aside."""
+        """Delete what a transfer staged or set aside, also before something was mounted at the path."""
+        if not self._is_beneath_mount and self.path.name:
+            self.beneath_mount().delete_copy(transfer, is_set_aside=is_set_aside)
         copies = self._copies()
         if copies.exists():
             safe_paths.remove(self._make_copies() / (f"set-aside-{transfer}" if is_set_aside else transfer))
@@ -150,7 +159,8 @@ class VolumeDirectory:
 
     def _copies(self) -> Path:
         is_mount_point = self.path.is_dir() and _mount_id(self.path) != _mount_id(self.path.parent)
-        return self.path / COPIES if is_mount_point else self.path.with_name(f".{self.path.name}{COPIES}")
+        is_inside = is_mount_point and not self._is_beneath_mount
+        return self.path / COPIES if is_inside else self.path.with_name(f".{self.path.name}{COPIES}")
 
     def _in_copies(self, *names: str) -> Path:
         """Return a path among the copies. Raises PermissionError if it has a link or leads elsewhere."""

@@ -9,6 +9,7 @@ import msgspec
 from consensus.scheduler.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
+from node.app_data.failover.start_gate import StartGate
 from node.app_data.postgres.driver import MemberDriver
 from node.app_data.postgres.member import Decision
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
@@ -111,13 +112,14 @@ class ReplicaRunner:
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
         self.reconciler = ReconcilerDriver(machine, runtimes, self, clock, config.reconciler, attached.launch)
         self.singletons = make_singletons(
-            config, context.identity, context.data_path, cluster.replica, cluster.mesh, clock, self._assign
+            config, context.identity, context.data_path, cluster.replica, cluster.mesh, clock, self.reassign
         )
-        self.isolation = DisconnectMonitor(node, cluster.feed, changed=self._assign)
-        self.ownership = OwnershipCheck(node, cluster.replica, context.data_path / "transfers", changed=self._assign)
+        self.isolation = DisconnectMonitor(node, cluster.feed, changed=self.reassign)
+        self.ownership = OwnershipCheck(node, cluster.replica, context.data_path / "transfers", changed=self.reassign)
+        self.failover = StartGate(node)
         self._node = node
-        cluster.changes.on_state.subscribe(self._assign)
-        cluster.removal.evicted.subscribe(self._assign)
+        cluster.changes.on_state.subscribe(self.reassign)
+        cluster.removal.evicted.subscribe(self.reassign)
         traffic.addresses_changed.subscribe(self._publish_addresses)
 
     def perform(self, effect: StartProbes | StopProbes | StatusChanged | StatusDropped | RecordEvent) -> None:
@@ -183,14 +185,15 @@ class ReplicaRunner:
             self._record.add(_oom_kill_draft(own))
         self.reconciler.post(RuntimeReported(event=event))
 
-    def _assign(self) -> None:
+    def reassign(self) -> None:
+        """Give the reconciler the current assignments and permits."""
         if not self._cluster.changes.is_live:
             return
         state = self._cluster.replica.state
         if self.early is not None:
             self.early.on_state()
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
-        permits = self.ownership.fence.restrict(state, permits)
+        permits = self.failover.restrict(state, self.ownership.fence.restrict(state, permits))
         if why := self._cluster.removal.eviction:
             permits = dict.fromkeys(state.allocation_table.of_node(self._node), Permit(is_over=True, why=why))
         changed = self._assignments.changed(state, permits)

@@ -8,7 +8,8 @@ import trio
 from node.api.routing import routes_of
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
-from node.app_data.volume_setup import volume_feature
+from node.app_data.failover_setup import Failover
+from node.app_data.volume_setup import transfer_context, volume_feature
 from node.app_data.volumes.api_operations import StorageService
 from node.app_data.volumes.bind_path_inspection import PathSurvey
 from node.app_data.volumes.compose_adoption import ComposeAdoption
@@ -21,6 +22,7 @@ from node.core.egress import Egress
 from node.core.supervisor import Tasks
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
+from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch, find_nvml
 from node.runtime.workload_files import WorkloadFiles, memory_places
 from node.workloads.cluster_logs_exec import ClusterReplicas
@@ -140,17 +142,22 @@ class Workloads:
             fetch=cluster.blob_sharing.ensure,
         )
 
-    def features(self) -> tuple[Feature, Feature]:
-        """Return the routes, mesh handlers, tasks and counters: those of replicas, and those of volumes."""
+    def features(self, proxy: ProxyServer) -> tuple[Feature, Feature, Feature]:
+        """Return the routes, mesh handlers, tasks and counters: those of replicas, of volumes and of failover."""
+        node, cluster, runner, docker = self._context, self._cluster, self._runner, self._runtimes.docker
+        context = transfer_context(node, cluster, docker, self._runtimes.volumes, runner.ownership)
+        failover = Failover(node, cluster, context, self._restores, runner.failover, runner.reassign)
+        proxy.confirm_writes = failover.confirm
         volumes = volume_feature(
-            self._context,
-            self._cluster,
-            self._runtimes.docker,
-            self._runtimes.volumes,
-            self._runner.ownership,
-            self._restores,
+            node,
+            cluster,
+            context,
+            docker=docker,
+            ownership=runner.ownership,
+            restores=self._restores,
+            pool=failover.driver,
         )
-        return self._replica_feature(), volumes
+        return self._replica_feature(), volumes, failover.feature()
 
     def _replica_feature(self) -> Feature:
         cluster, runner = self._cluster, self._runner

@@ -1,5 +1,6 @@
 """Delete or set aside the data that moves, promotions and removals leave on this node."""
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, assert_never
 
@@ -22,12 +23,16 @@ STOP_WAIT_S: Final = 60.0
 """A returning node first has to stop the replicas that the cluster has forgotten."""
 
 
-async def clean_up(context: TransferContext, key: str) -> None:
-    """Handle one leftover, retrying until it is done."""
+async def clean_up(
+    context: TransferContext, key: str, *, in_pool: Callable[[LeftoverRecord], Awaitable[None]] | None = None
+) -> None:
+    """Handle one leftover, retrying until it is done. `in_pool` handles what the failover pool has of it."""
     writes: list[WallMs] = []
     while (leftover := context.state.leftovers.get(key)) is not None:
         place, failure = "", ""
         try:
+            if in_pool is not None:
+                await in_pool(leftover)
             for volume in await context.volumes.find(leftover.volume):
                 if leftover.action in {Cleanup.DELETE, Cleanup.SET_ASIDE}:
                     await _wait_until_unused(context, volume)

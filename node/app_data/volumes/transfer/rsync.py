@@ -120,8 +120,8 @@ async def serve(frames: FrameStream, directory: Path) -> None:
         ) as daemon:
             assert isinstance(daemon.stdout, trio.lowlevel.FdStream), "it is a pipe"
             assert daemon.stdin is not None, "it is a pipe"
-            _enlarge(daemon.stdout.fileno())
-            await _together(partial(_send, daemon.stdout, frames), partial(_receive, frames, daemon.stdin, len))
+            enlarge_buffer(daemon.stdout.fileno())
+            await run_together(partial(_send, daemon.stdout, frames), partial(_receive, frames, daemon.stdin, len))
 
 
 def _write_config() -> IO[bytes]:
@@ -134,12 +134,10 @@ async def pull(
     frames: FrameStream, into: Path, options: Sequence[str], *, file: str, on_data: Callable[[bytes], object]
 ) -> RsyncResult:
     """Make `into` equal to the directory that the peer serves, or to its one `file`."""
-    escaped = re.sub(r"([*?[\\])", r"\\\1", file) if re.search(r"[*?[]", file) else file
-    filters = (f"--include=/{escaped}", "--exclude=*", "--omit-dir-times") if file else (f"--exclude=/{COPIES}",)
     opened = await on_disk(Directory, into)
     ours, theirs = socket.socketpair()
     shell = shlex.join((sys.executable, "-I", "-S", "-c", _REMOTE_SHELL, str(theirs.fileno())))
-    command = ["rsync", *_OPTIONS, *options, *filters, f"--rsh={shell}", "source::volume/", "./"]
+    command = ["rsync", *_OPTIONS, *options, *_filters(file), f"--rsh={shell}", "source::volume/", "./"]
     output, errors = bytearray(), bytearray()
     with opened, ours, theirs:
         async with child_process(
@@ -155,18 +153,48 @@ async def pull(
             await trio.lowlevel.wait_readable(ours)
             pipes = socket.recv_fds(ours, 1, 2, socket.MSG_CMSG_CLOEXEC)[1]
             if not pipes:
-                await _read_start(client.stderr, errors)
+                await read_start(client.stderr, errors)
                 raise RsyncResult(code=await client.wait(), output="", errors=errors.decode(errors="replace")).error()
-            _enlarge(pipes[1])
+            enlarge_buffer(pipes[1])
             async with trio.lowlevel.FdStream(pipes[0]) as sent, trio.lowlevel.FdStream(pipes[1]) as received:
-                await _together(
+                await run_together(
                     partial(_send, sent, frames),
                     partial(_receive, frames, received, on_data),
-                    partial(_read_start, client.stdout, output),
-                    partial(_read_start, client.stderr, errors),
+                    partial(read_start, client.stdout, output),
+                    partial(read_start, client.stderr, errors),
                 )
             code = await client.wait()
     return RsyncResult(code=code, output=output.decode(errors="replace"), errors=errors.decode(errors="replace"))
+
+
+async def copy_locally(directory: Path, into: Path, options: Sequence[str], *, file: str) -> RsyncResult:
+    """Make `into` equal to a directory on this host, or to its one `file`. It is read as it would be for a peer."""
+    output, errors = bytearray(), bytearray()
+    with (
+        await on_disk(Directory, directory) as source,
+        await on_disk(Directory, into) as target,
+        await on_disk(_write_config) as config,
+    ):
+        daemon = shlex.join(("exec", "rsync", "--server", "--daemon", f"--config={config.name}", "."))
+        shell = f"--rsh={shlex.join(('sh', '-c', daemon))}"
+        async with child_process(
+            # The lock makes it wait for an rsync that has outlived the previous daemon.
+            ["flock", ".", "rsync", *_OPTIONS, *options, *_filters(file), shell, "source::volume/", "./"],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            pass_fds=(source.descriptor,),
+            cwd=target.pinned,
+            env={**_environment(), "ORCA_VOLUME": str(source.pinned)},
+        ) as client:
+            await run_together(partial(read_start, client.stdout, output), partial(read_start, client.stderr, errors))
+            code = await client.wait()
+    return RsyncResult(code=code, output=output.decode(errors="replace"), errors=errors.decode(errors="replace"))
+
+
+def _filters(file: str) -> tuple[str, ...]:
+    escaped = re.sub(r"([*?[\\])", r"\\\1", file) if re.search(r"[*?[]", file) else file
+    return (f"--include=/{escaped}", "--exclude=*", "--omit-dir-times") if file else (f"--exclude=/{COPIES}",)
 
 
 @asynccontextmanager
@@ -187,7 +215,7 @@ async def child_process(command: Sequence[str], **options: Any) -> AsyncGenerato
                 await pipe.aclose()
 
 
-def _enlarge(descriptor: int) -> None:
+def enlarge_buffer(descriptor: int) -> None:
     """Let a pipe or socket buffer a whole chunk, if the kernel allows that."""
     with suppress(OSError):
         fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, CHUNK_BYTES)
@@ -195,7 +223,7 @@ def _enlarge(descriptor: int) -> None:
         duplicate.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, CHUNK_BYTES)
 
 
-async def _together(*tasks: Callable[[], Awaitable[None]]) -> None:
+async def run_together(*tasks: Callable[[], Awaitable[None]]) -> None:
     """Run `tasks` concurrently, and raise the first error by itself."""
     errors: list[OrcaError] = []
 
@@ -230,7 +258,8 @@ async def _receive(frames: FrameStream, pipe: trio.abc.SendStream, on_data: Call
     await pipe.aclose()
 
 
-async def _read_start(pipe: trio.abc.ReceiveStream | None, start: bytearray) -> None:
+async def read_start(pipe: trio.abc.ReceiveStream | None, start: bytearray) -> None:
+    """Read `pipe` to its end, and keep the beginning in `start`."""
     assert pipe is not None, "the output is captured"
     async for chunk in pipe:
         start += chunk[: OUTPUT_BYTES_MAX - len(start)]

@@ -1,0 +1,115 @@
+"""Ask the kernel about btrfs subvolumes, and run the programs that change them.
+
+The plain functions block and raise OSError. The asynchronous ones raise ConflictError.
+"""
+
+import ctypes
+import errno
+import fcntl
+import os
+import struct
+import subprocess
+import uuid
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from orca.errors import ConflictError
+from orca.model.units import WallMs
+
+PROGRAM_PATH: Final = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+ENVIRONMENT: Final = {"PATH": PROGRAM_PATH}
+_FS_INFO: Final = 0x8400941F
+_GET_SUBVOL_INFO: Final = 0x81F8943C
+_GET_SUBVOL_ROOTREF: Final = 0xD000943D
+_libc: Final = ctypes.CDLL(None, use_errno=True)
+
+
+class Subvolume(NamedTuple):
+    """`changed_in` and `created_in` are transaction numbers. Dirty pages count as a change only once written."""
+
+    changed_in: int
+    created_in: int
+    changed_at_ms: WallMs
+    is_read_only: bool
+    is_received: bool
+
+
+@contextmanager
+def opened(directory: Path) -> Generator[int, None, None]:
+    """Yield a descriptor of `directory`."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _query(directory: Path, request: int) -> bytearray:
+    result = bytearray(request >> 16 & 0x3FFF)
+    with opened(directory) as descriptor:
+        fcntl.ioctl(descriptor, request, result)
+    return result
+
+
+def describe(subvolume: Path) -> Subvolume:
+    """Return the state of a subvolume."""
+    info = _query(subvolume, _GET_SUBVOL_INFO)
+    flags, received, changed_in, created_in, seconds, nanoseconds = struct.unpack_from("=Q32x16sQQ16xQI", info, 288)
+    changed_at_ms = WallMs(seconds * 1000 + nanoseconds // 1_000_000)
+    return Subvolume(changed_in, created_in, changed_at_ms, is_read_only=bool(flags & 1), is_received=any(received))
+
+
+def has_nested_subvolumes(subvolume: Path) -> bool:
+    """Return whether it contains others, which a snapshot leaves out."""
+    try:
+        return _query(subvolume, _GET_SUBVOL_ROOTREF)[4088] > 0
+    except OSError as error:
+        if error.errno == errno.EOVERFLOW:
+            return True
+        raise
+
+
+def sysfs_directory(directory: Path) -> Path | None:
+    """Return where the kernel describes the file system of `directory`; None unless that is btrfs."""
+    try:
+        info = _query(directory, _FS_INFO)
+    except OSError as error:
+        if error.errno in {errno.ENOTTY, errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP}:
+            return None
+        raise
+    return Path("/sys/fs/btrfs", str(uuid.UUID(bytes=bytes(info[16:32]))))
+
+
+def sync(descriptor: int) -> None:
+    """Write the whole file system to disk. Fails if a write has failed since `descriptor` was opened."""
+    if _libc.syncfs(descriptor):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+async def run(*command: str | Path) -> str:
+    """Run a program and return its output."""
+    try:
+        done = await trio.run_process(
+            list(map(str, command)),
+            stdin=subprocess.DEVNULL,
+            capture_stdout=True,
+            capture_stderr=True,
+            check=False,
+            env=ENVIRONMENT,
+        )
+    except OSError as error:
+        raise ConflictError(f"cannot run {command[0]}: {error.strerror}") from error
+    if done.returncode:
+        raise failure(str(command[0]), done.stderr)
+    return done.stdout.decode(errors="replace")
+
+
+def failure(program: str, errors: bytes) -> ConflictError:
+    """Return the error of a program that has failed."""
+    lines = errors.decode(errors="replace").splitlines() or ["no reason given"]
+    reason = next((line for line in lines if line.startswith("ERROR: ")), lines[0]).removeprefix("ERROR: ")
+    return ConflictError(f"{program} failed: {reason[:300]}")

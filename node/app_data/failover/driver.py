@@ -1,0 +1,244 @@
+"""Open this node's pool when it is needed, run a member for each copy in it, and publish their reports."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+
+from consensus.state.commands.failover import RecordSetAside
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.transfer_records import Cleanup, LeftoverRecord
+from node.app_data.backups.restore_locks import RestoreLocks
+from node.app_data.failover.copy_record import CopyRecord
+from node.app_data.failover.copy_store import RECORD, CopyStore, directory_of, read_record
+from node.app_data.failover.member import Member
+from node.app_data.failover.messages import read_offer
+from node.app_data.failover.pool import Pool, PoolLocation, missing_prerequisite
+from node.app_data.failover.sender import STALL_TIMEOUT_S
+from node.app_data.failover.set_aside import SetAsideArea, entry_name
+from node.app_data.failover.start_gate import StartGate, must_stop_writers
+from node.app_data.volumes.transfer.context import TransferContext, failure_text
+from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.core.request_to_command import raise_if_rejected
+from node.core.wakeup import Wakeup
+from node.mesh.chunk_stream import ChunkStream
+from node.mesh.length_prefixed_stream import FrameStream
+from orca.errors import ConflictError, NotAvailableError, OrcaError
+from orca.model.event import EventKind, Severity
+from orca.model.failover import CopyFault, CopyReport, PoolReport, WriteHold
+from orca.model.ids import NodeId, ProjectName
+
+_log = structlog.get_logger("orca.storage")
+POLL_S: Final = 1.0
+RETRY_S: Final = 3.0
+IDLE_S: Final = 60.0
+HUNG: Final = "its disk does not respond"
+
+
+class FailoverDriver:
+    """`report` publishes the node's pool, and `gate_changed` is called after a change to `gate`."""
+
+    def __init__(
+        self,
+        context: TransferContext,
+        location: PoolLocation,
+        restores: RestoreLocks,
+        gate: StartGate,
+        *,
+        gate_changed: Callable[[], None],
+        report: Callable[[PoolReport], None],
+        quorum_silence_s: Callable[[], float],
+    ) -> None:
+        self._context, self._location, self._restores = context, location, restores
+        self._gate, self._gate_changed, self._report = gate, gate_changed, report
+        self._quorum_silence_s = quorum_silence_s
+        self.changed = Wakeup()
+        self._pool: Pool | None = None
+        self._members: dict[str, Member] = {}
+        self._failures: dict[str, str] = {}
+        """Why the copy of a group cannot be opened."""
+        self._problem, self._room_bytes, self._is_hung = "", 0, False
+        self._published: PoolReport | None = None
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            failure = ""
+            try:
+                await self._wait_until_needed()
+                await self._run_pool(await self._location.open())
+            except* OrcaError as errors:
+                failure = next(failure_text(one) for one in errors.exceptions if isinstance(one, OrcaError))
+            finally:
+                self._pool = None
+                self._members.clear()
+            if failure != self._problem:
+                _log.error("cannot use the failover pool", reason=failure)
+            self._problem = failure
+            self._publish()
+            await trio.sleep(RETRY_S if self._groups() else IDLE_S)
+
+    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
+        """Serve an owner's offer."""
+        stream = ChunkStream(frames, peer, STALL_TIMEOUT_S)
+        offer = read_offer(await stream.receive(), peer)
+        with trio.move_on_after(POLL_S):  # the owner may have heard of a change first
+            while (member := self._members.get(offer.group)) is None or member.store.record.refusal(peer, offer):
+                await self.changed.wait(self.changed.count)
+        if (member := self._members.get(offer.group)) is None:
+            raise ConflictError(self._problem or self._failures.get(offer.group) or "it has no copy of the project")
+        await member.receiver.serve(offer, stream)
+
+    async def confirm(self, hold: WriteHold) -> None:
+        """Confirm the writes to a project that this node owns. Raises OrcaError."""
+        if (member := self._members.get(hold.group)) is None:
+            raise NotAvailableError("the node has not opened its copy")
+        await member.confirm(hold)
+
+    async def clean_up(self, leftover: LeftoverRecord) -> None:
+        """Delete what the pool has of a volume that was removed, or of data that was set aside. Raises OrcaError."""
+        if leftover.action not in {Cleanup.DELETE, Cleanup.DELETE_SET_ASIDE} or not await on_disk(
+            self._location.exists
+        ):
+            return
+        if (pool := self._pool) is None:
+            if self._problem and not self._groups() and leftover.action is Cleanup.DELETE:
+                return
+            raise ConflictError(f"the failover pool is not available: {self._problem or 'it is being opened'}")
+        if leftover.action is Cleanup.DELETE_SET_ASIDE:
+            await on_disk(SetAsideArea(pool.root, self._context.ids).delete, leftover.transfer, leftover.volume)
+            return
+        for member in list(self._members.values()):
+            record = member.store.record
+            if record.has_live and leftover.volume.id.startswith(f"{record.group.project}/"):
+                with trio.move_on_after(RETRY_S):
+                    while leftover.volume.id in member.store.record.group.volume_ids:
+                        await self.changed.wait(self.changed.count)
+                if leftover.volume.id in member.store.record.group.volume_ids:
+                    raise ConflictError(f"volume {leftover.volume.label} has yet to leave the failover pool")
+                await member.mounts.delete(leftover.volume)
+
+    def _groups(self) -> list[FailoverGroup]:
+        return [group for group in self._context.state.failover.values() if self._context.node in group.members]
+
+    async def _wait_until_needed(self) -> None:
+        while not self._groups() and not await on_disk(self._location.exists):
+            self._problem = await on_disk(missing_prerequisite)
+            self._room_bytes = await on_disk(self._location.room_bytes)
+            self._publish()
+            with trio.move_on_after(IDLE_S):
+                while not self._groups():
+                    await self.changed.wait(self.changed.count)
+
+    async def _run_pool(self, pool: Pool) -> None:
+        aside = SetAsideArea(pool.root, self._context.ids)
+        async with trio.open_nursery() as nursery:
+            self._problem = ""
+            nursery.start_soon(self._watch, pool)
+            nursery.start_soon(self._maintain, pool)
+            nursery.start_soon(self._report_set_aside, aside)
+            for path in await on_disk(lambda: sorted(pool.root.glob(f"*/{RECORD}"))):
+                with suppress(OrcaError):  # reported below if its group still exists
+                    if (record := await on_disk(read_record, path.parent)) is not None:
+                        self._start(nursery, CopyStore(pool, aside, record))
+            self._pool = pool
+            while True:
+                heard = self.changed.count
+                for group in self._groups():
+                    if group.id not in self._members:
+                        await self._join(nursery, pool, aside, group)
+                await self.changed.wait(heard, RETRY_S if self._failures else IDLE_S)
+
+    async def _join(self, nursery: trio.Nursery, pool: Pool, aside: SetAsideArea, group: FailoverGroup) -> None:
+        try:
+            record = await on_disk(read_record, directory_of(pool, group))
+            store = CopyStore(pool, aside, record or CopyRecord(node=self._context.node, group=group))
+            if record is None:
+                await store.create()
+        except OrcaError as error:
+            self._failures[group.id] = failure_text(error)
+        else:
+            self._failures.pop(group.id, None)
+            self._start(nursery, store)
+        self._publish()
+
+    def _start(self, nursery: trio.Nursery, store: CopyStore) -> None:
+        async def run() -> None:
+            await member.run()
+            del self._members[store.record.group.id]
+            self._publish()
+            self.changed.notify()
+
+        member = Member(self._context, store, self._restores, self.changed, self._publish)
+        self._members[store.record.group.id] = member
+        nursery.start_soon(run)
+        self.changed.notify()
+
+    async def _maintain(self, pool: Pool) -> None:
+        while True:
+            await pool.maintain()
+            self._room_bytes = pool.space.room
+            await trio.sleep(POLL_S if self._members else RETRY_S * 5)
+
+    async def _watch(self, pool: Pool) -> None:
+        """Publish regularly. Nothing here waits for the disk, so that one that hangs is reported."""
+        while True:
+            self._is_hung = pool.is_hung(trio.current_time())
+            self._publish()
+            await trio.sleep(POLL_S if self._members else RETRY_S * 5)
+
+    async def _report_set_aside(self, aside: SetAsideArea) -> None:
+        context = self._context
+        while True:
+            with suppress(OrcaError, msgspec.DecodeError):  # it is tried again
+                for note in await on_disk(aside.unreported):
+                    for volume in note.volumes:
+                        if await on_disk((place := aside.path / note.name / entry_name(volume)).exists):
+                            command = RecordSetAside(
+                                at_ms=context.clock.wall(),
+                                node=context.node,
+                                transfer=note.name,
+                                volume=volume,
+                                place=str(place),
+                            )
+                            raise_if_rejected(await context.replica.propose(command))
+                            message = f"volume {volume.label} {note.reason} is set aside on {context.name} in {place}"
+                            context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.WARNING, subject=volume.id)
+                    await on_disk(aside.mark_reported, note)
+            await self.changed.wait(self.changed.count, RETRY_S * 5)
+            await trio.sleep(POLL_S)
+
+    def _publish(self) -> None:
+        self._update_gate()
+        copies: dict[ProjectName, CopyReport] = {}
+        for group in self._groups():
+            if problem := self._problem or self._failures.get(group.id) or (HUNG if self._is_hung else ""):
+                copies[group.project] = CopyReport(group=group.id, fault=CopyFault.UNAVAILABLE, problem=problem)
+        for member in self._members.values():
+            group = member.store.record.group
+            current = self._context.state.failover.get(group.project)
+            if (current is None or current.id == group.id) and (report := member.report()) is not None:
+                copies.setdefault(group.project, report)
+        # Facts are gossiped to every node, so a small change of the room is not worth publishing.
+        known = 0 if self._published is None else self._published.room_bytes
+        room_bytes = known if abs(self._room_bytes - known) < known // 20 else self._room_bytes
+        published = PoolReport(problem=self._problem, room_bytes=room_bytes, copies=copies)
+        if published != self._published:
+            self._published = published
+            self._report(published)
+
+    def _update_gate(self) -> None:
+        mounted, isolated, now = {}, set(), trio.current_time()
+        for member in self._members.values():
+            group = member.store.record.group
+            if member.ownership is not None and member.ownership.mounted is not None:
+                mounted[group.project] = member.ownership.mounted
+            silence_s = 0.0 if member.sender is None else member.sender.shipping.silence_s(now)
+            if silence_s and must_stop_writers(group, silence_s, self._quorum_silence_s()):
+                isolated.add(group.project)
+        if (mounted, isolated) != (self._gate.mounted, self._gate.isolated):
+            self._gate.mounted, self._gate.isolated = mounted, isolated
+            self._gate_changed()

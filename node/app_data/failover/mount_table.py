@@ -1,0 +1,77 @@
+"""Read this host's mounts, and add or remove bind mounts. Every function blocks and raises OSError."""
+
+import ctypes
+import os
+import re
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orca import safe_paths
+from orca.safe_paths import Directory
+
+_MS_BIND: Final = 4096
+_DETACH_WITHOUT_FOLLOWING: Final = 2 | 8
+_libc: Final = ctypes.CDLL(None, use_errno=True)
+
+
+class Mount(NamedTuple):
+    """The directory `root` of the file system on `device` is mounted at `point`."""
+
+    device: str
+    root: Path
+    point: Path
+    source: str
+
+
+def read_mounts() -> list[Mount]:
+    """Return the mounts, the oldest first."""
+    rows = (line.split(b" ") for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
+    return [Mount(row[2].decode(), Path(_text(row[3])), Path(_text(row[4])), _text(row[-2])) for row in rows]
+
+
+def _text(field: bytes) -> str:
+    return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda escape: bytes([int(escape[1], 8)]), field))
+
+
+def mount_of(path: Path, mounts: list[Mount]) -> Mount:
+    """Return the mount that has `path`, which has no links."""
+    return max(
+        (one for one in reversed(mounts) if path.is_relative_to(one.point)), key=lambda one: len(one.point.parts)
+    )
+
+
+def bind_mounts_from(directory: Path) -> list[tuple[Path, Path]]:
+    """Return the paths in `directory` that are mounted elsewhere, relative to it, each with its mount point."""
+    mounts = read_mounts()
+    own = mount_of(directory, mounts)
+    root = own.root / directory.relative_to(own.point)
+    return [
+        (one.root.relative_to(root), one.point)
+        for one in mounts
+        if one.device == own.device and one.root != root and one.root.is_relative_to(root)
+    ]
+
+
+def bind(source: Path, target: Path) -> None:
+    """Mount a directory or file at `target`, which has no links and no data. It is created if needed."""
+    with Directory(target.parent, create=0o755) as parent:
+        place = parent.pinned / target.name
+        if place.exists() and place.is_dir() != source.is_dir():
+            safe_paths.remove(target)
+        if not os.path.lexists(place):
+            place.mkdir(0o755) if source.is_dir() else place.touch(exist_ok=False)
+        descriptor = os.open(place, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    try:
+        _check(_libc.mount(bytes(source), f"/proc/self/fd/{descriptor}".encode(), None, _MS_BIND, None), target)
+    finally:
+        os.close(descriptor)
+
+
+def unbind(point: Path) -> None:
+    """Remove a mount. Whatever has it open keeps its files."""
+    _check(_libc.umount2(bytes(point), _DETACH_WITHOUT_FOLLOWING), point)
+
+
+def _check(result: int, path: Path) -> None:
+    if result:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(path))

@@ -1,0 +1,208 @@
+"""Provide the btrfs file system for this node's copies: the host's own, a device, or a file that grows."""
+
+import fcntl
+import hashlib
+import os
+import shutil
+import sys
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from node.app_data.failover import btrfs
+from node.app_data.failover.mount_table import mount_of, read_mounts
+from node.app_data.failover.pool_space import FIRST_BYTES, HOST_RESERVE_BYTES, SMALLEST_BYTES, PoolSpace, spare_bytes
+from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.runtime.volume_directory import sync_file_system
+from orca.errors import ConflictError
+from orca.model.units import Bytes, format_bytes
+
+LABEL: Final = "orca-pool"
+HUNG_S: Final = 15.0
+_FILE: Final = "pool.img"
+_PACKAGES: Final = {"btrfs": "btrfs-progs", "mkfs.btrfs": "btrfs-progs", "rsync": "rsync", "losetup": "util-linux"}
+
+
+def missing_prerequisite() -> str:
+    """Return why this host can have no pool; empty if nothing says so."""
+    if sys.platform != "linux" or os.geteuid() != 0:
+        return "the node does not run as root on Linux"
+    missing = (package for name, package in _PACKAGES.items() if shutil.which(name, path=btrfs.PROGRAM_PATH) is None)
+    return next((f"{package} is not installed" for package in missing), "")
+
+
+class PoolLocation:
+    """Where the pool is or will be. `setting` is a directory or a block device; empty means `default`."""
+
+    def __init__(self, default: Path, setting: str, file_bytes_max: int) -> None:
+        self._given = Path(setting) if setting else None
+        self._default = default
+        self.file_bytes_max = file_bytes_max
+        self._lock: int | None = None
+
+    def exists(self) -> bool:
+        """Return whether a pool may have been created. Blocks."""
+        return self._default.exists()
+
+    def room_bytes(self) -> int:
+        """Return about how much a new pool could hold. Blocks."""
+        if self._given is not None and self._given.is_block_device():
+            with self._given.open("rb") as device:
+                return device.seek(0, os.SEEK_END)
+        return spare_bytes(0, shutil.disk_usage(self._given or self._default.parent).free, self.file_bytes_max)
+
+    async def open(self) -> "Pool":
+        """Mount the pool, after creating it if needed. Raises ConflictError."""
+        if missing := await on_disk(missing_prerequisite):
+            raise ConflictError(missing)
+        await on_disk(self._default.mkdir, 0o700, exist_ok=True)
+        if self._given is not None and not await on_disk(self._given.exists):
+            raise ConflictError(f"failover.pool is {self._given}, which does not exist; create or mount it")
+        device = self._given if self._given is not None and await on_disk(self._given.is_block_device) else None
+        directory = await on_disk((self._default if device else self._given or self._default).resolve)
+        await on_disk(self._claim, device or directory / "lock")
+        root, file = directory / "mnt", directory / _FILE
+        await on_disk(root.mkdir, 0o700, exist_ok=True)
+        has_file = device is None and await on_disk(file.exists)
+        if not await on_disk(root.is_mount) and (device or has_file or not await on_disk(btrfs.sysfs_directory, root)):
+            await (_prepare_device(device) if device else self._prepare_file(file))
+            options = "noatime,nodiscard" if device else "noatime,nodiscard,loop"
+            await btrfs.run("mount", "-t", "btrfs", "-o", options, device or file, root)
+        await on_disk(root.chmod, 0o700)
+        pool = await on_disk(Pool, root, file if await on_disk(file.exists) else None, self.file_bytes_max)
+        await pool.prepare()
+        return pool
+
+    def _claim(self, path: Path) -> None:
+        """Two nodes in one pool would each take the other's copies for leftovers."""
+        if self._lock is None:
+            descriptor = os.open(path, os.O_RDONLY | os.O_CREAT, 0o600)
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError as error:
+                os.close(descriptor)
+                raise ConflictError(f"another node uses {path}; give each its own failover.pool") from error
+            self._lock = descriptor
+
+    async def _prepare_file(self, file: Path) -> None:
+        if await on_disk(file.exists):
+            return
+        draft = file.with_suffix(".new")
+        await on_disk(draft.unlink, missing_ok=True)
+        free = (await on_disk(shutil.disk_usage, file.parent)).free
+        size = min(FIRST_BYTES, spare_bytes(0, free, self.file_bytes_max))
+        if size < SMALLEST_BYTES:
+            raise ConflictError(
+                f"a pool needs {format_bytes(Bytes(SMALLEST_BYTES + HOST_RESERVE_BYTES))} free in {file.parent}, and "
+                f"a failover.file_bytes_max of at least {format_bytes(Bytes(SMALLEST_BYTES))}"
+            )
+        await on_disk(_allocate, draft, size)
+        await _format(draft)
+        await on_disk(sync_file_system, draft)
+        await on_disk(draft.rename, file)
+        await on_disk(sync_file_system, file)
+
+
+async def _prepare_device(device: Path) -> None:
+    found = (await btrfs.run("wipefs", "--noheadings", "--output", "TYPE,LABEL", device)).split()
+    if not found:
+        await _format(device)
+    elif found[:2] != ["btrfs", LABEL]:
+        raise ConflictError(f"{device} has data ({found[0]}); set failover.pool to an empty device, or to a directory")
+
+
+async def _format(device: Path) -> None:
+    """The standbys are the redundancy. A second copy of the metadata would double the writes of each snapshot."""
+    await btrfs.run("mkfs.btrfs", "--nodiscard", "--metadata", "single", "--label", LABEL, device)
+
+
+def _allocate(file: Path, size: int) -> None:
+    descriptor = os.open(file, os.O_WRONLY | os.O_CREAT, 0o600)
+    try:
+        os.posix_fallocate(descriptor, 0, size)
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+class Pool:
+    """A mounted pool. `mount` identifies this mount: the kernel numbers it anew each time. The constructor blocks."""
+
+    def __init__(self, root: Path, file: Path | None, file_bytes_max: int) -> None:
+        self.root = root
+        self._file, self._file_bytes_max = file, file_bytes_max
+        self._sysfs, self.mount = _identify(root)
+        self._device = mount_of(root, read_mounts()).source
+        self.space = self._measure()
+        self._pending = 0
+        self._progress, self._progress_at = "", 0.0
+
+    async def prepare(self) -> None:
+        """Finish an interrupted growth, and keep the file from being cached twice or losing its space to `fstrim`."""
+        if self._file is None:
+            return
+        with suppress(ConflictError):  # not every file system can do this
+            await btrfs.run("losetup", "--direct-io=on", self._device)
+        with suppress(ConflictError):
+            await on_disk(Path("/sys/block", Path(self._device).name, "queue/discard_max_bytes").write_text, "0")
+        with suppress(ConflictError):  # a full disk must not keep the data from being used
+            await self._grow(self._file, 0)
+
+    async def maintain(self) -> None:
+        """Measure the pool and grow it if needed. Raises ConflictError if it can no longer be used."""
+        self.space = await on_disk(self._measure)
+        if self._file is not None and (growth := self.space.growth()):
+            try:
+                await self._grow(self._file, growth)
+            except ConflictError:  # something else has taken the room
+                self.space = self.space._replace(spare=0)
+            else:
+                self.space = await on_disk(self._measure)
+
+    @contextmanager
+    def writing(self) -> Generator[None, None, None]:
+        """Mark an operation that waits for the disk."""
+        self._pending += 1
+        try:
+            yield
+        finally:
+            self._pending -= 1
+
+    def is_hung(self, now: float) -> bool:
+        """Return whether operations wait while the disk completes nothing. Call it regularly; it never blocks."""
+        progress = ""
+        with suppress(OSError):
+            for device in (self._sysfs / "devices").iterdir() if self._pending else ():
+                counters = (device / "stat").read_text().split()
+                progress += f"{counters[0]} {counters[4]} "  # the completed reads and writes
+        if not progress or progress != self._progress:
+            self._progress, self._progress_at = progress, now
+        return now - self._progress_at >= HUNG_S
+
+    async def _grow(self, file: Path, growth: int) -> None:
+        await on_disk(lambda: _allocate(file, file.stat().st_size + growth))
+        await btrfs.run("losetup", "--set-capacity", self._device)
+        await btrfs.run("btrfs", "filesystem", "resize", "max", self.root)
+
+    def _measure(self) -> PoolSpace:
+        if _identify(self.root)[1] != self.mount:
+            raise ConflictError(f"the pool at {self.root} was mounted again")
+        usage = os.statvfs(self.root)
+        if usage.f_flag & os.ST_RDONLY:
+            raise ConflictError(f"the pool at {self.root} is read-only after an error; see `dmesg`, then reboot")
+        size, free = usage.f_blocks * usage.f_frsize, usage.f_bavail * usage.f_frsize
+        if self._file is None:
+            return PoolSpace(size, free, unassigned=free, spare=0)
+        assigned = sum(
+            int((self._sysfs / f"allocation/{kind}/disk_total").read_text()) for kind in ("data", "metadata")
+        )
+        spare = spare_bytes(self._file.stat().st_size, shutil.disk_usage(self._file).free, self._file_bytes_max)
+        return PoolSpace(size, free, size - assigned, spare)
+
+
+def _identify(root: Path) -> tuple[Path, str]:
+    if (sysfs := btrfs.sysfs_directory(root)) is None:
+        raise ConflictError(f"no btrfs file system is mounted at {root}")
+    boot = Path("/proc/sys/kernel/random/boot_id").read_text()
+    return sysfs, hashlib.sha256(f"{boot} {sysfs.name} {sysfs.stat().st_ino}".encode()).hexdigest()[:16]

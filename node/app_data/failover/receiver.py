@@ -1,0 +1,143 @@
+"""Store the owner's snapshots on a standby, and compare their contents when it asks."""
+
+import os
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from node.app_data.failover import btrfs
+from node.app_data.failover.copy_record import CopyRecord
+from node.app_data.failover.copy_store import CopyStore, UnreadableCopyError
+from node.app_data.failover.messages import Offer
+from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.app_data.volumes.transfer.rsync import child_process, enlarge_buffer, read_start, run_together
+from node.mesh.chunk_stream import ChunkStream
+from orca.errors import ConflictError
+from orca.model.units import WallMs
+
+FULL_STREAM_BYTES_MAX: Final = 8 * 2**20
+"""What a full pool still accepts, so that deleting files can make room in it."""
+
+
+class Receiver:
+    """`changed` is called when the member's report may have changed."""
+
+    def __init__(self, store: CopyStore, changed: Callable[[], None]) -> None:
+        self._store = store
+        self._changed = changed
+        self._current = trio.CancelScope()
+        self._lock = trio.Lock()
+        self.current_at_ms: WallMs | None = None
+        """When the owner last found that the newest snapshot had everything."""
+
+    def interrupt(self) -> None:
+        """Abandon the snapshot that is arriving."""
+        self._current.cancel()
+
+    async def serve(self, offer: Offer, stream: ChunkStream) -> None:
+        """Respond to an offer. Raises OrcaError."""
+        self._accepted(self._store.record, offer, stream)
+        if offer.is_comparison:
+            await self._compare(offer, stream)
+            return
+        self.interrupt()
+        with trio.CancelScope() as self._current:
+            async with self._lock:
+                await self.check_intact()
+                record = await self._respond(offer, stream)
+                if record.newest is None or record.newest < offer.snapshot:
+                    await self._receive(offer, stream)
+                    record = await self._respond(offer, stream)
+                if record.newest == offer.snapshot:
+                    self.current_at_ms = offer.data_at_ms
+
+    async def check_intact(self) -> None:
+        """Mark the copy as damaged if its newest snapshot is not as it was stored."""
+        if tampering := await on_disk(self._store.find_tampering):
+            await self._mark_damaged(tampering)
+
+    async def _respond(self, offer: Offer, stream: ChunkStream) -> CopyRecord:
+        record = self._accepted(self._store.record, offer, stream)
+        await stream.send(msgspec.msgpack.encode(record.inventory()))
+        return record
+
+    def _accepted(self, record: CopyRecord, offer: Offer, stream: ChunkStream) -> CopyRecord:
+        if refusal := record.refusal(stream.peer, offer):
+            raise ConflictError(refusal)
+        return record
+
+    async def _receive(self, offer: Offer, stream: ChunkStream) -> None:
+        store = self._store
+        descriptor = await on_disk(os.open, store.snapshots, os.O_RDONLY)
+        try:
+            async with store.creating(offer.snapshot) as path:
+                await self._apply(stream)
+
+                def finish() -> btrfs.Subvolume:
+                    btrfs.sync(descriptor)
+                    return btrfs.describe(path)
+
+                with store.pool.writing():
+                    found = await on_disk(finish)
+                if not (found.is_received and found.is_read_only):
+                    raise ConflictError("the snapshot is incomplete")
+                kept = replace(offer, holdings={}, in_use=()) if store.pool.space.is_full else offer
+                await store.update(lambda old: self._accepted(old, offer, stream).with_received(kept, found.changed_in))
+        finally:
+            os.close(descriptor)
+        self._changed()
+
+    async def _apply(self, stream: ChunkStream) -> None:
+        """`btrfs receive` trusts its input, so it sees nothing but this group's snapshots."""
+        command, errors = ["btrfs", "receive", "--chroot", str(self._store.snapshots)], bytearray()
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
+        async with child_process(command, env=btrfs.ENVIRONMENT, **pipes) as process:
+            assert isinstance(process.stdin, trio.lowlevel.FdStream), "it is a pipe"
+            pipe = process.stdin
+            enlarge_buffer(pipe.fileno())
+            await run_together(lambda: self._feed(stream, pipe), lambda: read_start(process.stderr, errors))
+            with self._store.pool.writing():
+                if await process.wait():
+                    raise btrfs.failure("btrfs receive", bytes(errors))
+
+    async def _feed(self, stream: ChunkStream, pipe: trio.abc.SendStream) -> None:
+        received, pool = 0, self._store.pool
+        with suppress(trio.BrokenResourceError):  # it has failed, and says why
+            while chunk := await stream.receive():
+                received += len(chunk)
+                if received > FULL_STREAM_BYTES_MAX and pool.space.is_full:
+                    raise ConflictError("its pool is full")
+                with pool.writing():
+                    await pipe.send_all(chunk)
+        await pipe.aclose()
+
+    async def _compare(self, offer: Offer, stream: ChunkStream) -> None:
+        """Both sides read at once. The owner keeps the snapshot in use, and sends its digest only if it could read."""
+        store = self._store
+        if offer.snapshot not in store.record.inventory().snapshots:
+            raise ConflictError("it no longer has the snapshot")
+        try:
+            own = await store.digest(offer.snapshot)
+        except UnreadableCopyError as error:
+            await self._mark_damaged(error.message, offer)
+        else:
+            if await stream.frames.receive() != own:
+                await self._mark_damaged("its contents differ from the owner's", offer)
+        await store.update(lambda record: replace(record, verified_at_ms=offer.data_at_ms))
+        await self._respond(offer, stream)
+
+    async def _mark_damaged(self, damage: str, compared: Offer | None = None) -> None:
+        if compared is not None:
+            if compared.snapshot not in self._store.record.snapshots:
+                raise ConflictError("it no longer has the snapshot")  # it was deleted while it was being read
+            self.interrupt()
+            async with self._lock:  # what is arriving builds on the damaged snapshot
+                await self._mark_damaged(damage)
+            return
+        await self._store.update(lambda record: replace(record, damage=damage))
+        self._changed()

@@ -1,0 +1,198 @@
+"""Take the owner's snapshots and send them to its standbys, as `shipping` decides."""
+
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from node.app_data.failover import btrfs
+from node.app_data.failover.copy_record import common_parent
+from node.app_data.failover.copy_store import CopyStore, UnreadableCopyError
+from node.app_data.failover.messages import Offer, read_inventory
+from node.app_data.failover.shipping import Lane, Round, Shipping
+from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.app_data.volumes.transfer.rsync import CHUNK_BYTES, child_process, enlarge_buffer, read_start, run_together
+from node.core.wakeup import Wakeup
+from node.mesh.chunk_stream import ChunkStream
+from node.mesh.driver import Mesh
+from node.mesh.stream_purpose import Purpose
+from orca.clock_rng_ids import Clock
+from orca.errors import ConflictError, NodeUnreachableError, OrcaError
+from orca.model.failover import SnapshotId
+from orca.model.ids import NodeId
+
+RESPONSE_TIMEOUT_S: Final = 10.0
+STALL_TIMEOUT_S: Final = 600.0
+"""A standby may have gigabytes to sync. One that is dead or hung is noticed by the mesh, or by its own node."""
+RETRY_S: Final = 1.0
+COMPARISON_RETRY_S: Final = 60.0
+WHOLE_AFTER_FAILURES: Final = 3
+"""After so many increments that a standby could not apply, it gets the whole snapshot."""
+NESTED: Final = "a volume contains a btrfs subvolume, which snapshots leave out; replace it with a plain directory"
+
+
+class Sender:
+    """Runs while this node may send. `progress` is notified whenever `shipping` has changed."""
+
+    def __init__(self, store: CopyStore, mesh: Mesh, clock: Clock, progress: Wakeup) -> None:
+        self._store, self._mesh, self._clock, self._progress = store, mesh, clock, progress
+        self.shipping = Shipping(store.record, trio.current_time())
+        self.failure = ""
+        """Why no snapshot can be taken."""
+        self.has_nested_subvolumes = False
+        self._is_settled = False
+        self._lanes: dict[NodeId, tuple[Lane, trio.CancelScope]] = {}
+        self._rejections: dict[NodeId, int] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._take_snapshots)
+            while True:
+                heard = self._progress.count
+                for node, (lane, scope) in list(self._lanes.items()):
+                    if self.shipping.lanes.get(node) is not lane:
+                        scope.cancel()
+                        del self._lanes[node]
+                for node, lane in self.shipping.lanes.items():
+                    if node not in self._lanes:
+                        self._lanes[node] = lane, trio.CancelScope()
+                        nursery.start_soon(self._serve_standby, node, *self._lanes[node])
+                await self._progress.wait(heard)
+
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Wait for something that follows from `shipping`."""
+        self._progress.notify()
+        while not condition():
+            await self._progress.wait(self._progress.count)
+
+    async def _sleep_until(self, due_at: Callable[[float], float]) -> None:
+        while (wait_s := due_at(now := trio.current_time()) - now) > 0:
+            await self._progress.wait(self._progress.count, wait_s)
+
+    async def _take_snapshots(self) -> None:
+        while True:
+            await self._sleep_until(self.shipping.next_round_at)
+            before = (self.failure, self.shipping.latest and self.shipping.latest[:2])
+            try:
+                await self._run_round()
+                self.failure = ""
+            except OrcaError as error:
+                self.failure = f"cannot take a snapshot: {error.message}"
+            if before != (self.failure, self.shipping.latest and self.shipping.latest[:2]):
+                self._progress.notify()
+            if self.failure or self.has_nested_subvolumes:
+                await trio.sleep(RETRY_S)
+
+    async def _run_round(self) -> None:
+        shipping, store = self.shipping, self._store
+        is_exact = shipping.has_new_tickets or not self._is_settled
+        tickets, at_ms = shipping.begin_round(trio.current_time()), self._clock.wall()
+        self._is_settled = not (shipping.needs_snapshot or await store.has_changed(is_exact=is_exact))
+        if not self._is_settled:
+            snapshot = store.record.next_snapshot()
+            async with store.creating(snapshot) as path:
+                with store.pool.writing():
+                    await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
+                await store.update(
+                    lambda record: record.with_taken(
+                        snapshot, at_ms, shipping.holdings(only_following=store.pool.space.is_full), shipping.in_use()
+                    )
+                )
+        if is_exact or not self._is_settled:
+            self.has_nested_subvolumes = await on_disk(btrfs.has_nested_subvolumes, store.live)
+        if self.has_nested_subvolumes:
+            tickets = 0 if shipping.latest is None else shipping.latest.tickets
+        assert store.record.newest is not None, "without a snapshot, the data counts as changed"
+        shipping.end_round(Round(tickets, store.record.newest, at_ms))
+
+    async def _serve_standby(self, node: NodeId, lane: Lane, scope: trio.CancelScope) -> None:
+        with scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._compare_regularly, node, lane)
+                while True:
+                    await self._sleep_until(lambda _now: self.shipping.next_offer_at(node))
+                    try:
+                        await self._offer(node, lane, self.shipping.begin_offer(node, self._store.record))
+                    except OrcaError as error:
+                        self.shipping.on_failure(node, error.message, trio.current_time())
+                    self._progress.notify()
+
+    async def _offer(self, node: NodeId, lane: Lane, offer: Offer) -> None:
+        with trio.move_on_after(RESPONSE_TIMEOUT_S) as first_response:
+            async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
+                stream = ChunkStream(frames, node, STALL_TIMEOUT_S)
+                await stream.send(msgspec.msgpack.encode(offer))
+                if not await self._wants_data(stream):
+                    return
+                first_response.deadline = float("inf")
+                is_incremental = self._rejections.get(node, 0) < WHOLE_AFTER_FAILURES
+                parent = common_parent(self._store.record.snapshots, lane.holdings) if is_incremental else None
+                try:
+                    await self._send(stream, lane, offer.snapshot, parent)
+                    if await self._wants_data(stream):
+                        raise ConflictError("it did not store the snapshot")
+                except ConflictError:
+                    self._rejections[node] = self._rejections.get(node, 0) + 1 if is_incremental else 0
+                    raise
+                self._rejections.pop(node, None)
+                return
+        raise NodeUnreachableError("it does not respond")
+
+    async def _wants_data(self, stream: ChunkStream) -> bool:
+        inventory = read_inventory(await stream.receive(), stream.peer)
+        return self.shipping.on_inventory(stream.peer, inventory, trio.current_time())
+
+    async def _send(self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None) -> None:
+        base = () if parent is None else ("-p", str(self._store.path_of(parent)))
+        command, errors = ["btrfs", "send", *base, str(self._store.path_of(snapshot))], bytearray()
+        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        async with child_process(command, env=btrfs.ENVIRONMENT, **pipes) as process:
+            assert isinstance(process.stdout, trio.lowlevel.FdStream), "it is a pipe"
+            pipe = process.stdout
+            enlarge_buffer(pipe.fileno())
+
+            async def forward() -> None:
+                while chunk := await pipe.receive_some(CHUNK_BYTES):
+                    await stream.send(bytes(chunk))
+                    lane.heard_at = trio.current_time()
+
+            await run_together(forward, lambda: read_start(process.stderr, errors))
+            if await process.wait():
+                raise btrfs.failure("btrfs send", bytes(errors))
+        await stream.send(b"")
+
+    async def _compare_regularly(self, node: NodeId, lane: Lane) -> None:
+        while True:
+            every_s = self.shipping.group.settings.verify_every_s
+            await trio.sleep(min(every_s / 2, COMPARISON_RETRY_S))
+            is_due = lane.verified_at_ms is not None and self._clock.wall() - lane.verified_at_ms >= every_s * 1000
+            if not is_due or lane.acknowledged is None or lane.failures:
+                continue
+            lane.comparing = lane.acknowledged.snapshot
+            offer = self.shipping.offer_of(lane.acknowledged, self._store.record)
+            with suppress(OrcaError):  # it is tried again
+                await self._compare(node, lane, replace(offer, is_comparison=True, data_at_ms=self._clock.wall()))
+            lane.comparing = None
+            self._progress.notify()
+
+    async def _compare(self, node: NodeId, lane: Lane, offer: Offer) -> None:
+        async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
+            await frames.send((msgspec.msgpack.encode(offer),))
+            try:
+                digest = await self._store.digest(offer.snapshot)
+            except UnreadableCopyError as error:
+                damage = error.message
+                await self._store.update(lambda record: replace(record, damage=damage))
+                raise
+            await self._store.update(lambda record: replace(record, damage=""))
+            with suppress(OrcaError):  # a standby that could not read its own has responded already
+                await frames.send((digest,))
+            inventory = read_inventory(await frames.receive(), node)
+        lane.verified_at_ms = inventory.verified_at_ms
+        if not inventory.snapshots:
+            lane.heard_at = -float("inf")  # the next offer replaces its copy

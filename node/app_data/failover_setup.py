@@ -1,0 +1,50 @@
+"""Assemble the components that keep this node's copies of the projects that fail over."""
+
+from collections.abc import Awaitable, Callable
+
+from node.app_data.backups.restore_locks import RestoreLocks
+from node.app_data.failover.confirmation import Confirmations
+from node.app_data.failover.driver import FailoverDriver
+from node.app_data.failover.pool import PoolLocation
+from node.app_data.failover.start_gate import StartGate
+from node.app_data.volumes.transfer.context import TransferContext
+from node.cluster.setup import ClusterServices
+from node.feature import Feature, NodeContext
+from node.mesh.stream_purpose import Purpose
+from orca.model.failover import WriteHold
+
+
+class Failover:
+    """`gate_changed` is called after a change to `gate`. The ingress calls `confirm` before it releases a response."""
+
+    def __init__(
+        self,
+        node: NodeContext,
+        cluster: ClusterServices,
+        context: TransferContext,
+        restores: RestoreLocks,
+        gate: StartGate,
+        gate_changed: Callable[[], None],
+    ) -> None:
+        settings = node.config.failover
+        self.driver = FailoverDriver(
+            context,
+            PoolLocation(node.data_path / "pool", settings.pool, settings.file_bytes_max),
+            restores,
+            gate,
+            gate_changed=gate_changed,
+            report=lambda pool: cluster.local_node.update(pool=pool),
+            quorum_silence_s=cluster.feed.age_s,
+        )
+        cluster.changes.on_state.subscribe(self.driver.changed.notify)
+        self._confirmations = Confirmations(
+            cluster.mesh, lambda: context.state, self.driver.changed, self.driver.confirm
+        )
+        self.confirm: Callable[[WriteHold], Awaitable[None]] = self._confirmations.confirm
+
+    def feature(self) -> Feature:
+        """Return the mesh handlers and the task."""
+        return Feature(
+            mesh_handlers={Purpose.SNAPSHOT: self.driver.serve, Purpose.CONFIRMATION: self._confirmations.rpc.serve},
+            tasks={"failover pool": self.driver.run},
+        )
