@@ -6,6 +6,7 @@ import re
 import shlex
 import signal
 import socket
+import stat
 import subprocess
 import sys
 import tempfile
@@ -218,9 +219,11 @@ async def child_process(command: Sequence[str], **options: Any) -> AsyncGenerato
 def enlarge_buffer(descriptor: int) -> None:
     """Let a pipe or socket buffer a whole chunk, if the kernel allows that."""
     with suppress(OSError):
-        fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, CHUNK_BYTES)
-    with suppress(OSError), socket.fromfd(descriptor, socket.AF_UNIX, socket.SOCK_STREAM) as duplicate:
-        duplicate.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, CHUNK_BYTES)
+        if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
+            fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, CHUNK_BYTES)
+            return  # `fromfd` would fail, and leak a descriptor that keeps the pipe open
+        with socket.fromfd(descriptor, socket.AF_UNIX, socket.SOCK_STREAM) as duplicate:
+            duplicate.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, CHUNK_BYTES)
 
 
 async def run_together(*tasks: Callable[[], Awaitable[None]]) -> None:
