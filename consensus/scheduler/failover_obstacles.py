@@ -3,6 +3,8 @@
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_members import ownership_obstacle, pool_obstacle
 from consensus.scheduler.failover_volumes import FailoverProject
@@ -12,8 +14,10 @@ from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.postgres_deploy_checks import machine_of
 from consensus.state.volume_groups import owners
-from orca.model.failover_view import ExcludedVolume
+from orca.model.failover import FailoverSpec
+from orca.model.failover_view import FAILOVER_SETTING, ExcludedVolume
 from orca.model.ids import NodeId
+from orca.model.job_derivation import is_run
 
 _NODES_SHOWN: Final = 3
 
@@ -21,6 +25,18 @@ _NODES_SHOWN: Final = 3
 def node_names(state: ClusterState, nodes: Iterable[NodeId], separator: str = " and ") -> str:
     """Join the names of `nodes`."""
     return separator.join(state.nodes[node].name if node in state.nodes else "a removed node" for node in nodes)
+
+
+def failover_advice(state: ClusterState, volume: str) -> str:
+    """Return how to let an unprotected volume fail over; empty if the setting would not protect it."""
+    name = volume.partition("/")[0]
+    specs = [one.spec for one in state.services.values() if one.spec.project == name and not is_run(one.spec)]
+    project = FailoverProject(state, [replace(spec, failover=FailoverSpec()) for spec in specs])
+    if volume not in project.wanted or project.obstacle(project.wanted[volume]):
+        return ""
+    if any(use.spec.failover is not None for use in FailoverProject(state, specs).uses[volume]):
+        return "get it into the pool of its project; `orca status` says why it is not there"
+    return f"let it fail over: add {FAILOVER_SETTING} at the top of the Compose file"
 
 
 def excluded_volumes(

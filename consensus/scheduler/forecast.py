@@ -12,6 +12,8 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
+from consensus.scheduler.context import SchedulingContext, build_context
+from consensus.scheduler.failover_forecast import follow_group
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import Planner, placement_blocker
 from consensus.state.cluster import ClusterState
@@ -48,6 +50,7 @@ class Forecast:
         self._now_ms = now_ms
         self._numbers = itertools.count()
         self._existing = frozenset(state.allocations)
+        self._groups = dict(state.failover)
         self.blocked: Mapping[ServiceId, str] = {}
         self.evicted: set[AllocationId] = set()
         self._victims: dict[tuple[ServiceId, NodeId], list[str]] = {}
@@ -85,6 +88,10 @@ class Forecast:
         observed.departed.update(dict.fromkeys(sorted(self.state.nodes.keys() - observed.nodes.keys()), _LONG_AGO))
         self._settle()
 
+    def situation(self) -> SchedulingContext:
+        """Return the scheduler's view of the predicted cluster."""
+        return build_context(self.state, self._observed, self._now_ms, self._now_ms)
+
     def replicas(self, service: ServiceId) -> list[Allocation]:
         """Return the replicas of the latest revision on live nodes."""
         template = self.state.services[service].current.template
@@ -113,6 +120,8 @@ class Forecast:
             if one.desired is DesiredStatus.STOPPED:
                 self._report(one, Phase.STOPPED)
         for _ in range(_PLANS_MAX):
+            for name, group in self.state.failover.items():
+                self._observed.nodes.update(follow_group(group, self._groups.get(name), self._observed.nodes))
             plan = self.planner.plan(self.state, self._observed, self._now_ms, self)
             self.blocked = plan.blocked
             if plan.command is None:
@@ -128,7 +137,8 @@ class Forecast:
             name = f"{display_name(one.service)}.{one.slot + 1}"
             self._victims.setdefault((eviction.service, one.node), []).append(name)
         for stopped in (*plan.stops, *(one.allocation for one in plan.evictions)):
-            self._report(allocations[stopped], Phase.STOPPED)
+            if stopped in allocations:  # a takeover also forgets the replicas that it stops
+                self._report(allocations[stopped], Phase.STOPPED)
         for one in plan.placements:
             self._report(one, Phase.COMPLETED if self.state.spec_of(one).is_job else Phase.RUNNING)
 

@@ -7,13 +7,13 @@ from consensus.scheduler.planner import placement_blocker
 from consensus.scheduler.update_order import effective_order
 from consensus.state.cluster import ServiceRecord
 from consensus.state.host_ties import home_of, host_tie
-from consensus.state.replicated_data.lookup import group_of_service
+from consensus.state.replicated_data.lookup import failover_group_of, group_of_service
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, display_name, singleton_lease
 from orca.model.placement_and_drain_view import CopyLeft, CopyReason, NodeVerdict
 from orca.model.rollout_settings import UpdateOrder
-from orca.model.storage import pinned_volumes
+from orca.model.storage import local_volumes, pinned_volumes
 
 
 def node_verdicts(situation: SchedulingContext, fleet: NodeTable, record: ServiceRecord) -> tuple[NodeVerdict, ...]:
@@ -170,6 +170,8 @@ def _explain_no_taker(situation: SchedulingContext, record: ServiceRecord, one: 
     if (group := group_of_service(situation.state, record.id)) is not None:
         is_primary = one.node == group.owner
         return f"it stops once {'a standby has taken over' if is_primary else 'another standby has every commit'}"
+    if failover_group_of(situation.state, [volume.id for volume in local_volumes(record.spec, one.slot)]) is not None:
+        return "it moves when its project switches over to a standby"
     node = situation.state.nodes.get(one.node)
     if node is None or node.drain is None or not pinned_volumes(record.spec, one.slot):
         return reason

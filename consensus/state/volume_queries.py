@@ -148,13 +148,15 @@ def has_home_elsewhere(state: ClusterState, allocation: Allocation, spec: Servic
 def volumes_on(state: ClusterState, node: NodeId) -> dict[str, list[ServiceId]]:
     """Return the labels of the volumes written on `node`, each with the deployed services that write to it.
 
-    A replicated database's volume is left out if the other members have all of its commits.
+    A replicated database's volume is left out if the other members have all of its commits, and so is a volume
+    that fails over to standbys with every confirmed write.
     """
     found: dict[str, dict[ServiceId, None]] = {}
     groups = (group for group in member_groups(state) if node in group.members)
     replicated = {
         name for group in groups if group.has_every_write(group.members.keys() - {node}) for name in group.volumes
     }
+    replicated.update(name for pool in state.failover.values() if pool.is_protected for name in pool.volume_ids)
     for record in state.volumes.values():
         for home in record.homes:
             if home.node == node and node not in record.lost and record.id not in replicated:

@@ -8,6 +8,7 @@ from typing import Final, Protocol
 from consensus.scheduler.autoscaling import explain_scaling
 from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover_switchover import switchovers_left
 from consensus.scheduler.placement_explanation import explain_allocations, node_verdicts, remaining_on_node
 from consensus.scheduler.planner import placement_blocker
 from consensus.scheduler.rebalance import find_transfers
@@ -22,6 +23,7 @@ from node.core.state_freshness import StateReader
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import ServiceId
+from orca.model.node import NodeAvailability
 from orca.model.placement_and_drain_view import (
     CordonRequest,
     DrainRequest,
@@ -85,20 +87,24 @@ class NodeAdmin:
         """Return the availability, labels and remaining replicas of node `name`. Raises NotFoundError."""
         record = find_node(self._replica.state, name)
         drain = record.drain
-        site = self._replica.situation().places.sites.get(record.id)
+        situation = self._replica.situation()
+        site = situation.places.sites.get(record.id)
+        moves = volumes_left(situation, record.id) if drain and drain.with_volumes else ()
+        is_draining = record.availability is NodeAvailability.DRAINING
+        switchovers = tuple(switchovers_left(situation, record.id)) if is_draining else ()
         return NodeCareReply(
             observation=self._reader.observation(),
             node=record.id,
             name=record.name,
             availability=record.availability,
             labels=record.labels if site is None else site.labels,
-            left=remaining_on_node(self._replica.situation(), self._replica.fleet(), record.id),
+            left=remaining_on_node(situation, self._replica.fleet(), record.id),
             since_ms=None if drain is None else drain.since_ms,
             by="" if drain is None else drain.actor,
             reason="" if drain is None else drain.reason,
             deadline_at_ms=None if drain is None else drain.deadline_at_ms,
             volumes=describe_volumes_on(self._replica.state, record.id),
-            volumes_left=volumes_left(self._replica.situation(), record.id) if drain and drain.with_volumes else (),
+            volumes_left=(*moves, *switchovers),
         )
 
     async def rebalance(self, request: RebalanceRequest, *, by: Author) -> RebalanceReply:

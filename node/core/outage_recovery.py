@@ -6,13 +6,14 @@ from consensus.scheduler.feasible import check_static_fit
 from consensus.scheduler.node_snapshot import snapshot_nodes
 from consensus.state.backup_queries import restore_hold, volume_backups
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.replicated_data.lookup import group_of_service, replicated_data
-from consensus.state.transfer_queries import active_moves, barred_nodes
+from consensus.state.replicated_data.lookup import failover_group_of, group_of_service, replicated_data
+from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
 from consensus.state.volume_groups import owners
 from consensus.state.volume_queries import data_nodes, slots_of
 from consensus.state.volume_records import VolumeRecord
 from consensus.state.volume_sharing import holder_name
 from orca.backup_times import format_time
+from orca.model.failover_view import FAILOVER_SETTING
 from orca.model.ids import NodeId, display_name
 from orca.model.job_derivation import is_run
 from orca.model.node import NodeFacts
@@ -23,7 +24,7 @@ from orca.model.storage import local_volumes
 def recovery_advice(state: ClusterState, service: ServiceRecord, alive: Mapping[NodeId, NodeFacts]) -> str:
     """Return sentences about the first node whose data `service` waits for; empty if it waits for none.
 
-    A replicated database reports its own problem.
+    A replicated database reports its own problem, and so does a project with a standby to fail over to.
     """
     spec = service.spec
     if not alive or service.is_stopped or service.results or spec.is_global or is_run(spec):
@@ -34,7 +35,13 @@ def recovery_advice(state: ClusterState, service: ServiceRecord, alive: Mapping[
         moves = active_moves(state, [volume.id for volume in volumes])
         if promotion := next((move for move in moves if move.standby), None):
             return f"The standby on {promotion.target_name} is being promoted; see `orca volume ls`."
-        return _advice(state, spec, node, volumes, alive)
+        pool = failover_group_of(state, [volume.id for volume in volumes])
+        if pool is not None and pool.owner == node and pool.volumes and pool.standbys and pool.has_had_standby:
+            return ""
+        advice = _advice(state, spec, node, volumes, alive)
+        if spec.failover is None and not standbys_of(state, [volume.id for volume in volumes]):
+            advice += f" Once it runs again, {FAILOVER_SETTING} lets it survive the next failure by itself."
+        return advice
     return ""
 
 

@@ -34,6 +34,7 @@ def leftover_warnings(state: ClusterState, request: DeployRequest) -> Iterator[s
 
 def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
     """Name the services that ask for backups or a standby, which this cluster cannot provide yet."""
+    yield from _failover_warnings(state, [spec for spec in specs if not is_run(spec)])
     for spec in (one for one in specs if not is_run(one)):
         if spec.backup is not None and state.known_backups.every_ms is None and not state.known_backups.repository:
             yield (
@@ -50,6 +51,15 @@ def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> It
             to in {one.id, one.name} for one in state.nodes.values()
         ):
             yield f"{display_name(spec.id)} asks for a standby on {to}, which is not a node; see `orca nodes`"
+
+
+def _failover_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    asking = {spec.project for spec in specs if spec.failover is not None}
+    had_it = {spec.project for spec in specs if (old := state.services.get(spec.id)) and old.spec.failover is not None}
+    for project in sorted((had_it - asking) & state.failover.keys()):
+        yield f"{project} no longer has `failover`: its volumes lose their standbys, with one short stop"
+    for project in sorted(asking) if len(state.nodes) == 2 else ():
+        yield f"{project} cannot fail over without a quorum, which takes 3 nodes; the cluster has 2"
 
 
 def _replication_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:

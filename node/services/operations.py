@@ -60,6 +60,7 @@ from node.services.deploy_warnings import (
     removal_warnings,
     unknown_networks,
 )
+from node.services.failover_preview import failover_plans
 from node.services.host_access_policy import check_nothing_added
 from node.services.network_requirements import check_cluster_addresses
 from node.services.placement_preview import with_placements
@@ -93,7 +94,7 @@ from orca.model.ids import (
 )
 from orca.model.job_derivation import is_run
 from orca.model.options_for_older_nodes import OWNERS_PENDING, without_file_owners
-from orca.model.plan_view import PlanReply, ServicePlan
+from orca.model.plan_view import FailoverPlan, PlanReply, ServicePlan
 from orca.model.removal import RemovalRequest
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
@@ -173,13 +174,15 @@ class ServiceOperations:
         conflict, notes = self._review_data(request, storage, deployer)
         notes += (*adapted, *await self._review_omissions(request))
         secrets, unknown = self._compare_secrets(request, is_allowed=may_compare_secrets)
-        plans, remarks = await self._forecast(state, request, request_to_command.plan_services(state, request, secrets))
+        plans = request_to_command.plan_services(state, request, secrets)
+        plans, remarks, failover = await self._forecast(state, request, plans)
         notes += (*remarks, *comparison.warnings)
         return PlanReply(
             observation=self._reader.observation(),
             services=await trio.to_thread.run_sync(lambda: tuple(map(comparison.mask, plans))),
             refusal=conflict or request_to_command.quota_refused(state, request),
             warnings=(*warnings, *notes, *unknown, *(f"the deploy would fail: {one}" for one in storage.missing)),
+            failover=failover,
         )
 
     async def _adapt(self, request: DeployRequest, deployer: Deployer) -> tuple[DeployRequest, tuple[str, ...]]:
@@ -219,11 +222,13 @@ class ServiceOperations:
 
     async def _forecast(
         self, state: ClusterState, request: DeployRequest, plans: Sequence[ServicePlan]
-    ) -> tuple[tuple[ServicePlan, ...], tuple[str, ...]]:
-        """Return `plans` with their placements, and warnings about those."""
+    ) -> tuple[tuple[ServicePlan, ...], tuple[str, ...], tuple[FailoverPlan, ...]]:
+        """Return `plans` with their placements, warnings about those, and the changes to failover."""
         command = self._put_command(request, self._proposer.request_id(), Author(actor=""))
         forecast = Forecast(state, self._observed.view(), command.at_ms)
-        return await trio.to_thread.run_sync(with_placements, forecast, command, plans)
+        placed, warnings = await trio.to_thread.run_sync(with_placements, forecast, command, plans)
+        projects = {spec.project for spec in request.specs}
+        return placed, warnings, tuple(failover_plans(self._replica.state, forecast.situation(), projects))
 
     async def _host_warnings(self, request: DeployRequest) -> tuple[str, ...]:
         """Return the placement warnings of a deploy that creates a service with a tie to its host."""

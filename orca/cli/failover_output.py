@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.text_layout import clean
+from orca.cli.text_layout import clean, wrap
 from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView
 from orca.model.units import format_duration
 
@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from orca.cli.console import Console
 
 TAKEOVER_SHOWN_MS: Final = 7 * 86_400_000
+_NEEDS_NOTHING: Final = frozenset({FailoverState.PROTECTED, FailoverState.UNNEEDED})
 
 
 def lag_text(standby: FailoverStandbyView, now_ms: int) -> str:
@@ -43,15 +44,38 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
     return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
 
 
-def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console") -> None:
-    """Print each project's copies, problems and last takeover. They are not wrapped, so commands can be copied."""
+def show_protection(views: Iterable[FailoverView], console: "Console") -> None:
+    """Say at the end of a deploy whether each project is protected."""
     for view in views:
-        console.line(summary_line(view, now_ms), "dim")
+        console.line(_protection_line(view), "green" if view.state in _NEEDS_NOTHING else "yellow")
+
+
+def _protection_line(view: FailoverView) -> str:
+    if view.state is FailoverState.UNNEEDED:
+        return clean(f"{view.project} has no volumes that need failover")
+    if view.state not in {FailoverState.PROTECTED, FailoverState.PARTIAL}:
+        yet = " yet" if view.state is FailoverState.PREPARING else ""
+        return clean(f"{view.project} is not protected{yet}" + (f": {view.change}" if view.change else ""))
+    standbys = " or ".join(one.node_name for one in view.standbys if one.is_synchronous)
+    partly = "only partly " if view.state is FailoverState.PARTIAL else ""
+    return clean(f"{view.project} is {partly}protected: if {view.owner_name} fails, {standbys} takes over")
+
+
+def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console") -> None:
+    """Print each project's copies, problems and last takeover."""
+    for view in views:
+        _print(summary_line(view, now_ms), "dim", console)
         for text in view.concerns:
-            console.line(clean(f"! {view.project}: {text}"), "red" if view.state is FailoverState.DOWN else "yellow")
+            _print(f"! {view.project}: {text}", "red" if view.state is FailoverState.DOWN else "yellow", console)
         if (last := view.takeover) is not None and not last.is_planned and now_ms - last.at_ms < TAKEOVER_SHOWN_MS:
-            from orca.takeover_window import describe_window
+            from orca.takeover_window import describe_window  # `orca status` must start fast
 
             age = format_duration(max(1, (now_ms - last.at_ms) // 1000))
             text = f"{view.project}: {view.owner_name} took over from {last.source} {age} ago; {describe_window(last)}"
-            console.line(clean(text), "dim")
+            _print(text, "dim", console)
+
+
+def _print(text: str, style: str, console: "Console") -> None:
+    """Text with a command is not wrapped, so that the command can be copied."""
+    for line in [clean(text)] if "`orca " in text else wrap(clean(text), console.width):
+        console.line(line, style)

@@ -198,7 +198,8 @@ async def _undrain(session: Session, name: str) -> None:
     more=(
         "Replacements start on other nodes before the replicas here stop. A replica that cannot overlap with its "
         "replacement stops first, once another node can take it. Replicas with local volumes stay, unless "
-        "--with-volumes is given, and jobs may run to completion. Remaining replicas are listed with the reason."
+        "--with-volumes is given, and jobs may run to completion. Projects that fail over switch to a standby. "
+        "Remaining replicas are listed with the reason."
     ),
     examples=["orca drain n2 --with-volumes --deadline 30m"],
 )
@@ -233,7 +234,7 @@ async def drain_command(
                     await trio.sleep(POLL_S)
                     reply = await client.node_care(name)
     rest = f"{len(reply.left)} replicas left" if reply.left else "no replicas left"
-    if with_volumes:
+    if with_volumes or reply.volumes_left:
         rest += f", {len(reply.volumes_left) or 'no'} volumes left"
     _print_result(reply, session.console, f"{reply.name} is drained: {rest}")
     return 1 if (reply.left or reply.volumes_left) and not is_detached else 0

@@ -1,16 +1,18 @@
 """Output of `orca plan`: changed fields and their effects."""
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from orca.cli.text_layout import Cell, clean, wrap
 from orca.model.core_api_view import ChangeAction
 from orca.model.ids import display_name
 from orca.model.image_pin import short_digest
+from orca.model.units import format_bytes
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
     from orca.model.core_api_view import FieldChange
-    from orca.model.plan_view import MountPlan, PlanReply, ServicePlan
+    from orca.model.plan_view import FailoverPlan, MountPlan, PlanReply, ServicePlan
 
 MARKS: Final = {
     ChangeAction.CREATE: Cell("+", "green"),
@@ -28,8 +30,11 @@ WORDS: Final = {
 
 def plan(reply: "PlanReply", console: "Console") -> None:
     """Print each service's changes, then the totals."""
+    stopping = {service for project in reply.failover for service in project.stops}
     for one in reply.services:
-        _service(one, console)
+        _service(one, console, is_stopped_once=one.service in stopping)
+    for project in reply.failover:
+        _failover(project, console)
     if reply.refusal:
         for line in wrap(f"! the deploy would be rejected: {clean(reply.refusal)}", console.width):
             console.line(line, "red")
@@ -41,7 +46,7 @@ def plan(reply: "PlanReply", console: "Console") -> None:
     )
 
 
-def _service(one: "ServicePlan", console: "Console") -> None:
+def _service(one: "ServicePlan", console: "Console", *, is_stopped_once: bool) -> None:
     mark = MARKS[one.action]
     console.line(f"{mark.text} {display_name(one.service)} {WORDS[one.action]}", mark.style)
     if one.image_digest and all(change.key != "source.digest" for change in one.fields):
@@ -55,7 +60,8 @@ def _service(one: "ServicePlan", console: "Console") -> None:
         _field(change, console)
     if one.action is ChangeAction.UPDATE:
         effect = f"replicas are replaced, {'stop-first' if one.stops_first else 'start-first'}"
-        console.line(f"    {effect if one.replaces_copies else 'running replicas are kept'}", "cyan")
+        kept = "replicas restart once, for the change of failover" if is_stopped_once else "running replicas are kept"
+        console.line(f"    {effect if one.replaces_copies else kept}", "cyan")
     if one.job_before is not None:
         console.line(f"    {display_name(one.job_before)} runs first and must succeed", "cyan")
     if one.job_after is not None:
@@ -72,6 +78,39 @@ def _service(one: "ServicePlan", console: "Console") -> None:
             ):
                 console.line(line, "cyan")
     console.line()
+
+
+def _failover(plan: "FailoverPlan", console: "Console") -> None:
+    if plan.is_on == plan.was_on and not (plan.entering or plan.leaving or plan.concerns):
+        return
+    turn = "stays" if plan.is_on == plan.was_on else "would be turned"
+    console.line(clean(f"~ failover of {plan.project} {turn} {'on' if plan.is_on else 'off'}"), "yellow")
+    for text, style in _failover_effects(plan):
+        for line in wrap(clean(text), console.width, "    "):
+            console.line(line, style)
+    console.line()
+
+
+def _failover_effects(plan: "FailoverPlan") -> Iterator[tuple[str, str]]:
+    size = "an unknown amount" if plan.needed_bytes is None else format_bytes(plan.needed_bytes)
+    size += f" plus the size of {', '.join(plan.unmeasured)}" if plan.unmeasured else ""
+    if plan.entering:
+        yield (
+            f"into the pool: {', '.join(plan.entering)}; existing data is compared, and the original set aside",
+            "cyan",
+        )
+    if plan.leaving:
+        needs = "" if plan.entering else f"; the owner needs {size} outside the pool"
+        yield f"out of the pool, without standbys: {', '.join(plan.leaving)}{needs}", "cyan"
+    if plan.stops:
+        yield f"one short stop after the data is copied: {', '.join(map(display_name, plan.stops))}", "cyan"
+    for member in plan.members if plan.entering else ():
+        role, is_short = "owner" if member.is_owner else "standby", member.room_bytes < (plan.needed_bytes or 0)
+        room = f"{'but has room for only' if is_short else 'and has room for'} {format_bytes(member.room_bytes)}"
+        yield f"{member.node_name} ({role}) needs {size}, {room}", "red" if is_short else "cyan"
+    if plan.is_on and not (plan.entering or plan.members or plan.concerns):
+        yield "it has no volumes to protect", "dim"
+    yield from ((f"! {text}", "yellow") for text in plan.concerns)
 
 
 def _mount(mount: "MountPlan", console: "Console") -> None:

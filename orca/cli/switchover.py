@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from orca.model.postgres import SwitchoverRequest
 
 _POLL_S = 0.2
-_TIMEOUT_S = 240
 
 
 @subcommand(
@@ -35,7 +34,7 @@ async def switchover_command(
     session: Session, service: str, to: str | None, accept_loss: bool, is_sure: bool, timeout_s: float | None
 ) -> None:
     """Make a standby take over, and wait until it serves."""
-    from orca.commands.switch_project import resolve_switchover
+    from orca.commands.switch_project import SWITCHOVER_S, resolve_switchover
     from orca.model.failover_view import FailoverView
     from orca.model.postgres import SwitchoverRequest
 
@@ -45,9 +44,9 @@ async def switchover_command(
         if isinstance(found, FailoverView):
             if accept_loss:
                 await _confirm_loss(session, found, is_sure=is_sure)
-            await _switch_project(session, client, found, request, timeout_s or _TIMEOUT_S)
+            await _switch_project(session, client, found, request, timeout_s or SWITCHOVER_S)
         else:
-            await _switch_database(session, client, found, request, timeout_s or _TIMEOUT_S)
+            await _switch_database(session, client, found, request, timeout_s or SWITCHOVER_S)
 
 
 async def _confirm_loss(session: Session, view: "FailoverView", *, is_sure: bool) -> None:

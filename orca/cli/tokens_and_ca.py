@@ -201,18 +201,24 @@ def _tokens(reply: "TokensReply", console: "Console") -> None:
     option("--force", "is_forced", is_flag=True, help="Leave even if replicas are assigned to the node."),
     yes_option(),
     examples=["orca leave"],
-    more="If the node is a Raft voter, another node replaces it first. Its data directory can rejoin with a new token.",
+    more=(
+        "Projects that fail over switch to a standby first, and if the node is a Raft voter, another node replaces it. "
+        "Its data directory can rejoin with a new token."
+    ),
 )
 async def leave_command(session: Session, is_forced: bool, is_confirmed: bool) -> None:
     """Leave the cluster."""
     from orca.cli.confirmation import confirm_in_thread
     from orca.cli.nodes_and_gossip import list_volumes_at_stake
+    from orca.cli.progress import ProgressView
+    from orca.commands.switch_project import switch_away
 
     async with session.client(is_about_node=True) as client:
         node = (await client.node()).facts
         await list_volumes_at_stake(client, node.id, session.console)
         if not is_confirmed:
             await confirm_in_thread(session.console, f"Take node {node.name} out of the cluster?")
+        await switch_away(client, node.id, ProgressView(session.console), is_forced=is_forced)
         reply = await client.leave(force=is_forced)
     if session.console.as_json:
         session.console.data(reply)

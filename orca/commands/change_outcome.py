@@ -7,14 +7,19 @@ from orca.commands.progress import Accepted, Report
 from orca.commands.rollout_tracker import Goal
 from orca.commands.rollout_waiter import WaitOutcome, wait_for
 from orca.model.core_api_view import ServiceChange
+from orca.model.failover_view import FailoverView
 
 
 class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The committed changes and the result of waiting for them (None if detached)."""
+    """The committed changes and the result of waiting for them (None if detached).
+
+    `failover` is where the deployed projects that ask for it stood at the end of the wait.
+    """
 
     changes: tuple[ServiceChange, ...]
     wait: WaitOutcome | None = None
     warnings: tuple[str, ...] = ()
+    failover: tuple[FailoverView, ...] = ()
 
 
 async def finish(

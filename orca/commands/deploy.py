@@ -14,6 +14,7 @@ from orca.commands.build_requests import in_build_order, request_of
 from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.mixed_version_deploy import send_specs
 from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report, SpecWarning
+from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.rollout_tracker import goals_of
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem, UnsupportedMediaTypeError
 from orca.model.build import BuildOptions, BuildSpec
@@ -127,7 +128,7 @@ async def deploy_services(
     )
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
-    return await finish(
+    outcome = await finish(
         client,
         reply.changes,
         goals_of(reply.changes, reply.observation.state_revision),
@@ -135,6 +136,11 @@ async def deploy_services(
         is_detached=options.is_detached,
         timeout_s=options.timeout_s,
     )
+    projects = {spec.project for spec in given.specs if spec.failover is not None}
+    if not projects or outcome.wait is None or outcome.wait.failures:
+        return outcome
+    views = await wait_for_protection(client, projects, reply.observation.state_revision, report, options.timeout_s)
+    return msgspec.structs.replace(outcome, failover=views)
 
 
 async def upload_blobs(client: NodeClient, blobs: dict[BlobDigest, bytes], report: Report) -> None:

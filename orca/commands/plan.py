@@ -1,5 +1,6 @@
 """`orca plan`: preview a deploy."""
 
+from collections.abc import Sequence
 from functools import partial
 
 import trio
@@ -15,7 +16,8 @@ from orca.errors import InvalidRequestError
 from orca.image_build_fingerprint import chained_digest
 from orca.model.core_api_view import ChangeAction, DeployRequest
 from orca.model.image_reference import ImageReference, parse_reference
-from orca.model.plan_view import PlanReply
+from orca.model.plan_view import FailoverPlan, PlanReply
+from orca.model.volume_view import VolumeView
 
 
 async def plan_services(client: NodeClient, given: DeployInput, report: Report, *, prune: bool = False) -> PlanReply:
@@ -51,7 +53,20 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
     reply = await send_specs(partial(_send, client), request, given.unshipped_specs, report)
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
+    if any(plan.entering or plan.leaving for plan in reply.failover):
+        volumes = (await client.about_volumes.list(has_sizes=True)).volumes
+        return replace(reply, failover=tuple(with_sizes(plan, volumes) for plan in reply.failover))
     return reply
+
+
+def with_sizes(plan: FailoverPlan, volumes: Sequence[VolumeView]) -> FailoverPlan:
+    """Add the size of the volumes that move. One that is on no node is new, unless it is a path on the host."""
+    moving = [volume for volume in volumes if volume.id in (plan.entering or plan.leaving)]
+    sizes = {volume.id: [one.size_bytes for one in volume.locations if one.size_bytes is not None] for volume in moving}
+    unmeasured = (volume.id for volume in moving if not sizes[volume.id] and (volume.locations or volume.path))
+    return replace(
+        plan, needed_bytes=sum(max(found, default=0) for found in sizes.values()), unmeasured=tuple(unmeasured)
+    )
 
 
 async def _send(client: NodeClient, request: DeployRequest) -> PlanReply:

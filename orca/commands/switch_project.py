@@ -5,14 +5,18 @@ from typing import Final
 
 import trio
 
+from orca.client import NodeClient
 from orca.client.reads import NodeReads
-from orca.commands.name_resolution import named_project, resolve_service
-from orca.errors import AmbiguousNameError, ConflictError, NotAvailableError, NotFoundError
+from orca.commands.name_resolution import current_replicas, named_project, resolve_service
+from orca.commands.progress import Notice, Report, SpecWarning
+from orca.errors import AmbiguousNameError, ConflictError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.core_api_view import ServicesReply, ServiceView
 from orca.model.failover_view import FAILOVER_SETTING, FailoverView
-from orca.model.ids import display_name
-from orca.model.postgres import SwitchoverReply
+from orca.model.ids import NodeId, display_name
+from orca.model.postgres import SwitchoverReply, SwitchoverRequest
 
+SWITCHOVER_S: Final = 240.0
+"""Longer than the scheduler waits before it calls a switchover off."""
 _POLL_S: Final = 0.2
 
 
@@ -52,7 +56,7 @@ async def wait_for_switchover(
             raise NotAvailableError(f"{name} no longer fails over", hint="see orca status")
         is_current, is_late = found.observation.state_revision >= reply.state_revision, trio.current_time() > deadline
         if view.owner == reply.node:
-            starting = _starting(view, found.services)
+            starting = starting_services(view, found.services)
             if not starting:
                 return view
             if is_late:
@@ -68,6 +72,28 @@ async def wait_for_switchover(
         await trio.sleep(_POLL_S)
 
 
-def _starting(view: FailoverView, services: Sequence[ServiceView]) -> list[str]:
+async def switch_away(client: NodeClient, node: NodeId, report: Report, *, is_forced: bool) -> None:
+    """Switch over the projects that `node` owns before it leaves. Raises OrcaError if that fails, unless `is_forced`.
+
+    Nothing changes if other replicas would keep the node from leaving anyway.
+    """
+    found = await client.services()
+    owned = [view for view in found.failover if view.owner == node and view.volumes]
+    others = (one for one in found.services if not any(one.id in view.services for view in owned))
+    if not is_forced and any(replica.node == node for one in others for replica in current_replicas(one)):
+        return
+    for view in owned:
+        try:
+            reply = await client.switch_project(view.project, SwitchoverRequest())
+            report(Notice(text=f"switching {view.project} over to {reply.node_name}"))
+            await wait_for_switchover(client, view, reply, SWITCHOVER_S)
+        except OrcaError as error:
+            if not is_forced:
+                raise
+            report(SpecWarning(text=error.message))
+
+
+def starting_services(view: FailoverView, services: Sequence[ServiceView]) -> list[str]:
+    """Name the services that mount the volumes of a project and should have a ready replica, but have none."""
     running = (one for one in services if one.id in view.services and one.replicas and not one.is_job)
     return [display_name(one.id) for one in running if not one.ready and not one.is_stopped and not one.sleeps]

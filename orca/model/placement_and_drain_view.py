@@ -80,7 +80,7 @@ class NodeCareReply(_View, frozen=True):
     volumes: tuple[str, ...] = ()
     """One line for each volume that would be lost with the node."""
     volumes_left: tuple[VolumeLeft, ...] = ()
-    """Set during a drain with volumes."""
+    """Set during a drain with volumes, and during any drain for the projects that have yet to switch over."""
 
 
 class _Request(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -3,7 +3,7 @@
 import msgspec
 
 from orca.model.core_api_view import ChangeAction, FieldChange, Observation
-from orca.model.ids import NodeId, ServiceId
+from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.spec import Protocol
 
 
@@ -60,6 +60,33 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     public_ports: tuple[PublicPort, ...] = ()
 
 
+class PoolRoom(msgspec.Struct, frozen=True, kw_only=True):
+    """A node that would have a copy of a project's volumes, and about how much more its pool could take."""
+
+    node_name: str
+    is_owner: bool
+    room_bytes: int
+
+
+class FailoverPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The volumes `entering` or `leaving` a project's pool, for which the services in `stops` stop once.
+
+    `concerns` say what could not fail over afterwards. The node leaves `needed_bytes` empty: it is the size of these
+    volumes in `GET /v1/volumes?sizes=true`, less those that are `unmeasured`, and `orca plan` fills it in.
+    """
+
+    project: ProjectName
+    was_on: bool
+    is_on: bool
+    entering: tuple[str, ...] = ()
+    leaving: tuple[str, ...] = ()
+    stops: tuple[ServiceId, ...] = ()
+    members: tuple[PoolRoom, ...] = ()
+    concerns: tuple[str, ...] = ()
+    needed_bytes: int | None = None
+    unmeasured: tuple[str, ...] = ()
+
+
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted result of deploying the same body now. `refusal` is the reason why it would be rejected."""
 
@@ -67,3 +94,4 @@ class PlanReply(msgspec.Struct, frozen=True, kw_only=True):
     services: tuple[ServicePlan, ...]
     refusal: str = ""
     warnings: tuple[str, ...] = ()
+    failover: tuple[FailoverPlan, ...] = ()

@@ -1,5 +1,6 @@
-"""Hand over Raft leadership, the primaries of databases and the public address, within a time limit."""
+"""Hand over Raft leadership, databases, projects that fail over and the public address, within a time limit."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -7,13 +8,16 @@ import structlog
 import trio
 
 from consensus.postgres.health import reports_of
+from consensus.state.commands import Command
+from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.postgres import SwitchPrimary
-from node.agent.handover.policy import database_step, next_leader, staying_nodes
+from node.agent.handover.policy import HandoverStep, database_step, next_leader, project_step, staying_nodes
 from node.cluster.setup import ClusterServices
+from node.core.proposer import Stamp
 from node.feature import NodeContext
 from node.ingress.setup import Ingress
 from orca.errors import OrcaError
-from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.roles_and_ca_states import Author
 
 _log = structlog.get_logger("orca.node")
@@ -50,11 +54,17 @@ class Handover:
                     for service, group in self._replica.state.postgres.items():
                         if self._node in {group.primary, group.successor}:
                             roles.start_soon(self._hand_over_database, service)
+                    for project, pool in self._replica.state.failover.items():
+                        if self._node in {pool.owner, pool.successor}:
+                            roles.start_soon(self._hand_over_project, project)
                 watch.cancel_scope.cancel()
         await self._hand_over_leadership()  # it may have won an election since
         for service, group in self._replica.state.postgres.items():
             if group.primary == self._node:
                 _log.warning("no standby has taken over the primary", service=display_name(service))
+        for project, pool in self._replica.state.failover.items():
+            if pool.owner == self._node and pool.volumes:
+                _log.warning("no standby has taken over the volumes", project=project)
         _log.info("handover ended", seconds=round(trio.current_time() - began_at, 2), leads=self._replica.is_leader)
 
     def _staying(self) -> frozenset[NodeId]:
@@ -80,23 +90,37 @@ class Handover:
                         await trio.sleep(_POLL_S)
 
     async def _hand_over_database(self, service: ServiceId) -> None:
-        attempts = 0
-        while (group := (state := self._replica.state).postgres.get(service)) is not None:
+        def next_step() -> HandoverStep:
+            state = self._replica.state
+            if (group := state.postgres.get(service)) is None:
+                return HandoverStep(is_finished=True)
             reports = reports_of(
                 group, state.allocations_of(service), self._observed.statuses.get, self._observed.nodes
             )
-            step = database_step(state, service, reports, self._node, self._staying())
-            if step.is_finished:
-                return
+            return database_step(state, service, reports, self._node, self._staying())
+
+        await self._switch_over(
+            display_name(service), next_step, lambda stamp, node: SwitchPrimary(**stamp, service=service, node=node)
+        )
+
+    async def _hand_over_project(self, project: ProjectName) -> None:
+        await self._switch_over(
+            project,
+            lambda: project_step(self._replica.situation(), project, self._node, self._staying()),
+            lambda stamp, node: SwitchProject(**stamp, project=project, node=node),
+        )
+
+    async def _switch_over(
+        self, name: str, next_step: Callable[[], HandoverStep], command: Callable[[Stamp, NodeId], Command]
+    ) -> None:
+        attempts = 0
+        while not (step := next_step()).is_finished:
             if step.successors:
                 # The scheduler drops a request for a standby that it finds unfit, so each gets its turn.
-                await self._request_switchover(service, step.successors[attempts % len(step.successors)])
+                stamp = self._proposer.stamp(Author(actor=f"node:{self._node}", origin="shutdown"))
+                try:
+                    await self._proposer.commit(command(stamp, step.successors[attempts % len(step.successors)]))
+                except OrcaError as error:
+                    _log.info("failed to request a switchover; will retry", of=name, reason=error.message)
                 attempts += 1
             await trio.sleep(_RETRY_S if step.successors else _POLL_S)
-
-    async def _request_switchover(self, service: ServiceId, successor: NodeId) -> None:
-        stamp = self._proposer.stamp(Author(actor=f"node:{self._node}", origin="shutdown"))
-        try:
-            await self._proposer.commit(SwitchPrimary(**stamp, service=service, node=successor))
-        except OrcaError as error:
-            _log.info("failed to request a switchover; will retry", service=display_name(service), reason=error.message)

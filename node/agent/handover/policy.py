@@ -7,14 +7,19 @@ from consensus.postgres.failover import Reports
 from consensus.postgres.group import GroupPhase
 from consensus.postgres.health import accepts_writes
 from consensus.raft import PeerProgress
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover_status import failover_view
+from consensus.scheduler.failover_switchover import fit_successors
+from consensus.scheduler.failover_volumes import failover_projects
 from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import FailoverPhase
 from consensus.state.replicated_data.postgres_status import postgres_view
-from orca.model.ids import NodeId, ServiceId
+from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.postgres import PostgresRole
 
 
-class DatabaseStep(NamedTuple):
+class HandoverStep(NamedTuple):
     """Ask for a switchover to one of `successors`, the best first. Without any, wait unless it `is_finished`."""
 
     is_finished: bool = False
@@ -36,21 +41,21 @@ def next_leader(followers: Iterable[PeerProgress], staying: Container[NodeId]) -
 
 def database_step(
     state: ClusterState, service: ServiceId, reports: Reports, node: NodeId, staying: Container[NodeId]
-) -> DatabaseStep:
+) -> HandoverStep:
     """Return the next step for a database whose primary is, was or is about to be on `node`."""
     group = state.postgres[service]
     others = {other: report for other, report in reports.items() if other in staying and report.copy}
     if node not in reports or not others:
-        return DatabaseStep(is_finished=True)
+        return HandoverStep(is_finished=True)
     if group.phase is not GroupPhase.SERVING or group.successor == node:
-        return DatabaseStep()
+        return HandoverStep()
     if group.primary != node:
         # A former primary that is stopped in the middle of its rewind has to copy all the data again.
         has_rejoined = reports[node].role is PostgresRole.STANDBY or bool(reports[node].problem)
         is_served = accepts_writes(group, reports) and has_rejoined
-        return DatabaseStep(is_finished=is_served or group.primary not in others)
+        return HandoverStep(is_finished=is_served or group.primary not in others)
     if group.successor in others:
-        return DatabaseStep()
+        return HandoverStep()
     view = postgres_view(state, service, reports)
     streaming = [
         member
@@ -61,4 +66,21 @@ def database_step(
     ready = [member for member in streaming if member.is_synchronous and member.lag_bytes is not None]
     ready.sort(key=lambda member: member.lag_bytes or 0)
     successors = tuple(member.node for member in ready) if view.can_fail_over else ()
-    return DatabaseStep(is_finished=not streaming, successors=successors)
+    return HandoverStep(is_finished=not streaming, successors=successors)
+
+
+def project_step(
+    situation: SchedulingContext, name: ProjectName, node: NodeId, staying: Container[NodeId]
+) -> HandoverStep:
+    """Return the next step for a project whose owner is, was or is about to be `node`."""
+    group = situation.state.failover.get(name)
+    if group is None or not group.volumes or node not in {group.owner, group.successor}:
+        return HandoverStep(is_finished=True)
+    project = failover_projects(situation.state)[name]
+    view = failover_view(situation, name, project)
+    has_heir = any(one.node in staying and one.has_data and not one.fault for one in view.standbys)
+    if group.owner == node and (view.has_owner_failed or not has_heir):
+        return HandoverStep(is_finished=True)
+    if group.phase is not FailoverPhase.SERVING or group.owner != node or group.successor in staying:
+        return HandoverStep()
+    return HandoverStep(successors=tuple(one for one in fit_successors(situation, project, view) if one in staying))

@@ -11,6 +11,7 @@ from orca.model.alert import AlertRule
 from orca.model.ask_view import Statement
 from orca.model.backup import BackupsReply
 from orca.model.core_api_view import ServiceView
+from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView
 from orca.model.units import format_bytes, format_duration
 from orca.model.volume_view import VolumeView
 
@@ -89,8 +90,10 @@ def replication(question: Question, facts: Facts) -> list[Statement]:
     for service in [one for one in facts.services if question.covers(one.id)]:
         own = [one for one in _volumes(question, facts) if any(mount.service == service.id for mount in one.mounts)]
         checks = [one for volume in own for one in _standby(facts, volume)]
+        checks += [one for view in _failover(facts) if service.id in view.services for one in _pool(service, view)]
         if not checks and service.postgres is None and (own or question.services):
-            checks = [Check(f"Orca does not replicate the data of {name_of(service)}", False)]
+            fix = f"; {FAILOVER_SETTING} at the top of its Compose file would" if own else ""
+            checks = [Check(f"Orca does not replicate the data of {name_of(service)}{fix}", False)]
         found += postgres(facts, service) + check_statements(facts, checks, "volumes", "orca volume ls")
     return found or check_statements(facts, [Check("Orca replicates no database or volume")], "status", "orca ls")
 
@@ -108,6 +111,21 @@ def postgres(facts: Facts, service: ServiceView) -> list[Statement]:
         lag = "is not streaming" if one.lag_bytes is None else f"is {format_bytes(one.lag_bytes)} behind"
         members.append(Check(f"The standby of {name} on {one.node_name} {lag}{reason_of(one.problem)}"))
     return check_statements(facts, [Check(text + reason_of(view.problem)), *members], "status", f"orca ps {name}")
+
+
+def _failover(facts: Facts) -> tuple[FailoverView, ...]:
+    return () if facts.volumes is None else facts.volumes.failover
+
+
+def _pool(service: ServiceView, view: FailoverView) -> Iterator[Check]:
+    """Report whether the volumes of a service would fail over with its project."""
+    title, following = f"The volumes of {name_of(service)}", [one for one in view.standbys if one.is_following]
+    if view.state in {FailoverState.PROTECTED, FailoverState.PARTIAL}:
+        standbys = listed([one.node_name for one in following])
+        yield Check(f"{title} are on {view.owner_name} and can fail over, with standbys on {standbys}")
+    else:
+        yield Check(f"{title} cannot fail over at the moment{reason_of(view.change)}", False)
+    yield from (Check(f"In project {view.project}, {quotable(text)}", False) for text in view.concerns)
 
 
 def _standby(facts: Facts, volume: VolumeView) -> Iterator[Check]:

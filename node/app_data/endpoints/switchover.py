@@ -7,7 +7,7 @@ from consensus.postgres.failover import Reports, can_fail_over, primary_report, 
 from consensus.postgres.health import reports_of
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_status import failover_view
-from consensus.scheduler.failover_switchover import successors
+from consensus.scheduler.failover_switchover import fit_successors
 from consensus.scheduler.failover_volumes import failover_projects
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.failover import SwitchProject
@@ -104,7 +104,7 @@ def choose_owner(situation: SchedulingContext, name: ProjectName, request: Switc
         if view.successor is not None:
             raise ConflictError(f"{name} is {view.change}", hint="wait for that, then switch back")
         return wanted
-    for node in successors(situation, project, view):
+    for node in fit_successors(situation, project, view):
         if wanted in {None, node}:
             return node
     where = "" if wanted is None else f" on {situation.state.nodes[wanted].name}"

@@ -249,7 +249,8 @@ class PkiService:
     async def leave(self, *, is_forced: bool) -> None:
         """Leave the Raft group, then the cluster, then shut down shortly afterwards.
 
-        Raises ConflictError, without changing anything, on the last node or on one that still has replicas.
+        Raises ConflictError, without changing anything, on the last node or on one that still has replicas or owns
+        the volumes of a project that fails over.
         """
         state = self._state
         if set(state.nodes) <= {self._node}:
@@ -263,6 +264,11 @@ class PkiService:
             raise ConflictError(
                 f"{running} replicas are assigned to this node; move them and their data first with `orca drain "
                 f"{state.nodes[self._node].name} --with-volumes`. Leaving with --force gives up its volumes"
+            )
+        owned = sorted(name for name, group in state.failover.items() if group.owner == self._node and group.volumes)
+        if owned and not is_forced:
+            raise ConflictError(
+                f"this node owns the volumes of {', '.join(owned)}", hint=f"run `orca switchover {owned[0]}/` first"
             )
         await self._leave_raft_group()
         await self._protect_volumes(self._node, is_forced=is_forced, by=Author(actor="leave", origin="local"))

@@ -8,11 +8,15 @@ from msgspec.structs import replace
 
 from consensus.scheduler.data_controller import REPAIR_FIX
 from consensus.scheduler.data_controllers import replication_advice
+from consensus.scheduler.failover_obstacles import failover_advice
 from consensus.state.backup_queries import volume_backups
-from consensus.state.replicated_data.lookup import group_of_volumes, replicated_data
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes, replicated_data
+from consensus.state.replicated_data.project_volumes import ProjectVolumes
 from consensus.state.transfer_queries import standbys_of
 from consensus.state.volume_queries import has_moved_away
 from node.services.node_loss.scenario import Scenario
+from node.services.node_loss.takeover import STANDBY_FIX
 from orca.model.event import Severity
 from orca.model.ids import NodeId
 from orca.model.node import NodeAvailability
@@ -20,6 +24,7 @@ from orca.model.node_loss_view import LossImpact, LossTopic
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes, volume_label
 from orca.model.units import format_duration
+from orca.takeover_window import UNCONFIRMED_WRITES
 
 _BACKUP_FIX: Final = "back up to a place outside the cluster: `orca backup repository URL`"
 
@@ -40,11 +45,22 @@ def standby_fix(scenario: Scenario, volume: str) -> str:
     return f"keep a copy: {command}" if target else f"add a node, and keep a copy there: {command}"
 
 
+def protection_fix(scenario: Scenario, volume: str, writers: list[ServiceSpec]) -> str:
+    """Return the settings that would let `volume` outlive the node without a command; empty if there are none."""
+    failover = failover_advice(scenario.state, volume)
+    if failover and len(scenario.state.nodes) < 3:
+        failover = f"have three nodes, and {failover}"
+    return "; or ".join(filter(None, (failover, next(filter(None, map(replication_advice, writers)), ""))))
+
+
 def data_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     """Yield the volumes, standbys and backups on the node."""
     for (volume, path), writers in _volumes(scenario).items():
         group = group_of_volumes(scenario.state, (volume,))
-        if group is None or scenario.node not in group.members:
+        pool = failover_group_of(scenario.state, (volume,))
+        if pool is not None and pool.owner == scenario.node and volume in pool.volume_ids:
+            yield _pooled_volume(scenario, pool, volume, path, writers)
+        elif group is None or scenario.node not in group.members:
             yield _lost_volume(scenario, volume, path, writers)
         elif not group.has_every_write(scenario.remaining):
             lost = _lost_volume(scenario, volume, path, writers)
@@ -83,6 +99,21 @@ def _volumes(scenario: Scenario) -> dict[tuple[str, str], list[ServiceSpec]]:
     return found
 
 
+def _pooled_volume(
+    scenario: Scenario, group: FailoverGroup, volume: str, path: str, writers: list[ServiceSpec]
+) -> LossImpact:
+    if ProjectVolumes(scenario.state, group).has_every_write(scenario.remaining):
+        return LossImpact(
+            topic=LossTopic.DATA,
+            severity=Severity.INFO,
+            subject=f"volume {volume_label(volume, path)}",
+            project=group.project,
+            message=f"keeps every confirmed write; {UNCONFIRMED_WRITES} of the last seconds may be lost",
+        )
+    lost = _lost_volume(scenario, volume, path, writers)
+    return replace(lost, message=f"may have writes that no standby has; at worst it {lost.message}", fix=STANDBY_FIX)
+
+
 def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[ServiceSpec]) -> LossImpact:
     copies, caveats = _copies(scenario, volume)
     age_s = None
@@ -90,7 +121,7 @@ def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[Servi
     if copies:
         age_s = max(1, math.ceil((scenario.facts.now_ms - max(copies).at_ms) / 1000))
         message = f"loses the writes of the last {format_duration(age_s)}, the age of {max(copies).name}"
-    if advice := next(filter(None, map(replication_advice, writers)), ""):
+    if advice := protection_fix(scenario, volume, writers):
         fix = advice
     elif not writers:
         fix = f"no service uses it; save it with `orca backup volume {volume} FILE`, or remove it"

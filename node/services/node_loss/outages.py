@@ -7,16 +7,17 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.scheduler.data_controller import NodeLoss
-from consensus.scheduler.data_controllers import controller_of, replication_advice
+from consensus.scheduler.data_controllers import controller_of
 from consensus.scheduler.feasible import misplacement
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import home_of, host_tie
 from consensus.state.replicated_data.lookup import group_of_service, replicated_data
 from consensus.state.volume_queries import data_nodes
 from node.core.service_references import dependencies_of
-from node.services.node_loss.data_loss import standby_fix
+from node.services.node_loss.data_loss import protection_fix, standby_fix
 from node.services.node_loss.recovery_time import detection_s, replacement_s
 from node.services.node_loss.scenario import Replicas, Scenario
+from node.services.node_loss.takeover import pool_outage
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, display_name, service_id
 from orca.model.image_pin import image_of, pin_of
@@ -68,6 +69,12 @@ def service_impacts(scenario: Scenario, dependents: Dependents) -> Iterator[Loss
         elif replicas.lost and spec.is_job:
             message = "is interrupted, and any new attempt starts from the beginning"
             yield _impact(spec, Severity.INFO, message)
+        elif record.replicas and not spec.is_job and (pooled := _pool_impact(scenario, spec, replicas)):
+            found[record.id] = pooled
+            yield from _lost_ports(scenario, spec, replicas)
+            if replicas.missing and not pooled.stays_down:
+                found[record.id] = _down(spec, math.inf, "the node that takes over its volumes has no room for it")
+                yield _lack_of_room(scenario, spec, replicas)
         elif replicas.lost:
             found[record.id] = _outage(scenario, spec, replicas)
             yield from _lost_ports(scenario, spec, replicas)
@@ -75,6 +82,16 @@ def service_impacts(scenario: Scenario, dependents: Dependents) -> Iterator[Loss
                 yield _lack_of_room(scenario, spec, replicas)
     _spread_outages(found, dependents)
     yield from found.values()
+
+
+def _pool_impact(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> LossImpact | None:
+    if (outage := pool_outage(scenario, spec)) is None:
+        return None
+    if outage.seconds:
+        return _down(spec, *outage)
+    return (
+        None if replicas.lost else _impact(spec, Severity.INFO, f"loses a standby and keeps serving: {outage.reason}")
+    )
 
 
 def _node_loss(scenario: Scenario) -> NodeLoss:
@@ -180,7 +197,7 @@ def _data_tie(scenario: Scenario, spec: ServiceSpec, volume: Volume) -> tuple[st
         if replicated.successors(scenario.remaining):
             reason = f"its standby waits for `{replicated.takeover_command(volume.id)}`"
             fix = f"if {scenario.name} is lost, run that command; it loses the writes since the standby's last refresh"
-    return reason, replication_advice(spec) or fix
+    return reason, protection_fix(scenario, volume.id, [spec]) or fix
 
 
 def _lack_of_room(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> LossImpact:

@@ -31,7 +31,12 @@ def replacement_s(scenario: Scenario, spec: ServiceSpec) -> float:
     wait_s = detection_s(scenario) + (spec.disconnect.replace_after_s or 0)
     if spec.singleton is not None:
         wait_s = max(wait_s, lease_expiry_s(scenario, spec.singleton.lease_s))
-    return wait_s + CREATE_S + min(_measured_starts_s(scenario.facts, spec), default=_first_check_s(spec))
+    return wait_s + start_s(scenario, spec)
+
+
+def start_s(scenario: Scenario, spec: ServiceSpec) -> float:
+    """Return the time from the decision to place a replica until it is ready."""
+    return CREATE_S + min(_measured_starts_s(scenario.facts, spec), default=_first_check_s(spec))
 
 
 def _election_s(scenario: Scenario) -> float:

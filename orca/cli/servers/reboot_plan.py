@@ -62,7 +62,7 @@ def stopping_node(status: StatusReply) -> str:
 
 def database_risk(status: StatusReply, nodes: Collection[str]) -> str:
     """Describe a replicated database on one of `nodes` that lacks a standby or a primary; empty if there is none."""
-    draining = {node.facts.id for node in status.nodes if node.availability is NodeAvailability.DRAINING}
+    draining = _draining(status)
     for service in status.services:
         database = service.postgres
         if database is None or not service.replicas or not any(member.node in nodes for member in database.members):
@@ -77,6 +77,29 @@ def database_risk(status: StatusReply, nodes: Collection[str]) -> str:
                 detail = member.problem and f" ({member.problem})"
                 return f"the standby of {service.id} on {member.node_name} is not streaming{detail}"
     return ""
+
+
+def project_risk(status: StatusReply, nodes: Collection[str]) -> str:
+    """Describe a project with a copy on one of `nodes` that is not ready to switch over; empty if there is none.
+
+    One that has no standby at all is no reason to wait. The plan lists it as down.
+    """
+    draining = _draining(status)
+    for view in status.failover:
+        if not any(node in nodes for node in view.members):
+            continue
+        if view.change or (view.problem and (view.standbys or view.has_owner_failed)):
+            return f"{view.project}: {view.problem or view.change}"
+        for standby in view.standbys:
+            is_current = standby.is_following and standby.is_synchronous and standby.behind_since_ms is None
+            if not (is_current or standby.node in draining):
+                detail = standby.problem and f" ({standby.problem})"
+                return f"the standby of {view.project} on {standby.node_name} has not caught up{detail}"
+    return ""
+
+
+def _draining(status: StatusReply) -> set[str]:
+    return {node.facts.id for node in status.nodes if node.availability is NodeAvailability.DRAINING}
 
 
 def lost_runtime(before: NodeFacts, now: NodeFacts) -> str:

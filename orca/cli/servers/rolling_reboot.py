@@ -16,6 +16,7 @@ from orca.cli.servers.reboot_plan import (
     database_risk,
     describe_interruptions,
     lost_runtime,
+    project_risk,
     stopping_node,
 )
 from orca.cli.servers.remote import power
@@ -117,7 +118,9 @@ class RollingReboot:
         except HostStepError as error:
             return error.message
         nodes = [state.node for state in self._states.values()]
-        return quorum_risk(quorum) or stopping_node(status) or database_risk(status, nodes)
+        return (
+            quorum_risk(quorum) or stopping_node(status) or database_risk(status, nodes) or project_risk(status, nodes)
+        )
 
     def _why_not_booted(self, host: Connection, previous_boot: str) -> str:
         time.sleep(_RECONNECT_S)

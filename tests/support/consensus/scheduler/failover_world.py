@@ -6,7 +6,9 @@ from consensus.scheduler.failover_status import failover_views
 from consensus.scheduler.planner import make_plan
 from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.failover_records import FailoverPhase
+from node.services.views import service_view
 from orca.model.allocation import DesiredStatus, Phase
+from orca.model.core_api_view import ServicesReply
 from orca.model.failover import ChangeReport, CopyReport, FailoverSpec, PoolReport, SnapshotId
 from orca.model.spec import MountSpec
 from tests.support.consensus.desired_state import make_spec
@@ -44,6 +46,10 @@ class FailoverWorld(Admitted):
     def view(self):
         (view,) = failover_views(self.situation())
         return view
+
+    def services(self):
+        views = tuple(service_view(self.state, record, self.statuses, "") for record in self.state.services.values())
+        return ServicesReply(observation=self.observation(), services=views, failover=failover_views(self.situation()))
 
     def order(self, command, **fields):
         outcome = self.apply(command(**self._stamp(), **fields))
@@ -99,3 +105,15 @@ class FailoverWorld(Admitted):
             has_stepped_down=group.phase is FailoverPhase.STEPPING_DOWN,
             change=group.change and ChangeReport(change=group.change.id, is_switched=group.change.is_switching),
         )
+
+
+class PlanningClient:
+    """An API client after each of whose reads the scheduler makes one plan."""
+
+    def __init__(self, world):
+        self.world = world
+
+    async def services(self, project=None):
+        reply = self.world.services()
+        self.world.plan_once()
+        return reply

@@ -13,14 +13,14 @@ from consensus.raft import PeerProgress
 from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
 from node.agent.handover.driver import HANDOVER_S, Handover
-from node.agent.handover.policy import DatabaseStep, database_step, next_leader, staying_nodes
+from node.agent.handover.policy import HandoverStep, database_step, next_leader, staying_nodes
 from orca.errors import NotLeaderError
 from orca.model.ingress_facts import IngressFacts
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.postgres import PostgresReport, PostgresRole
 
 SERVICE = "shop/db"
-FINISHED, WAIT = DatabaseStep(is_finished=True), DatabaseStep()
+FINISHED, WAIT = HandoverStep(is_finished=True), HandoverStep()
 STOPPED = PostgresReport(group="g", copy="a", role=PostgresRole.STOPPED)
 
 

@@ -3,33 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.scheduler.failover_status import failover_views
 from consensus.state.commands import DrainNode
 from consensus.state.commands.failover import SwitchProject
 from node.app_data.endpoints.switchover import choose_owner
-from node.services.views import service_view
-from orca.commands.switch_project import resolve_switchover, wait_for_switchover
+from orca.commands.switch_project import resolve_switchover, switch_away, wait_for_switchover
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
-from orca.model.core_api_view import ServicesReply
 from orca.model.postgres import PostgresView, SwitchoverReply, SwitchoverRequest
-from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
-
-
-def listing(world):
-    services = tuple(service_view(world.state, one, world.statuses, "") for one in world.state.services.values())
-    return ServicesReply(observation=world.observation(), services=services, failover=failover_views(world.situation()))
-
-
-class PlanningClient:
-    """The scheduler makes one plan after each read."""
-
-    def __init__(self, world):
-        self.world = world
-
-    async def services(self, project):
-        reply = listing(self.world)
-        self.world.plan_once()
-        return reply
+from orca.model.spec import PlacementSpec
+from tests.support.consensus.scheduler.failover_world import FailoverWorld, PlanningClient, app
 
 
 def choose(world, **fields):
@@ -45,7 +26,7 @@ async def switch(world, node, meanwhile=lambda: None):
 
 
 def test_database_keeps_a_name_that_is_also_a_project():
-    reply = listing(FailoverWorld.running(app(), app("shop", volume="")))
+    reply = FailoverWorld.running(app(), app("shop", volume="")).services()
     assert resolve_switchover("shop", reply) == reply.failover[0]
     postgres = PostgresView(primary="n-a", epoch=1, members=(), accepts_writes=True, can_fail_over=True)
     database = replace(reply.services[1], postgres=postgres)
@@ -55,10 +36,10 @@ def test_database_keeps_a_name_that_is_also_a_project():
 
 def test_wrong_names_get_the_right_advice():
     with pytest.raises(ConflictError, match="switches over only with its project"):
-        resolve_switchover("web", listing(FailoverWorld.running()))
+        resolve_switchover("web", FailoverWorld.running().services())
     plain = FailoverWorld.running(app(failover=None))
     with pytest.raises(ConflictError, match="project shop does not fail over"):
-        resolve_switchover("shop", listing(plain))
+        resolve_switchover("shop", plain.services())
     with pytest.raises(NotFoundError, match="does not fail over"):
         choose(plain)
 
@@ -99,3 +80,29 @@ async def test_wait_fails_when_the_switchover_is_called_off(autojump_clock):
     world = FailoverWorld.running()
     with pytest.raises(NotAvailableError, match="shop did not switch over to c: the switchover was called off"):
         await switch(world, "c", lambda: world.lose("c"))
+
+
+class SwitchingClient(PlanningClient):
+    async def switch_project(self, project, request):
+        node = choose(self.world)
+        self.world.order(SwitchProject, project=project, node=node)
+        return SwitchoverReply(node=node, node_name=node, is_forced=False, state_revision=self.world.state.revision)
+
+
+async def test_node_that_leaves_gives_up_its_projects_unless_it_would_be_refused_anyway(autojump_clock):
+    world, news = FailoverWorld.running(), []
+    world.put(app("pinned", volume="", placement=PlacementSpec(node="a")))
+    world.run()
+    await switch_away(SwitchingClient(world), "n-a", news.append, is_forced=False)
+    assert (world.group.owner, news) == ("n-a", [])
+    world = FailoverWorld.running()
+    await switch_away(SwitchingClient(world), "n-a", news.append, is_forced=False)
+    assert world.group.owner == "n-b"
+
+
+async def test_only_a_forced_leave_goes_on_when_the_switchover_is_impossible():
+    world, news = FailoverWorld.running(nodes="a"), []
+    with pytest.raises(ConflictError, match="no standby that can take over"):
+        await switch_away(SwitchingClient(world), "n-a", news.append, is_forced=False)
+    await switch_away(SwitchingClient(world), "n-a", news.append, is_forced=True)
+    assert "no standby that can take over" in news[0].text

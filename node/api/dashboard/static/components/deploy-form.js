@@ -1,7 +1,7 @@
 // An editor whose text is deployed after previewing its plan. The node parses the text and reads no files for it.
 
 import { request, withQuery } from "../app/api.js";
-import { capitalize, count, serviceName } from "../app/format.js";
+import { bytes, capitalize, count, serviceName } from "../app/format.js";
 import { navigate, serviceLink } from "../app/router.js";
 import { component, el, ref, shallowRef, watch } from "../app/vue.js";
 import { badge, button, card, empty, errorBox, notice, withCode } from "./basics.js";
@@ -33,6 +33,19 @@ function servicePlan({ service, action, fields, placements, replaces_copies, sto
     el("div.card-body", el("div.row", el("strong", serviceName(service)), badge(ACTIONS[action])), effects.length > 0 && el("ul.effects", effects)),
     fields.length > 0 && diff(fields),
   );
+}
+
+function failoverPlan({ project, was_on, is_on, entering, leaving, stops, members, concerns }) {
+  const room = ({ node_name, is_owner, room_bytes }) => `${node_name} (${is_owner ? "owner" : "standby"}) has room for ${bytes(room_bytes)}`;
+  const effects = [
+    entering.length > 0 && el("li", `Moves ${entering.join(", ")} into the pool; ${members.map(room).join(", ")}`),
+    leaving.length > 0 && el("li", `Moves ${leaving.join(", ")} out of the pool, without standbys`),
+    stops.length > 0 && el("li", `Stops ${stops.map(serviceName).join(", ")} once, after the data is copied`),
+    ...concerns.map((text) => el("li.problem", withCode(capitalize(text)))),
+  ].filter(Boolean);
+  const turn = was_on !== is_on && badge({ label: is_on ? "Turn on" : "Turn off", tone: is_on ? "good" : "warn" });
+  const title = el("div.row", el("strong", `Failover of ${project}`), turn);
+  return (turn || effects.length > 0) && el("div.plan", el("div.card-body", title, el("ul.effects", effects)));
 }
 
 function confirmDeploy(source, changes, afterDeploy) {
@@ -95,6 +108,7 @@ export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props)
       plan.refusal && errorBox({ message: plan.refusal }),
       plan.warnings.map((warning) => notice("warn", withCode(capitalize(warning)))),
       plan.services.map(servicePlan),
+      plan.failover?.map(failoverPlan),
       el(
         "footer.pager",
         el("span.muted", `${count(changes.length, "service")} to change`),

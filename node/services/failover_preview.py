@@ -1,0 +1,49 @@
+"""Predict what a deploy does to the failover of its projects. No I/O."""
+
+from collections.abc import Collection, Iterator
+
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover_status import failover_views
+from consensus.scheduler.failover_volumes import FailoverProject, failover_projects
+from consensus.state.cluster import ClusterState
+from orca.model.failover_view import FailoverView
+from orca.model.ids import ProjectName, ServiceId
+from orca.model.plan_view import FailoverPlan, PoolRoom
+from orca.model.storage import local_volumes
+
+
+def failover_plans(
+    before: ClusterState, after: SchedulingContext, names: Collection[ProjectName]
+) -> Iterator[FailoverPlan]:
+    """Compare the projects `names` as they are now with the end of a forecast."""
+    projects, views = failover_projects(before), {view.project: view for view in failover_views(after, names)}
+    for name in sorted(set(names) & (projects.keys() | views.keys())):
+        view, group = views.get(name), before.failover.get(name)
+        pooled = frozenset() if group is None else group.volume_ids
+        future = frozenset(() if view is None else (*view.volumes, *view.pending))
+        yield FailoverPlan(
+            project=name,
+            was_on=_is_on(projects.get(name)),
+            is_on=_is_on(failover_projects(after.state).get(name)),
+            entering=tuple(sorted(future - pooled)),
+            leaving=tuple(sorted(pooled - future)),
+            stops=_running_users(before, name, future ^ pooled),
+            members=() if view is None else tuple(_members(after, view)),
+            concerns=() if view is None else view.concerns,
+        )
+
+
+def _is_on(project: FailoverProject | None) -> bool:
+    return project is not None and project.settings is not None
+
+
+def _running_users(state: ClusterState, project: ProjectName, volumes: Collection[str]) -> tuple[ServiceId, ...]:
+    running = (one for one in state.services.values() if one.spec.project == project and one.replicas)
+    specs = (one.spec for one in running if not one.spec.is_job)
+    return tuple(sorted(spec.id for spec in specs if any(volume.id in volumes for volume in local_volumes(spec))))
+
+
+def _members(situation: SchedulingContext, view: FailoverView) -> Iterator[PoolRoom]:
+    for node in view.members:
+        if (site := situation.places.sites.get(node)) is not None and (pool := site.facts.pool) is not None:
+            yield PoolRoom(node_name=site.facts.name, is_owner=node == view.owner, room_bytes=pool.room_bytes)

@@ -1,0 +1,59 @@
+"""Predict what a project that fails over does without one of its members. No I/O."""
+
+import math
+from typing import Final
+
+from consensus.scheduler.data_controller import WriteOutage
+from consensus.scheduler.failover_controller import TAKEOVER_AFTER_MS
+from consensus.scheduler.failover_members import URGENT_REBUILD_MS
+from consensus.scheduler.failover_obstacles import node_names
+from consensus.state.failover_records import FailoverGroup
+from node.services.node_loss.recovery_time import detection_s, start_s
+from node.services.node_loss.scenario import Scenario
+from orca.model.postgres import Priority
+from orca.model.spec import ServiceSpec
+from orca.model.storage import local_volumes
+
+ELECTION_S: Final = 2.5
+"""For the standbys to report their newest snapshots, and for the winner to mount its copy."""
+STANDBY_FIX: Final = "get its standbys following; `orca status` says why they are not"
+
+
+def pool_outage(scenario: Scenario, spec: ServiceSpec) -> WriteOutage | None:
+    """Return the effect on a service with pooled volumes; None if it has none, or the node has no copy of them."""
+    group = scenario.state.failover.get(spec.project)
+    if group is None or scenario.node not in group.members:
+        return None
+    if not any(volume.id in group.volume_ids for volume in local_volumes(spec)):
+        return None
+    after = scenario.forecast.state.failover.get(spec.project, group) if scenario.keeps_quorum else group
+    if after.owner not in scenario.remaining:
+        if not scenario.keeps_quorum:
+            return WriteOutage(math.inf, "no standby takes over without a quorum")
+        return WriteOutage(math.inf, "no remaining standby is known to have every confirmed write", STANDBY_FIX)
+    owner = scenario.name_of(after.owner)
+    outage = WriteOutage(0, f"its volumes are on {owner}")
+    if after.owner != group.owner:
+        seconds = detection_s(scenario) + TAKEOVER_AFTER_MS / 1000 + ELECTION_S + start_s(scenario, spec)
+        heirs = node_names(scenario.state, (one for one in group.witnesses if one in scenario.remaining), " or ")
+        outage = WriteOutage(seconds, f"the standby on {heirs or owner} takes over")
+    if group.is_asynchronous or any(one in scenario.remaining and one != after.owner for one in group.synchronous):
+        return outage
+    return _without_standby(scenario, group, after, outage)
+
+
+def _without_standby(
+    scenario: Scenario, group: FailoverGroup, after: FailoverGroup, outage: WriteOutage
+) -> WriteOutage:
+    fix = "give it two standbys: add a node, or raise `failover.standbys`"
+    opening = f"{outage.reason}, but " if outage.seconds else ""
+    alone_s = max(outage.seconds, detection_s(scenario)) + TAKEOVER_AFTER_MS / 1000
+    if scenario.keeps_quorum and group.settings.prefer is Priority.AVAILABILITY:
+        return WriteOutage(alone_s, f"{opening}modifying requests wait until the owner goes on alone", fix)
+    fresh = [node for node in after.standbys if node in scenario.remaining]
+    if not fresh or not scenario.keeps_quorum:
+        return WriteOutage(math.inf, f"{opening}modifying requests fail: no standby is left and none can be added", fix)
+    rebuild_s = detection_s(scenario) + min(group.settings.rebuild_after_s, URGENT_REBUILD_MS / 1000)
+    where = node_names(scenario.state, fresh, " or ")
+    reason = f"{opening}modifying requests wait for a new standby on {where}, and longer if there is much data to copy"
+    return WriteOutage(max(rebuild_s, outage.seconds), reason, fix)

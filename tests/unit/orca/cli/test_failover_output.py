@@ -1,0 +1,121 @@
+"""What `status`, `ps`, `volume ls`, `plan`, `deploy` and `ask` say about a project that fails over."""
+
+from types import SimpleNamespace
+
+from msgspec.structs import replace
+
+from node.alerts.ask import data_answers
+from node.alerts.ask.fact_types import Facts
+from node.api.caller import Caller
+from node.app_data.volumes.volume_views import volume_views
+from node.workloads.stale_status import seen_by
+from orca.cli import plan_diff, response_tables
+from orca.cli.failover_output import show_protection
+from orca.cli.volume_output import volumes_table
+from orca.commands.plan import with_sizes
+from orca.commands.progress import SpecWarning
+from orca.commands.protection_waiter import wait_for_protection
+from orca.commands.ps import replicas_of
+from orca.model.plan_view import FailoverPlan, PlanReply, PoolRoom
+from orca.model.volume_view import VolumesReply
+from tests.support.consensus.scheduler.failover_world import FailoverWorld, PlanningClient, app
+from tests.support.orca.commands.views import status
+from tests.unit.orca.cli.test_response_tables import lines_of, plain
+
+
+def printed(show, *arguments):
+    console = plain()
+    show(*arguments, console)
+    return " ".join(" ".join(lines_of(console)).split())
+
+
+def volumes(world, sizes=None):
+    views = tuple(volume_views(world.situation(), sizes or {}))
+    return VolumesReply(observation=world.observation(), volumes=views, failover=world.services().failover)
+
+
+async def deployed(world, client):
+    news = []
+    views = await wait_for_protection(client, ["shop"], world.state.revision, news.append)
+    return printed(show_protection, views), [one.text for one in news if isinstance(one, SpecWarning)]
+
+
+def test_every_listing_shows_the_owner_the_lag_and_the_last_takeover():
+    world = FailoverWorld.running()
+    world.lose("a")
+    world.run(10)
+    world.faults["b"] = {"behind_since_ms": {"n-c": world.at_ms - 12_000}}
+    world.report_pools()
+    reply = world.services()
+    overview = replace(status(*reply.services), observation=reply.observation, failover=reply.failover)
+    replicas = replicas_of(reply.services, reply.observation, with_ended=False, failover=reply.failover)
+    for text in (
+        printed(response_tables.status, overview),
+        printed(response_tables.replicas_table, replicas),
+        printed(volumes_table, volumes(world)),
+    ):
+        assert "shop: failover protected; owner b; standbys a (unreachable), c (12s behind)" in text
+        assert "! shop: the standby on a: it is unreachable" in text
+        assert "shop: b took over from a 5s ago; unconfirmed writes (workers, WebSockets, raw TCP) of the 3s" in text
+
+
+def test_copy_on_a_standby_is_not_listed_as_another_volume():
+    (volume,) = volumes(FailoverWorld.running(), {"n-a": {"shop/data": 5}, "n-b": {"shop/data": 5}}).volumes
+    assert [one.node_name for one in volume.locations] == ["a"]
+
+
+def test_limited_token_sees_no_other_project():
+    reply = FailoverWorld.running().services()
+    caller = Caller(actor="token:ci", origin="test", role=None, projects=("blog",))
+    assert (seen_by(caller, (), reply).failover, len(reply.failover)) == ((), 1)
+
+
+def test_plan_shows_the_stop_and_a_member_without_room():
+    world = FailoverWorld.running(app(failover=None))
+    members = (
+        PoolRoom(node_name="a", is_owner=True, room_bytes=2**31),
+        PoolRoom(node_name="b", is_owner=False, room_bytes=2**20),
+    )
+    plan = FailoverPlan(
+        project="shop", was_on=False, is_on=True, entering=("shop/data",), stops=("shop/web",), members=members
+    )
+    assert with_sizes(plan, volumes(world).volumes).unmeasured == ("shop/data",)
+    plan = with_sizes(plan, volumes(world, {"n-a": {"shop/data": 2**30}}).volumes)
+    text = printed(plan_diff.plan, PlanReply(observation=world.observation(), services=(), failover=(plan,)))
+    assert "failover of shop would be turned on" in text
+    assert "one short stop after the data is copied: shop/web" in text
+    assert "b (standby) needs 1.0 GiB, but has room for only 1.0 MiB" in text
+
+
+async def test_deploy_waits_for_protection_when_only_the_setting_changed(autojump_clock):
+    world = FailoverWorld.running(app(failover=None))
+    world.put(app())
+    line, warnings = await deployed(world, PlanningClient(world))
+    assert (line.startswith("shop is protected: if a fails, b "), warnings, world.group.is_protected) == (
+        True,
+        [],
+        True,
+    )
+
+
+async def test_deploy_does_not_claim_protection_that_is_late_or_impossible(autojump_clock):
+    world = FailoverWorld.running(app(failover=None))
+    world.put(app())
+    world.faults["a"] = {"change": None}
+    assert await deployed(world, PlanningClient(world)) == (
+        "shop is not protected yet: copying shop/data into the pool on a",
+        ["shop is not protected yet; `orca status` shows when it is"],
+    )
+    alone = FailoverWorld.running(nodes="a")
+    line, (warning,) = await deployed(alone, PlanningClient(alone))
+    assert (line, "no other node is available" in warning) == ("shop is not protected", True)
+
+
+def test_ask_reports_the_standbys_or_gives_the_setting():
+    def answer(world):
+        facts = Facts(now_ms=world.at_ms, services=world.services().services, volumes=volumes(world))
+        question = SimpleNamespace(covers=lambda _: True, services=(), nodes=())
+        return " ".join(one.text for one in data_answers.replication(question, facts))
+
+    assert "are on a and can fail over, with standbys on b, c" in answer(FailoverWorld.running())
+    assert "`x-orca: {failover: true}`" in answer(FailoverWorld.running(app(failover=None)))
