@@ -1,12 +1,8 @@
 """Describe what a takeover may have lost."""
 
-from typing import Final
-
 from orca.backup_times import format_end, format_time
-from orca.model.failover_view import TakeoverView
+from orca.model.failover_view import UNCONFIRMED_WRITES, TakeoverView
 from orca.model.volume_view import describe_lost_span
-
-UNCONFIRMED_WRITES: Final = "unconfirmed writes (workers, WebSockets, raw TCP)"
 
 
 def describe_window(takeover: TakeoverView) -> str:
@@ -14,6 +10,9 @@ def describe_window(takeover: TakeoverView) -> str:
     start_ms, end_ms = takeover.data_at_ms, takeover.failed_at_ms or takeover.at_ms
     if takeover.is_planned:
         return "nothing was lost"
+    if takeover.is_forced:
+        since = "" if start_ms is None else f" after {format_time(start_ms)}"
+        return f"it was forced, so any write{since} may be lost, even a confirmed one"
     if start_ms is None:
         return f"{UNCONFIRMED_WRITES} shortly before {format_end(end_ms)} may be lost"
     if start_ms >= end_ms:

@@ -104,6 +104,7 @@ class _GroupStatus:
                 at_ms=last.at_ms,
                 source=last.source_name,
                 is_planned=last.is_planned,
+                is_forced=last.is_forced,
                 data_at_ms=last.data_at_ms,
                 failed_at_ms=last.failed_at_ms,
             ),

@@ -73,9 +73,10 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
     },
     (0, 3): {
         AlertRule: "ca-expires firewall-broken no-subnet node-undialable "
-        "database-degraded database-down database-unmonitored",
+        "database-degraded database-down database-unmonitored failover-degraded failover-down",
         EventKind: "database.failed_over database.switched_over database.down database.up database.degraded "
-        "database.protected database.unmonitored database.monitored",
+        "database.protected database.unmonitored database.monitored failover.took_over failover.switched_over "
+        "failover.down failover.up failover.degraded failover.protected",
     },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {

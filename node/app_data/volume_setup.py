@@ -11,7 +11,7 @@ from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
 from node.app_data.failover.driver import FailoverDriver
 from node.app_data.failover.preparation import fetch_for_takeover, gather_volumes
-from node.app_data.postgres.monitor import monitor_databases
+from node.app_data.replication_monitor import monitor_databases, monitor_projects
 from node.app_data.volumes.standby_reconciler import StandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up
 from node.app_data.volumes.transfer.context import TransferContext
@@ -110,6 +110,7 @@ def volume_feature(
             "volume transfers": driver.run,
             "volume events": TransferEvents(context, node.events, lambda: declared.failures).run,
             "database monitor": partial(monitor_databases, cluster.replica, node.observed, node.events, node.record),
+            "failover monitor": partial(monitor_projects, cluster.replica, node.observed, node.events, node.record),
             "declared standbys": declared.run,
             "failover images": partial(fetch_for_takeover, context, fetch),
             "failover moves": partial(gather_volumes, context, operations),

@@ -197,6 +197,8 @@ class ServiceOperations:
         needed = max(map(schema_of_spec, request.specs), default=1)
         if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
             return request, warnings
+        if any(spec.failover for spec in request.specs):
+            raise NotAvailableError(f"`failover` works only once every node is upgraded; {lag}")
         if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):
             raise NotAvailableError(f"schedule.timeout works only once every node is upgraded; {lag}")
         if any(spec.postgres for spec in request.specs):

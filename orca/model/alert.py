@@ -53,6 +53,8 @@ class AlertRule(OpenEnum):
     DATABASE_DOWN = "database-down"
     DATABASE_DEGRADED = "database-degraded"
     DATABASE_UNMONITORED = "database-unmonitored"
+    FAILOVER_DOWN = "failover-down"
+    FAILOVER_DEGRADED = "failover-degraded"
     RELAY_FULL = "relay-full"
     RUN_OVERDUE = "run-overdue"
     RUN_TIMED_OUT = "run-timed-out"

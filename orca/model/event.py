@@ -94,6 +94,12 @@ class EventKind(OpenEnum):
     DATABASE_PROTECTED = "database.protected"
     DATABASE_UNMONITORED = "database.unmonitored"
     DATABASE_MONITORED = "database.monitored"
+    FAILOVER_TOOK_OVER = "failover.took_over"
+    FAILOVER_SWITCHED_OVER = "failover.switched_over"
+    FAILOVER_DOWN = "failover.down"
+    FAILOVER_UP = "failover.up"
+    FAILOVER_DEGRADED = "failover.degraded"
+    FAILOVER_PROTECTED = "failover.protected"
 
 
 CLUSTER_KINDS = frozenset(

@@ -9,6 +9,7 @@ from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.units import WallMs
 
 FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"
+UNCONFIRMED_WRITES: Final = "unconfirmed writes (workers, WebSockets, raw TCP)"
 
 
 class FailoverState(OpenEnum):
@@ -58,11 +59,13 @@ class TakeoverView(_View, frozen=True, kw_only=True):
     """The last change of owner, away from the node named `source`. One that `is_planned` lost nothing.
 
     Otherwise writes that no response confirmed may be lost, from `data_at_ms` until the failure at `failed_at_ms`.
+    If it `is_forced`, confirmed ones may be lost too.
     """
 
     at_ms: WallMs
     source: str
     is_planned: bool = False
+    is_forced: bool = False
     data_at_ms: WallMs | None = None
     failed_at_ms: WallMs | None = None
 

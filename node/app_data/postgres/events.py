@@ -1,29 +1,19 @@
 """Turn the state of replicated databases into events, which raise and resolve their alerts. No I/O."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
 from consensus.postgres.failover import Reports, is_switching_over
 from consensus.postgres.group import GroupPhase
 from consensus.postgres.health import accepts_writes, is_unseen
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.postgres_status import describe_problem
+from node.app_data.conditions import Condition, ConditionEvents
 from node.core.event_identity import EventDraft
 from orca.model.core_api_view import RolloutState
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.postgres import MemberFault
-
-
-class Condition(NamedTuple):
-    """A problem that is reported once it has lasted for `hold_s`, and the text of its end."""
-
-    began: EventKind
-    ended: EventKind
-    severity: Severity
-    hold_s: float
-    recovery: str
-
 
 DOWN: Final = Condition(EventKind.DATABASE_DOWN, EventKind.DATABASE_UP, Severity.ERROR, 15.0, "accepts writes again")
 DEGRADED: Final = Condition(
@@ -33,25 +23,17 @@ UNMONITORED: Final = Condition(
     EventKind.DATABASE_UNMONITORED, EventKind.DATABASE_MONITORED, Severity.WARNING, 30.0, "is monitored again"
 )
 _SILENT: Final = "the primary did not respond"
-_Key = tuple[ServiceId, Condition]
 
 
 class DatabaseEvents:
-    """Every node follows the conditions, so that a new leader can end what an earlier one reported."""
+    """Reports each change of primary, and the problems that last."""
 
     def __init__(self, retained: Iterable[NodeEvent] = ()) -> None:
-        self._since: dict[_Key, float] = {}
-        self._lasting: dict[_Key, None] = {}
-        self._reported: dict[_Key, None] = {}
+        gone = "is no longer a running replicated database"
+        self._conditions = ConditionEvents((DOWN, DEGRADED, UNMONITORED), retained, display_name, gone)
         self._primaries: dict[ServiceId, NodeId] = {}
         self._failures: dict[ServiceId, str] = {}
         """Why each primary is about to be replaced; empty in a switchover."""
-        for event in retained:
-            for condition in (DOWN, DEGRADED, UNMONITORED):
-                if event.service is not None and event.kind is condition.began:
-                    self._reported[event.service, condition] = None
-                elif event.service is not None and event.kind is condition.ended:
-                    self._reported.pop((event.service, condition), None)
 
     def step(
         self, state: ClusterState, reports: Mapping[ServiceId, Reports], now: float, *, is_leader: bool
@@ -60,31 +42,7 @@ class DatabaseEvents:
         changes = list(self._changes_of_primary(state, reports))
         running = [name for name in reports if name in state.services and state.services[name].replicas]
         found = {(name, kind): text for name in running for kind, text in _conditions(state, name, reports[name])}
-        self._since = {key: self._since.get(key, now) for key in found}
-        drafts = changes if is_leader else []
-        for key in self._lasting | self._reported:
-            service, condition = key
-            # One problem hides the milder ones, so it is no proof of their end.
-            if key in found or (condition is not DOWN and (service, DOWN) in found):
-                continue
-            if is_leader or key in self._reported:
-                outcome = condition.recovery if service in running else "is no longer a running replicated database"
-                drafts.append(
-                    EventDraft(kind=condition.ended, message=f"{display_name(service)} {outcome}", service=service)
-                )
-            self._lasting.pop(key, None)
-            self._reported.pop(key, None)
-        for key, text in found.items():
-            service, condition = key
-            if now - self._since[key] >= condition.hold_s:
-                self._lasting[key] = None
-                if is_leader and key not in self._reported:
-                    self._reported[key] = None
-                    message = f"{display_name(service)}: {text}"
-                    drafts.append(
-                        EventDraft(kind=condition.began, message=message, severity=condition.severity, service=service)
-                    )
-        return drafts
+        return (changes if is_leader else []) + self._conditions.step(found, running, now, is_leader=is_leader)
 
     def _changes_of_primary(self, state: ClusterState, reports: Mapping[ServiceId, Reports]) -> Iterator[EventDraft]:
         before, self._primaries = self._primaries, {name: group.primary for name, group in state.postgres.items()}

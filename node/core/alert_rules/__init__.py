@@ -6,9 +6,11 @@ its remedies. Monitoring applies the thresholds and `node.alerts` does the rest.
 
 from typing import Final
 
-from node.core.alert_rules import cluster, databases, nodes, services
+from node.core.alert_rules import cluster, databases, failover, nodes, services
 from node.core.alert_rules.spec import with_threshold_events
 
-RULES: Final = tuple(map(with_threshold_events, (*services.RULES, *databases.RULES, *nodes.RULES, *cluster.RULES)))
+RULES: Final = tuple(
+    map(with_threshold_events, (*services.RULES, *databases.RULES, *failover.RULES, *nodes.RULES, *cluster.RULES))
+)
 SPECS: Final = {one.rule: one for one in RULES}
 THRESHOLD_RULES: Final = tuple(one for spec in RULES for one in spec.thresholds)

@@ -2,11 +2,9 @@
 
 from typing import Final
 
-from node.core.alert_rules.spec import DAY, GONE, RuleSpec, SubjectKind
-from orca.model.alert import AlertRule, CauseKind
+from node.core.alert_rules.spec import DAY, GONE, HOST_FAULTS, RuleSpec, SubjectKind
+from orca.model.alert import AlertRule
 from orca.model.event import EventKind, Severity
-
-_HOST_FAULTS: Final = frozenset({CauseKind.NODE_DOWN, CauseKind.ENGINE_DOWN, CauseKind.DISK_FULL})
 
 RULES: Final = (
     RuleSpec(
@@ -30,7 +28,7 @@ RULES: Final = (
         raised_by=frozenset({EventKind.DATABASE_DEGRADED}),
         clears=GONE | {EventKind.DATABASE_PROTECTED},
         window_s=7 * DAY,
-        follows=_HOST_FAULTS,
+        follows=HOST_FAULTS,
         unit="service",
         fires="when a replicated database could not fail over, or one of its members has had a fault, for 30s",
         headline="The database {name} accepts writes, but is not fully protected.",
@@ -42,7 +40,7 @@ RULES: Final = (
         raised_by=frozenset({EventKind.DATABASE_UNMONITORED}),
         clears=GONE | {EventKind.DATABASE_MONITORED},
         window_s=7 * DAY,
-        follows=_HOST_FAULTS,
+        follows=HOST_FAULTS,
         unit="service",
         fires="when the node of a working primary has not been able to query it for 30s",
         headline="The database {name} works, but Orca cannot query its primary.",

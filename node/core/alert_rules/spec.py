@@ -12,6 +12,8 @@ from orca.model.remedy import RemedyAction
 MINUTE: Final = 60
 DAY: Final = 86_400
 GONE: Final = frozenset({EventKind.SERVICE_REMOVED, EventKind.SERVICE_STOPPED})
+HOST_FAULTS: Final = frozenset({CauseKind.NODE_DOWN, CauseKind.ENGINE_DOWN, CauseKind.DISK_FULL})
+"""The faults that take a copy of replicated data out of service."""
 REPLICA_GONE: Final = frozenset(
     {EventKind.ALLOCATION_STOPPED, EventKind.ALLOCATION_FAILED, EventKind.ALLOCATION_COMPLETED}
 )

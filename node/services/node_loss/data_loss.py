@@ -18,13 +18,13 @@ from consensus.state.volume_queries import has_moved_away
 from node.services.node_loss.scenario import Scenario
 from node.services.node_loss.takeover import STANDBY_FIX
 from orca.model.event import Severity
+from orca.model.failover_view import UNCONFIRMED_WRITES
 from orca.model.ids import NodeId
 from orca.model.node import NodeAvailability
 from orca.model.node_loss_view import LossImpact, LossTopic
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes, volume_label
 from orca.model.units import format_duration
-from orca.takeover_window import UNCONFIRMED_WRITES
 
 _BACKUP_FIX: Final = "back up to a place outside the cluster: `orca backup repository URL`"
 

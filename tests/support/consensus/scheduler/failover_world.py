@@ -10,6 +10,7 @@ from node.services.views import service_view
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import ServicesReply
 from orca.model.failover import ChangeReport, CopyReport, FailoverSpec, PoolReport, SnapshotId
+from orca.model.postgres import Priority
 from orca.model.spec import MountSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
@@ -17,6 +18,8 @@ from tests.support.node.scheduling import Admitted
 
 ROOM_BYTES = 10 * 2**30
 SETTING = FailoverSpec()
+ALONE = FailoverSpec(prefer=Priority.AVAILABILITY)
+"""The only setting that a cluster of one node accepts."""
 
 
 def app(name="web", volume="data", failover=SETTING, **fields):

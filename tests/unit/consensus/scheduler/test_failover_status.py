@@ -11,7 +11,7 @@ from orca.model.mount_options import MountOptions
 from orca.model.postgres import Priority
 from orca.model.spec import MountSpec, PlacementSpec
 from orca.takeover_window import describe_window
-from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
+from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, app
 
 
 def test_protected_project_names_its_owner_standbys_and_volumes():
@@ -55,7 +55,7 @@ def test_turning_it_off_ends_with_no_view():
 @pytest.mark.parametrize(
     ("spec", "options", "reason"),
     [
-        (app(), {"nodes": "a"}, "no other node is available; add one with `orca nodes add`"),
+        (app(failover=ALONE), {"nodes": "a"}, "no other node is available; add one with `orca nodes add`"),
         (app(), {"nodes": "ab", "b": {"problem": "btrfs-progs is missing"}}, "(b: btrfs-progs is missing)"),
         (app(placement=PlacementSpec(node="a")), {}, "no other node can have a standby (b: "),
     ],
@@ -79,7 +79,9 @@ def test_project_with_one_such_volume_is_only_partly_protected():
 
 
 def test_owner_without_a_pool_says_why():
-    view = FailoverWorld.running(nodes="a", a={"problem": "btrfs-progs is missing", "copies": {}}).view()
+    view = FailoverWorld.running(
+        app(failover=ALONE), nodes="a", a={"problem": "btrfs-progs is missing", "copies": {}}
+    ).view()
     assert (view.state, view.problem) == (FailoverState.UNPROTECTED, "it has no pool (a: btrfs-progs is missing)")
 
 

@@ -11,7 +11,7 @@ from consensus.state.volume_queries import volumes_on
 from node.agent.handover.driver import Handover
 from node.agent.handover.policy import HandoverStep, project_step
 from orca.cli.servers.reboot_plan import project_risk
-from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
+from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, app
 
 OTHERS = {"n-b", "n-c"}
 
@@ -48,7 +48,7 @@ def test_drain_reports_a_switchover_that_is_impossible():
 
 def test_only_unprotected_volumes_are_at_stake_when_their_node_is_removed():
     assert volumes_on(FailoverWorld.running().state, "n-a") == {}
-    assert list(volumes_on(FailoverWorld.running(nodes="a").state, "n-a")) == ["shop/data"]
+    assert list(volumes_on(FailoverWorld.running(app(failover=ALONE), nodes="a").state, "n-a")) == ["shop/data"]
 
 
 def test_shutdown_asks_a_staying_standby_and_waits_for_it():
@@ -91,5 +91,5 @@ def test_next_reboot_waits_until_every_standby_has_caught_up():
     world.faults["a"] = {"behind_since_ms": {"n-b": world.at_ms}}
     world.report_pools()
     assert (risk(world), risk(world, ["n-z"])) == ("the standby of shop on b has not caught up", "")
-    assert risk(FailoverWorld.running(nodes="a")) == ""
+    assert risk(FailoverWorld.running(app(failover=ALONE), nodes="a")) == ""
     assert risk(FailoverWorld.running(app(volume=""))) == ""

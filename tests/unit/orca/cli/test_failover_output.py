@@ -18,7 +18,7 @@ from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.ps import replicas_of
 from orca.model.plan_view import FailoverPlan, PlanReply, PoolRoom
 from orca.model.volume_view import VolumesReply
-from tests.support.consensus.scheduler.failover_world import FailoverWorld, PlanningClient, app
+from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, PlanningClient, app
 from tests.support.orca.commands.views import status
 from tests.unit.orca.cli.test_response_tables import lines_of, plain
 
@@ -106,7 +106,7 @@ async def test_deploy_does_not_claim_protection_that_is_late_or_impossible(autoj
         "shop is not protected yet: copying shop/data into the pool on a",
         ["shop is not protected yet; `orca status` shows when it is"],
     )
-    alone = FailoverWorld.running(nodes="a")
+    alone = FailoverWorld.running(app(failover=ALONE), nodes="a")
     line, (warning,) = await deployed(alone, PlanningClient(alone))
     assert (line, "no other node is available" in warning) == ("shop is not protected", True)
 

@@ -10,7 +10,7 @@ from orca.commands.switch_project import resolve_switchover, switch_away, wait_f
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model.postgres import PostgresView, SwitchoverReply, SwitchoverRequest
 from orca.model.spec import PlacementSpec
-from tests.support.consensus.scheduler.failover_world import FailoverWorld, PlanningClient, app
+from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, PlanningClient, app
 
 
 def choose(world, **fields):
@@ -101,7 +101,7 @@ async def test_node_that_leaves_gives_up_its_projects_unless_it_would_be_refused
 
 
 async def test_only_a_forced_leave_goes_on_when_the_switchover_is_impossible():
-    world, news = FailoverWorld.running(nodes="a"), []
+    world, news = FailoverWorld.running(app(failover=ALONE), nodes="a"), []
     with pytest.raises(ConflictError, match="no standby that can take over"):
         await switch_away(SwitchingClient(world), "n-a", news.append, is_forced=False)
     await switch_away(SwitchingClient(world), "n-a", news.append, is_forced=True)

@@ -19,8 +19,9 @@ function lag({ behind_since_ms, is_following }) {
   return is_following ? "Current" : none();
 }
 
-function lastTakeover({ at_ms, source, is_planned, data_at_ms, failed_at_ms }) {
+function lastTakeover({ at_ms, source, is_planned, is_forced, data_at_ms, failed_at_ms }) {
   if (is_planned) return [`Switched over from ${source} `, time(at_ms), ". Nothing was lost."];
+  if (is_forced) return [`Forced away from ${source} `, time(at_ms), `. Any write${data_at_ms ? ` after ${dateTime(data_at_ms)}` : ""} may be lost, even a confirmed one.`];
   const endMs = failed_at_ms ?? at_ms;
   const span = data_at_ms ? `from ${dateTime(data_at_ms)} to ${dateTime(endMs + 999)}` : `shortly before ${dateTime(endMs + 999)}`;
   const loss = data_at_ms >= endMs ? "It has every write until the failure." : `Unconfirmed writes (workers, WebSockets, raw TCP) ${span} may be lost.`;

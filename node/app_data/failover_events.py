@@ -1,0 +1,73 @@
+"""Turn the views of projects that fail over into events. No I/O.
+
+Alerts belong to services, so each event is recorded for one service of the project that mounts its volumes.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from consensus.state.cluster import ClusterState
+from node.app_data.conditions import Condition, ConditionEvents, Key
+from node.core.event_identity import EventDraft
+from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.failover_view import FailoverView, TakeoverView
+from orca.model.ids import ProjectName, ServiceId, split_service_id
+from orca.takeover_window import describe_window
+
+DOWN: Final = Condition(
+    EventKind.FAILOVER_DOWN, EventKind.FAILOVER_UP, Severity.ERROR, 15.0, "confirms writes again", has_many_causes=True
+)
+DEGRADED: Final = Condition(
+    EventKind.FAILOVER_DEGRADED,
+    EventKind.FAILOVER_PROTECTED,
+    Severity.WARNING,
+    30.0,
+    "has no problem with its failover any more",
+    has_many_causes=True,
+)
+
+
+class FailoverEvents:
+    """Reports each change of owner, and the problems that last."""
+
+    def __init__(self, retained: Iterable[NodeEvent] = ()) -> None:
+        self._conditions = ConditionEvents((DOWN, DEGRADED), retained, _title, "no longer fails over with this service")
+        self._takeovers: dict[ProjectName, TakeoverView | None] = {}
+
+    def step(
+        self, state: ClusterState, views: Sequence[FailoverView], now: float, *, is_leader: bool
+    ) -> list[EventDraft]:
+        """Return the events to record."""
+        changes = list(self._changes_of_owner(state, views))
+        running = {service: view for view in views if (service := _running_service(state, view)) is not None}
+        found: dict[Key, str] = {}
+        for service, view in running.items():
+            if not view.can_confirm:
+                found[service, DOWN] = view.problem or view.change or f"the owner {view.owner_name} is not ready"
+            elif view.concerns:
+                found[service, DEGRADED] = "; ".join(view.concerns)
+        return (changes if is_leader else []) + self._conditions.step(found, running, now, is_leader=is_leader)
+
+    def _changes_of_owner(self, state: ClusterState, views: Sequence[FailoverView]) -> Iterator[EventDraft]:
+        before, self._takeovers = self._takeovers, {view.project: view.takeover for view in views}
+        for view in views:
+            last, service = view.takeover, _running_service(state, view) or next(iter(view.services), None)
+            if last is None or last == before.get(view.project, last) or service is None:
+                continue
+            route = f"from {last.source} to {view.owner_name}: {describe_window(last)}"
+            if last.is_planned:
+                message = f"{_title(service)} switched over {route}"
+                yield EventDraft(kind=EventKind.FAILOVER_SWITCHED_OVER, message=message, service=service)
+            else:
+                kind, message = EventKind.FAILOVER_TOOK_OVER, f"{_title(service)} failed over {route}"
+                yield EventDraft(kind=kind, message=message, severity=Severity.WARNING, service=service)
+
+
+def _running_service(state: ClusterState, view: FailoverView) -> ServiceId | None:
+    """Return the first service that is not stopped, preferring one that is not a job."""
+    records = (state.services[service] for service in view.services if service in state.services)
+    return min(((one.spec.is_job, one.id) for one in records if not one.is_stopped), default=(False, None))[1]
+
+
+def _title(service: ServiceId) -> str:
+    return f"project {split_service_id(service)[0]}"

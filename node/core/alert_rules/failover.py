@@ -1,0 +1,40 @@
+"""The alert rules about projects that fail over. Each is raised for one service that mounts the project's volumes."""
+
+from typing import Final
+
+from node.core.alert_rules.spec import DAY, GONE, HOST_FAULTS, RuleSpec, SubjectKind
+from orca.model.alert import AlertRule
+from orca.model.event import EventKind, Severity
+
+RULES: Final = (
+    RuleSpec(
+        rule=AlertRule.FAILOVER_DOWN,
+        subject=SubjectKind.SERVICE,
+        severity=Severity.ERROR,
+        raised_by=frozenset({EventKind.FAILOVER_DOWN}),
+        clears=GONE | {EventKind.FAILOVER_UP},
+        window_s=7 * DAY,
+        unit="service",
+        fires="when a project that fails over has had no working owner, or no standby to confirm writes, for 15s",
+        headline="The project of {name} cannot confirm writes, so modifying requests fail.",
+        causes=(
+            ("its owner failed, and no standby can take over", "no write is confirmed", "orca status {name}"),
+            ("no standby follows the owner, so responses wait", "no write is confirmed", "orca volume ls"),
+        ),
+    ),
+    RuleSpec(
+        rule=AlertRule.FAILOVER_DEGRADED,
+        subject=SubjectKind.SERVICE,
+        raised_by=frozenset({EventKind.FAILOVER_DEGRADED}),
+        clears=GONE | {EventKind.FAILOVER_PROTECTED},
+        window_s=7 * DAY,
+        follows=HOST_FAULTS,
+        unit="service",
+        fires="when a project or one of its volumes could not fail over, or a copy has had a fault, for 30s",
+        headline="The project of {name} works, but is not fully protected.",
+        causes=(
+            ("a standby is down, full or damaged", "it reports a problem", "orca status {name}"),
+            ("a volume cannot enter the pool, or no node suits a standby", "it reports a problem", "orca volume ls"),
+        ),
+    ),
+)
