@@ -47,6 +47,7 @@ class WorkloadBuilder:
         if spec.files:
             fence = assignment.permit.fence
             directory = await trio.to_thread.run_sync(self.files.write, allocation.id, spec, secrets, fence)
+        revealed = await self._supervised(await self.secrets.reveal(spec))
         return Workload(
             allocation=allocation.id,
             service=allocation.service,
@@ -55,7 +56,7 @@ class WorkloadBuilder:
             slot=allocation.slot,
             cluster=self.identity.cluster,
             node=self.identity.node,
-            spec=await self.mounts.prepare(allocation, await self._supervised(await self.secrets.reveal(spec))),
+            spec=await self.mounts.prepare(allocation, revealed, must_wait=assignment.permit.must_wait),
             files_dir=directory,
             secrets=secrets,
             fence=assignment.permit.fence,

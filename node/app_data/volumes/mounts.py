@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.state.commands import ReportMissingVolume
 from node.app_data.backups.volumes import VolumeData
 from node.app_data.volumes.config_bundles import unpack_bundle
-from node.app_data.volumes.start_check import has_own_data
+from node.app_data.volumes.start_check import has_own_data, is_changing_place
 from node.core.proposer import Log
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.bind_sources import BindSources
@@ -81,16 +81,22 @@ class Mounts:
         self._binds = BindSources(files_dir.parent)
         self._blob_path = blob_path
 
-    async def prepare(self, allocation: Allocation, spec: ServiceSpec) -> ServiceSpec:
-        """Return `spec` with resolved mounts. Raises NotAvailableError rather than start without known data."""
+    async def prepare(self, allocation: Allocation, spec: ServiceSpec, *, must_wait: bool = False) -> ServiceSpec:
+        """Return `spec` with resolved mounts. Raises NotAvailableError rather than start without known data.
+
+        A replica that `must_wait` is only being prepared, so its volumes may have yet to come from the failover pool.
+        """
         real = await self._resolve_binds(spec)
         if needs_exclusive_data(spec):
             await self._check_abandoned_writers(allocation, spec)
             await self._check_compose_writers(allocation, spec)
+        group = self._replica.state.failover.get(spec.project)
+        later = group.claimed_ids if must_wait and group is not None else frozenset()
         for volume in local_volumes(spec, allocation.slot):
-            await self._check(allocation, spec.runtime, volume)
+            if volume.id not in later:
+                await self._check(allocation, spec.runtime, volume)
         for volume in volumes_of(spec, allocation.slot):
-            if volume.path and not (await inspect_path(volume.path)).exists:
+            if volume.path and volume.id not in later and not (await inspect_path(volume.path)).exists:
                 await self._create_directory(allocation, volume, real[volume.path])
         for mount in filter(is_socket_directory, spec.mounts):
             if mount.source in real and not mount.must_exist and not (await inspect_path(mount.source)).exists:
@@ -142,6 +148,8 @@ class Mounts:
         found = await take_fingerprint(volume, self._volumes[runtime])
         if has_own_data(self._replica.state, allocation.node, volume, found) and location.lost_at_ms is None:
             return
+        if is_changing_place(self._replica.state, allocation.node, volume, location.fingerprint):
+            raise NotAvailableError(f"volume {volume.label} is not yet in its place")
         report = ReportMissingVolume(at_ms=self._clock.wall(), volume=volume.id, allocation=allocation.id)
         with trio.move_on_after(REPORT_TIMEOUT_S), suppress(OrcaError):  # reported again at the next attempt
             await self._replica.propose(report)

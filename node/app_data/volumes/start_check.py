@@ -1,6 +1,7 @@
 """Check that a replica is about to start on its own data. No I/O; shared with the simulator."""
 
 from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import UNATTACHED
 from consensus.state.volume_queries import must_have_files
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from orca.model.ids import NodeId
@@ -15,6 +16,14 @@ def has_own_data(state: ClusterState, node: NodeId, volume: Volume, found: str) 
     return record is None or is_same_volume(
         record.fingerprint(node), found, may_be_replaced=volume.mount.read_only and not record.homes
     )
+
+
+def is_changing_place(state: ClusterState, node: NodeId, volume: Volume, expected: str) -> bool:
+    """Return whether the failover pool, and not a loss, explains why the volume is not the `expected` one."""
+    group, record = state.failover.get(volume.project), state.volumes.get(volume.id)
+    if group is None or record is None or volume.id not in group.claimed_ids:
+        return False
+    return volume.id in group.closed_ids or expected == UNATTACHED or record.fingerprint(node) != expected
 
 
 def is_emptied(state: ClusterState, node: NodeId, volume: str, found: str) -> bool:

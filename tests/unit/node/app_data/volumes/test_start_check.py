@@ -6,10 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import AcceptEmptyVolumes, ConfirmVolume, Reservation, ReserveVolumes
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.handlers.failover import put_failover_group
+from consensus.state.transfer_records import VolumeRef
 from node.app_data.volumes.mounts import Mounts
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.errors import NotAvailableError
+from orca.model.failover import FailoverSpec
 from orca.model.spec import MountSpec, RuntimeKind
 from orca.model.storage import volumes_of
 from tests.support.consensus.desired_state import make_spec
@@ -36,8 +40,8 @@ class Database:
         self.mounts = Mounts(cluster, cluster, {RuntimeKind.DOCKER: WasmVolumeData(root)}, None, root, None)
         return self
 
-    async def start(self):
-        await self.mounts.prepare(self.cluster.copies("default/web")[-1], self.spec)
+    async def start(self, **options):
+        await self.mounts.prepare(self.cluster.copies("default/web")[-1], self.spec, **options)
 
     def recreate(self, *files):
         """ext4 gives the new directory the old inode number."""
@@ -72,6 +76,21 @@ async def test_directory_stays_the_same_when_its_files_owner_and_mode_change(tmp
     database.directory.rename(tmp_path / "away").rename(database.directory)
     await database.start()
     assert not any(record.lost for record in database.cluster.state.volumes.values())
+
+
+@pytest.mark.parametrize("kind", ["bind", "named"])
+async def test_volume_that_has_yet_to_be_mounted_from_the_pool_is_neither_used_nor_lost(tmp_path, kind):
+    database = await Database.started(tmp_path, kind)
+    cluster, (volume,) = database.cluster, volumes_of(database.spec)
+    (node,) = cluster.where()
+    group = FailoverGroup(id="g", project="default", settings=FailoverSpec(), members=(node,), owner=node)
+    for volumes in ((), (VolumeRef(id=volume.id, path=volume.path),)):
+        put_failover_group(cluster.state, replace(group, volumes=volumes), cluster.at_ms)
+
+    await database.start(must_wait=True)
+    with pytest.raises(NotAvailableError, match="not yet in its place"):
+        await database.start()
+    assert not cluster.state.volumes[volume.id].lost
 
 
 async def test_directory_that_no_service_writes_may_be_replaced_but_not_by_an_empty_one(tmp_path):
