@@ -29,7 +29,7 @@ _FAULTS: Final = {
     CopyFault.FULL: "its pool is nearly full; free some space on its disk",
     CopyFault.DAMAGED: "its copy is damaged",
     CopyFault.UNAVAILABLE: "its pool cannot be used",
-    CopyFault.MISSING: "it does not have the data; check that its disk is mounted",
+    CopyFault.MISSING: "its data is missing; check that its disk is mounted",
 }
 
 
@@ -252,6 +252,8 @@ class _GroupStatus:
 def _describe_fault(report: CopyReport) -> str:
     if report.fault is CopyFault.NONE:
         return ""
+    if report.fault is CopyFault.FULL and report.problem:
+        return report.problem
     return _FAULTS[report.fault] + (f" ({report.problem})" if report.problem else "")
 
 

@@ -133,6 +133,13 @@ def test_loss_of_every_standby_stops_confirmations_unless_availability_is_prefer
     assert "the standby on b: it is unreachable" in view.problem
 
 
+def test_full_pool_is_described_once():
+    world = FailoverWorld.running()
+    world.faults["b"] = {"fault": CopyFault.FULL, "problem": "its pool is full and cannot grow"}
+    world.report_pools()
+    assert world.view().concerns == ("the standby on b: its pool is full and cannot grow",)
+
+
 def test_takeover_is_shown_with_its_window():
     world = FailoverWorld.running()
     failed_at_ms = world.at_ms
