@@ -230,6 +230,9 @@ class _GroupStatus:
         if self._owner is not None and (fault := _describe_fault(self._owner)):
             yield f"the owner {self._name}: {fault}"
         yield from filter(None, map(_standby_line, standbys))
+        for node, report in self._reports.items():
+            if report.was_damaged and report.fault is not CopyFault.DAMAGED:
+                yield f"the copy on {self._names([node])} was damaged and has been replaced; check that node's disk"
 
     def _change(self) -> str:
         group, change = self._group, self._group.change

@@ -74,6 +74,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `final` is its newest snapshot. It is set only in an election, when it can no longer change, and has everything that
     was written before `final_at_ms`. `problem` explains the `fault`, or else why responses cannot be confirmed.
+    `was_damaged` stays set for an hour after a damaged copy was found, and decides nothing.
 
     The other fields are the owner's. `following` are the standbys that accept its snapshots, and `failures` says why
     others do not. Those in `behind_since_ms` are more than a few seconds behind, and lack what was written since then.
@@ -87,6 +88,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_data: bool = False
     fault: CopyFault = CopyFault.NONE
     problem: str = ""
+    was_damaged: bool = False
     final: SnapshotId | None = None
     final_at_ms: WallMs | None = None
     following: tuple[NodeId, ...] = ()

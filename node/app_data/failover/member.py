@@ -83,6 +83,8 @@ class Member:
             own = replace(own, fault=CopyFault.FULL, problem=FULL)
         elif failure:
             own = replace(own, fault=CopyFault.UNAVAILABLE, problem=failure, final=None)
+        if self.receiver.was_damaged:
+            own = replace(own, was_damaged=True)
         if self.ownership is not None:
             own = self.ownership.report(own, now)
         if self.sender is not None:

@@ -22,6 +22,8 @@ from orca.model.units import WallMs
 
 FULL_STREAM_BYTES_MAX: Final = 8 * 2**20
 """What a full pool still accepts, so that deleting files can make room in it."""
+DAMAGE_REPORT_S: Final = 3600.0
+"""How long damage is reported. A small copy is replaced before an alert could fire, but its disk may be failing."""
 
 
 class Receiver:
@@ -34,6 +36,12 @@ class Receiver:
         self._lock = trio.Lock()
         self.current_at_ms: WallMs | None = None
         """When the owner last found that the newest snapshot had everything."""
+        self._damaged_at: float | None = None
+
+    @property
+    def was_damaged(self) -> bool:
+        """Whether the copy has recently been found damaged, even if it has been replaced since."""
+        return self._damaged_at is not None and trio.current_time() - self._damaged_at < DAMAGE_REPORT_S
 
     def interrupt(self) -> None:
         """Abandon the snapshot that is arriving."""
@@ -140,4 +148,5 @@ class Receiver:
                 await self._mark_damaged(damage)
             return
         await self._store.update(lambda record: replace(record, damage=damage))
+        self._damaged_at = trio.current_time()
         self._changed()

@@ -133,6 +133,14 @@ def test_loss_of_every_standby_stops_confirmations_unless_availability_is_prefer
     assert "the standby on b: it is unreachable" in view.problem
 
 
+def test_damage_stays_a_concern_after_the_copy_was_replaced():
+    world = FailoverWorld.running()
+    world.faults["b"] = {"was_damaged": True}
+    world.report_pools()
+    assert world.view().concerns == ("the copy on b was damaged and has been replaced; check that node's disk",)
+    assert world.view().can_fail_over
+
+
 def test_full_pool_is_described_once():
     world = FailoverWorld.running()
     world.faults["b"] = {"fault": CopyFault.FULL, "problem": "its pool is full and cannot grow"}
