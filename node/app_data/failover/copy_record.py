@@ -106,7 +106,10 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return added.thinned(holdings, in_use)
 
     def with_received(self, offer: Offer, seal: int) -> "CopyRecord":
-        """Return a standby's record with a new snapshot. That replaces a damaged copy, because it was sent whole."""
+        """Return a standby's record with a new snapshot. That replaces a damaged copy, because it was sent whole.
+
+        It keeps whatever the owner has too. If the response is lost, the owner does not keep the new one as a parent.
+        """
         intact = self.inventory().snapshots
         added = replace(
             self,
@@ -116,7 +119,7 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             damage="",
             verified_at_ms=(self.verified_at_ms if intact else None) or offer.data_at_ms,
         )
-        return added.thinned(offer.holdings, offer.in_use)
+        return added.thinned(offer.holdings, (*offer.in_use, *offer.holdings.get(self.group.owner, ())))
 
     def thinned(self, holdings: Holdings, in_use: Iterable[SnapshotId]) -> "CopyRecord":
         """Keep the newest snapshot, those in use, and the latest that each other member has too."""

@@ -1,0 +1,34 @@
+"""A protected group whose owner `a` has the standbys `b` and `c`."""
+
+from msgspec.structs import replace
+
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.transfer_records import VolumeRef
+from orca.model.failover import FailoverSpec, SnapshotId
+
+VERSION, EPOCH, MOUNT = 9, 5, "mount-a"
+_GROUP = FailoverGroup(
+    id="g1",
+    project="shop",
+    settings=FailoverSpec(),
+    members=("a", "b", "c"),
+    owner="a",
+    volumes=(VolumeRef(id="shop/data"),),
+    version=VERSION,
+    epoch=EPOCH,
+    mount=MOUNT,
+    ancestors=(SnapshotId(1, 7),),
+    synchronous=("b", "c"),
+    witnesses=("b", "c"),
+    is_protected=True,
+    is_asynchronous=False,
+    has_had_standby=True,
+)
+
+
+def group(**changes):
+    return replace(_GROUP, **changes)
+
+
+def snapshots(*numbers):
+    return tuple(SnapshotId(EPOCH, number) for number in numbers)
