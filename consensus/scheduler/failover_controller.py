@@ -134,13 +134,13 @@ def _step(
 def _is_over(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, evidence: Evidence) -> bool:
     """Return whether the group has no purpose left, or no member has its data."""
     nodes, reports = situation.state.nodes, evidence.reports
+    is_missing = group.owner in reports and reports[group.owner].fault is CopyFault.MISSING
     if not group.volumes:
-        if evidence.owner_failed_at_ms is not None:
+        if evidence.owner_failed_at_ms is not None or is_missing:  # the originals are still in their places
             return True
         has_told_all = all(report.version == group.version for report in reports.values())
         is_idle = group.change is None and (project.settings is None or not is_pausing(group, situation.now_ms))
         return is_idle and has_told_all and not any(project.is_at(one.id, group.owner) for one in project.candidates())
-    is_missing = group.owner in reports and reports[group.owner].fault is CopyFault.MISSING
     return (is_missing or group.owner not in nodes) and all(
         node in reports and not reports[node].has_data and reports[node].fault in {CopyFault.NONE, CopyFault.MISSING}
         for node in group.members
