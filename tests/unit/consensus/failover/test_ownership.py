@@ -1,0 +1,122 @@
+"""The next state of a group's ownership, given its members' reports."""
+
+import pytest
+
+from consensus.failover.ownership import PATIENCE_MS, Evidence, advance, in_quorum
+from consensus.state.failover_records import FailoverPhase
+from orca.model.failover import CopyFault, CopyReport, FailoverSpec, SnapshotId
+from orca.model.postgres import Priority
+from tests.unit.consensus.failover.groups import EPOCH, VERSION, group
+
+SERVING, STEPPING_DOWN, ELECTING = FailoverPhase.SERVING, FailoverPhase.STEPPING_DOWN, FailoverPhase.ELECTING
+NOW_MS = 100_000
+
+
+def copy(**fields):
+    return {"version": VERSION, "has_data": True, **fields}
+
+
+def final(number, **fields):
+    return copy(final=SnapshotId(EPOCH, number), **fields)
+
+
+def step(before, **copies):
+    """Advance a group whose owner has failed unless it is among the `copies`."""
+    reports = {node: CopyReport(**{"group": "g1", "mount": f"mount-{node}", **one}) for node, one in copies.items()}
+    return advance(before, Evidence(reports=reports, now_ms=NOW_MS, owner_failed_at_ms=None if "a" in copies else 1))
+
+
+@pytest.mark.parametrize(
+    ("before", "copies", "phase"),
+    [
+        (group(), {"b": copy(), "c": copy()}, ELECTING),
+        (group(), {"b": copy()}, SERVING),
+        (group(), {"b": copy(), "c": copy(has_data=False)}, SERVING),
+        (group(), {"b": copy(), "c": copy(fault=CopyFault.DAMAGED)}, SERVING),
+        (group(is_protected=False), {"b": copy(), "c": copy()}, SERVING),
+        (group(is_protected=False), {"a": copy(mount="rebooted")}, ELECTING),
+        (group(), {"a": copy(fault=CopyFault.UNAVAILABLE), "b": copy(), "c": copy()}, SERVING),
+        (group(since_ms=1), {"a": copy(fault=CopyFault.UNAVAILABLE), "b": copy(), "c": copy()}, ELECTING),
+    ],
+)
+def test_election_begins_only_if_it_can_find_every_confirmed_write(before, copies, phase):
+    assert step(before, **copies).phase is phase
+
+
+@pytest.mark.parametrize(
+    ("changes", "copies", "winner"),
+    [
+        ({}, {"b": final(3), "c": final(4)}, "c"),
+        ({}, {"b": final(3), "c": copy()}, None),
+        ({}, {"b": final(3), "c": final(4, version=VERSION - 1)}, None),
+        ({"is_protected": False}, {"b": final(3), "c": final(4)}, None),
+        ({"successor": "b", "accepts_loss": True}, {"b": final(3), "c": final(4)}, "b"),
+        ({"successor": "b"}, {"a": final(4), "b": final(4), "c": final(4)}, "b"),
+        ({"successor": "b"}, {"a": final(4), "b": final(3), "c": final(4)}, "a"),
+        ({}, {"a": final(4, mount="rebooted"), "b": final(4), "c": final(4)}, "a"),
+        ({}, {"a": final(2, mount="restored"), "b": final(4), "c": final(3)}, "b"),
+        ({}, {"a": final(4, mount="rebooted"), "b": final(4)}, None),
+        ({"since_ms": NOW_MS - PATIENCE_MS}, {"a": final(4, mount="rebooted"), "b": final(4)}, "a"),
+    ],
+)
+def test_newest_snapshot_wins_a_new_epoch_once_all_have_reported(changes, copies, winner):
+    before = group(**{"phase": ELECTING, "since_ms": NOW_MS, **changes})
+    after = step(before, **copies)
+    if winner is None:
+        assert after == before
+    else:
+        assert (after.owner, after.epoch, after.ancestors[-1]) == (winner, VERSION + 1, copies[winner]["final"])
+
+
+@pytest.mark.parametrize(("number", "is_protected"), [(4, True), (3, False)])
+def test_new_owner_is_protected_only_by_a_witness_with_the_same_snapshot(number, is_protected):
+    after = step(group(phase=ELECTING), b=final(4), c=final(number))
+    assert (after.witnesses, after.is_protected) == (("c",), is_protected)
+
+
+def test_owner_that_returns_in_an_election_keeps_its_epoch():
+    after = step(group(phase=ELECTING), a=final(4), b=final(4), c=final(4))
+    assert (after.phase, after.owner, after.epoch) == (SERVING, "a", EPOCH)
+
+
+@pytest.mark.parametrize(
+    ("owner", "witnesses"),
+    [
+        (copy(following=("b",)), ("b", "c")),
+        (copy(following=("b",), is_confirmed=True, version=VERSION - 1), ("b", "c")),
+        (copy(following=("b",), is_confirmed=True), ("b",)),
+    ],
+)
+def test_witness_stays_until_the_owner_confirms_the_version_without_it(owner, witnesses):
+    assert step(group(synchronous=("b",)), a=owner, b=copy()).witnesses == witnesses
+
+
+def test_standby_becomes_a_witness_in_the_entry_that_makes_it_synchronous():
+    after = step(group(synchronous=("b",), witnesses=("b",)), a=copy(following=("c",)), c=copy())
+    assert (after.synchronous, after.witnesses, after.version) == (("c",), ("b", "c"), VERSION + 1)
+
+
+@pytest.mark.parametrize(("prefer", "goes_alone"), [(Priority.DURABILITY, False), (Priority.AVAILABILITY, True)])
+def test_owner_without_a_standby_goes_on_alone_only_for_availability(prefer, goes_alone):
+    after = step(group(settings=FailoverSpec(prefer=prefer), since_ms=1), a=copy())
+    assert (after.is_asynchronous, after.is_protected) == (goes_alone, not goes_alone)
+
+
+@pytest.mark.parametrize(
+    ("copies", "phase"),
+    [
+        ({"a": copy(), "b": copy()}, STEPPING_DOWN),
+        ({"a": copy(has_stepped_down=True), "b": copy()}, ELECTING),
+        ({"a": copy(has_stepped_down=True, version=VERSION - 1), "b": copy()}, STEPPING_DOWN),
+        ({"a": copy()}, SERVING),
+        ({"b": copy()}, SERVING),
+    ],
+)
+def test_switchover_waits_for_the_owner_and_is_called_off_without_either_node(copies, phase):
+    assert step(group(phase=STEPPING_DOWN, successor="b", since_ms=NOW_MS), **copies).phase is phase
+
+
+def test_forced_quorum_recovery_ends_the_epoch_even_of_a_working_owner():
+    recovered = in_quorum(group(), 1, NOW_MS)
+    copies = {node: final(4, version=recovered.version) for node in "abc"}
+    assert step(recovered, **copies).epoch > recovered.version > VERSION
