@@ -116,17 +116,31 @@ def adjust_members(
     return group
 
 
+def standby_obstacles(
+    situation: SchedulingContext, project: FailoverProject, members: Collection[NodeId], volumes: Collection[str]
+) -> dict[NodeId, str]:
+    """Return for each live node other than `members` why it can have no standby of `volumes`; empty if it can."""
+    state = situation.state
+    machines = {machine_of(state.nodes[node]) for node in members if node in state.nodes}
+    found = {}
+    for site in situation.places.fleet.sites:
+        if site.record is not None and site.id not in members:
+            unavailable = filter(None, (check_availability(spec, site) for spec in project.users(volumes)))
+            found[site.id] = (
+                ("is on the same host as another copy" if machine_of(site.record) in machines else "")
+                or site.ineligible_reason
+                or pool_obstacle(site)
+                or ownership_obstacle(state, project, volumes, site)
+                or next((one.reason for one in unavailable), "")
+            )
+    return found
+
+
 def _next_standby(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> NodeId | None:
-    state, sites, volumes = situation.state, situation.places.sites, _future_volumes(project, group)
-    machines = {machine_of(state.nodes[node]) for node in group.members if node in state.nodes}
+    state, sites = situation.state, situation.places.sites
+    obstacles = standby_obstacles(situation, project, group.members, _future_volumes(project, group))
+    suitable = [sites[node] for node, obstacle in obstacles.items() if not obstacle]
     zones = [sites[node].labels.get("zone") for node in group.members if node in sites]
-    suitable = [
-        site
-        for site in situation.places.fleet.sites
-        if site.record is not None and machine_of(site.record) not in machines
-        if not (site.ineligible_reason or pool_obstacle(site) or ownership_obstacle(state, project, volumes, site))
-        if not any(check_availability(spec, site) for spec in project.users(volumes))
-    ]
 
     def rank(site: NodeSnapshot) -> tuple[int, int, NodeId]:
         copies = sum(site.id in other.members for other in state.failover.values())

@@ -1,4 +1,4 @@
-"""Explain what keeps a project's volumes out of the pool, and what keeps it from having more standbys."""
+"""Explain what keeps a project's volumes out of the pool, and why it has no more standbys."""
 
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
@@ -6,13 +6,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover_members import ownership_obstacle, pool_obstacle
+from consensus.scheduler.failover_members import ownership_obstacle
 from consensus.scheduler.failover_volumes import FailoverProject
-from consensus.scheduler.feasible import check_availability
 from consensus.scheduler.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
-from consensus.state.postgres_deploy_checks import machine_of
 from consensus.state.volume_groups import owners
 from orca.model.failover import FailoverSpec
 from orca.model.failover_view import FAILOVER_SETTING, ExcludedVolume
@@ -78,26 +76,6 @@ def _why_not_at(
     if not owners(state.volumes.get(volume)) and not project.is_at(volume, site.id):
         return f"its service needs other data that is not on {name}, where the project's volumes belong together"
     return ""
-
-
-def standby_obstacles(
-    situation: SchedulingContext, project: FailoverProject, members: Collection[NodeId], volumes: Collection[str]
-) -> dict[NodeId, str]:
-    """Return for each live node other than `members` why it can have no standby of `volumes`; empty if it can."""
-    state = situation.state
-    machines = {machine_of(state.nodes[node]) for node in members if node in state.nodes}
-    found = {}
-    for site in situation.places.fleet.sites:
-        if site.record is not None and site.id not in members:
-            unavailable = filter(None, (check_availability(spec, site) for spec in project.users(volumes)))
-            found[site.id] = (
-                ("is on the same host as another copy" if machine_of(site.record) in machines else "")
-                or site.ineligible_reason
-                or pool_obstacle(site)
-                or ownership_obstacle(state, project, volumes, site)
-                or next((one.reason for one in unavailable), "")
-            )
-    return found
 
 
 def describe_missing_standby(situation: SchedulingContext, obstacles: dict[NodeId, str]) -> str:

@@ -9,12 +9,11 @@ from consensus.failover.ownership import Evidence, is_pausing, working_owner
 from consensus.failover.reports import absent_witnesses, can_fail_over, following_standbys, is_electable
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_controller import gather_evidence
-from consensus.scheduler.failover_members import first_owner
+from consensus.scheduler.failover_members import first_owner, standby_obstacles
 from consensus.scheduler.failover_obstacles import (
     describe_missing_standby,
     excluded_volumes,
     node_names,
-    standby_obstacles,
 )
 from consensus.scheduler.failover_volumes import FailoverProject, failover_projects
 from consensus.state.cluster import ClusterState

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from consensus.failover.ownership import is_pausing
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_controller import gather_evidence
-from consensus.scheduler.failover_obstacles import describe_missing_standby, standby_obstacles
+from consensus.scheduler.failover_members import standby_obstacles
+from consensus.scheduler.failover_obstacles import describe_missing_standby
 from consensus.scheduler.failover_status import failover_view
 from consensus.scheduler.failover_volumes import FailoverProject, failover_projects
 from orca.model.failover_view import FailoverView

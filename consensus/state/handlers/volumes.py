@@ -15,6 +15,7 @@ from consensus.state.commands import (
     VolumeCommand,
 )
 from consensus.state.commands.volumes import RecordVolumeBackup
+from consensus.state.failover_records import UNATTACHED
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.revisions import base_of, new_rollout
 from consensus.state.replicated_data.lookup import transfer_conflict
@@ -212,7 +213,7 @@ def _report_missing(state: ClusterState, command: ReportMissingVolume) -> None:
     if allocation is None or record is None or allocation.desired is not DesiredStatus.RUNNING:
         return
     location = record.location(allocation.node)
-    if location is not None and location.fingerprint:
+    if location is not None and location.fingerprint not in {"", UNATTACHED}:
         _put_location(state, record, replace(location, lost_at_ms=command.at_ms))
         state.allocations[allocation.id] = replace(allocation, desired=DesiredStatus.STOPPED)
         for move in active_moves(state, (record.id,)) if state.schema >= SchemaGate.VOLUME_IDENTITY else ():
