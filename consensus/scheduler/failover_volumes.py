@@ -1,7 +1,8 @@
 """Decide which volumes of a project belong in its pool, and what keeps others out of it."""
 
+import re
 from collections.abc import Collection, Iterator, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from consensus.scheduler.volumes import volume_bounds
 from consensus.state.cluster import ClusterState
@@ -18,6 +19,13 @@ from orca.model.job_derivation import is_run
 from orca.model.replication import replicates_itself
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import Volume, VolumeKind, local_volumes
+
+_HOST_DIRECTORY: Final = re.compile(
+    r"/(bin|boot|etc|home(/[^/]+)?|lib(64)?|media|mnt|opt|root|sbin|srv|tmp|usr(/local)?(/(bin|etc|lib|sbin|share))?)"
+    r"|/var(/(cache|lib|log|spool|tmp))?|/var/lib/(docker|containerd)(/(?!volumes/).*|/volumes)?"
+    r"|/(boot|etc/(ssh|systemd|sudoers\.d|docker|orca))(/.*)?|.*/\.ssh(/.*)?"
+)
+"""Programs outside any container depend on these, so they must not be replaced by another host's."""
 
 
 class VolumeUse(NamedTuple):
@@ -58,6 +66,8 @@ class FailoverProject:
         nodes = owners(record)
         if any(use.volume.mount.options and _has_driver(use.volume) for use in uses):
             return "it has a driver or driver options"
+        if _HOST_DIRECTORY.fullmatch(volume.path.rstrip("/")):
+            return "it belongs to the host; mount a directory inside it, or mark the mount `x-orca-data: false`"
         if shared := [use.spec.name for use in uses if use.spec.is_global]:
             return f"the global service {shared[0]} has a volume of that name on every node"
         if not volume.path and len({use.spec.runtime for use in uses}) > 1:

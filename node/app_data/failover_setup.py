@@ -35,7 +35,9 @@ class Failover:
             gate_changed=gate_changed,
             report=lambda pool: cluster.local_node.update(pool=pool),
             quorum_silence_s=cluster.feed.age_s,
+            is_removed=lambda: cluster.removal.record is not None,
         )
+        cluster.removal.evicted.subscribe(self.driver.changed.notify)
         cluster.changes.on_state.subscribe(self.driver.changed.notify)
         self._confirmations = Confirmations(
             cluster.mesh, lambda: context.state, self.driver.changed, self.driver.confirm

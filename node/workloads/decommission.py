@@ -39,13 +39,14 @@ def owned_volumes(state: ClusterState, node: NodeId) -> list[VolumeRef]:
     """Return the volumes whose data `node` held for the cluster.
 
     A host path counts only if a replicated service wrote to it there, and no service declares it shared. Other paths,
-    such as the logs that a global service collects, belong to the host.
+    such as the logs that a global service collects, belong to the host. The failover pool sets its own data aside.
     """
     shared = {one.id for record in state.services.values() for one in volumes_of(record.spec, 0) if one.mount.shared}
+    pooled = {name for group in state.failover.values() for name in group.volume_ids}
     return [
         VolumeRef(id=one.id, path=one.path, engine_name=one.engine_name)
         for one in state.volumes.values()
-        if one.id not in shared
+        if one.id not in shared | pooled
         and (any(home.node == node for home in one.homes) or (not one.path and one.location(node) is not None))
     ]
 

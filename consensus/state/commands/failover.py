@@ -5,6 +5,10 @@ from typing import ClassVar, TypeAlias
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.transfer_records import VolumeRef
 from orca.model.ids import NodeId, ProjectName
+from orca.model.units import WallMs
+
+LostSpan: TypeAlias = tuple[WallMs, WallMs]
+"""The `data_at_ms` of a takeover, and the last write of the former owner."""
 
 
 class SwitchProject(Change, frozen=True, kw_only=True, tag="switch_project"):
@@ -26,6 +30,7 @@ class RecordSetAside(SystemCommand, frozen=True, kw_only=True, tag="record_set_a
     transfer: str
     volume: VolumeRef
     place: str
+    lost_span: LostSpan | None = None
 
 
 FailoverCommand: TypeAlias = SwitchProject | RecordSetAside

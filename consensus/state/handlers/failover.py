@@ -61,6 +61,12 @@ def _record_set_aside(state: ClusterState, command: RecordSetAside) -> None:
         place=command.place,
     )
     state.leftovers.setdefault(kept.key, kept)
+    group = state.failover.get(ProjectName(command.volume.id.partition("/")[0]))
+    if group is not None and group.takeover is not None and command.lost_span is not None:
+        data_at_ms, last_write_at_ms = command.lost_span
+        if group.takeover.data_at_ms == data_at_ms:  # an owner that was only cut off has gone on writing
+            until_ms = max(last_write_at_ms, group.takeover.failed_at_ms or last_write_at_ms)
+            state.failover[group.project] = replace(group, takeover=replace(group.takeover, failed_at_ms=until_ms))
 
 
 def put_failover_group(state: ClusterState, group: FailoverGroup, at_ms: WallMs) -> None:

@@ -21,6 +21,7 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     been tampered with if its last transaction is no longer `seal`. `has_live` means that the writable subvolume has the
     group's current data. `holdings` are the other members' snapshots, as far as is known. `damage` says why none of its
     own can be trusted. `switched_change` is the last change of volumes whose files are in their new place.
+    `originals` are the volumes whose usual places still have the files that were copied into the pool.
     """
 
     node: NodeId
@@ -33,6 +34,7 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     damage: str = ""
     verified_at_ms: WallMs | None = None
     switched_change: str = ""
+    originals: tuple[str, ...] = ()
 
     @property
     def is_owner(self) -> bool:

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 import trio
 
+from consensus.state.commands.failover import LostSpan
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.failover import btrfs, content_digest
 from node.app_data.failover.copy_record import CopyRecord
@@ -170,12 +171,13 @@ class CopyStore:
 
         await on_disk(unmount)
 
-    async def set_live_aside(self, reason: str) -> None:
+    async def set_live_aside(self, reason: str, lost_span: LostSpan | None = None) -> None:
         """Set the live data aside. Containers that still run write to it there."""
         await self.unmount()
         group = self.record.group
         volumes = (*group.volumes, *(() if group.change is None else group.change.volumes))
-        await on_disk(self.live.rename, await on_disk(self.aside.announce, tuple(dict.fromkeys(volumes)), reason))
+        target = await on_disk(self.aside.announce, tuple(dict.fromkeys(volumes)), reason, lost_span)
+        await on_disk(self.live.rename, target)
         await self.sync()
 
     async def delete_live(self) -> None:

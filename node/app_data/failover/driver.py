@@ -51,10 +51,11 @@ class FailoverDriver:
         gate_changed: Callable[[], None],
         report: Callable[[PoolReport], None],
         quorum_silence_s: Callable[[], float],
+        is_removed: Callable[[], bool],
     ) -> None:
         self._context, self._location, self._restores = context, location, restores
         self._gate, self._gate_changed, self._report = gate, gate_changed, report
-        self._quorum_silence_s = quorum_silence_s
+        self._quorum_silence_s, self._is_removed = quorum_silence_s, is_removed
         self.changed = Wakeup()
         self._pool: Pool | None = None
         self._members: dict[str, Member] = {}
@@ -122,7 +123,8 @@ class FailoverDriver:
                 await member.mounts.delete(leftover.volume)
 
     def _groups(self) -> list[FailoverGroup]:
-        return [group for group in self._context.state.failover.values() if self._context.node in group.members]
+        groups = () if self._is_removed() else self._context.state.failover.values()
+        return [group for group in groups if self._context.node in group.members]
 
     async def _wait_until_needed(self) -> None:
         while not self._groups() and not await on_disk(self._location.exists):
@@ -172,7 +174,7 @@ class FailoverDriver:
             self._publish()
             self.changed.notify()
 
-        member = Member(self._context, store, self._restores, self.changed, self._publish)
+        member = Member(self._context, store, self._restores, self.changed, self._publish, self._is_removed)
         self._members[store.record.group.id] = member
         nursery.start_soon(run)
         self.changed.notify()
@@ -203,6 +205,7 @@ class FailoverDriver:
                                 transfer=note.name,
                                 volume=volume,
                                 place=str(place),
+                                lost_span=note.lost_span,
                             )
                             raise_if_rejected(await context.replica.propose(command))
                             message = f"volume {volume.label} {note.reason} is set aside on {context.name} in {place}"

@@ -58,7 +58,9 @@ class Member:
         restores: RestoreLocks,
         changed: Wakeup,
         publish: Callable[[], None],
+        is_removed: Callable[[], bool],
     ) -> None:
+        self._is_removed = is_removed
         self._context, self.store, self._changed, self._publish = context, store, changed, publish
         self._progress = Wakeup()
         self.mounts = VolumeMounts(context, store, restores)
@@ -128,7 +130,7 @@ class Member:
                     self._failure = failure_text(error)
                 self._progress.notify()
                 with trio.move_on_after(RETRY_S if self._failure or seen is None else RECHECK_S):
-                    while self._current() is seen:
+                    while self._current() is seen and (self._failure or not self._is_removed()):
                         await self._changed.wait(self._changed.count)
             nursery.cancel_scope.cancel()
 
@@ -140,7 +142,7 @@ class Member:
     async def _follow(self, nursery: trio.Nursery) -> bool:
         """Take one step; return whether the copy is gone."""
         store, mount = self.store, self.store.pool.mount
-        if store.record.node != self._context.node:  # the host has joined again, as a new node
+        if self._is_removed() or store.record.node != self._context.node:  # it may have joined again, as a new node
             await self._leave(is_known_to_be_safe=False)
             return True
         if (group := self._current()) is None and await self._has_ended():
@@ -204,11 +206,10 @@ class Member:
         reason = "has another owner now; the former one's data"
         data_at_ms = None if group.takeover is None else group.takeover.data_at_ms
         changed_at_ms = (await on_disk(btrfs.describe, store.live)).changed_at_ms
-        if data_at_ms is not None and changed_at_ms > data_at_ms:
-            reason += (
-                f", which last changed {describe_lost_span(data_at_ms, changed_at_ms)} after the copy that took over,"
-            )
-        await store.set_live_aside(reason)
+        span = (data_at_ms, changed_at_ms) if data_at_ms is not None and changed_at_ms > data_at_ms else None
+        if span is not None:
+            reason += f", which last changed {describe_lost_span(*span)} after the copy that took over,"
+        await store.set_live_aside(reason, span)
 
     async def _leave(self, *, is_known_to_be_safe: bool) -> None:
         """A group that simply is not there any more may have been lost with the cluster's state."""

@@ -53,7 +53,7 @@ def bind_mounts_from(directory: Path) -> list[tuple[Path, Path]]:
 
 
 def bind(source: Path, target: Path) -> None:
-    """Mount a directory or file at `target`, which has no links and no data. It is created if needed."""
+    """Mount a directory or file at `target`, which has no links. One of the other type must have no data."""
     with Directory(target.parent, create=0o755) as parent:
         place = parent.pinned / target.name
         if place.exists() and place.is_dir() != source.is_dir():

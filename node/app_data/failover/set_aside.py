@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from consensus.state.commands.failover import LostSpan
 from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import outermost
 from node.runtime.volume_directory import write_durably
@@ -16,11 +17,15 @@ DIRECTORY: Final = "set-aside"
 
 
 class SetAsideNote(msgspec.Struct, frozen=True, kw_only=True):
-    """What has yet to be recorded about the directory `name`. `reason` completes a sentence about its `volumes`."""
+    """What has yet to be recorded about the directory `name`. `reason` completes a sentence about its `volumes`.
+
+    `lost_span` runs from the data that took over to the last write that it lacks.
+    """
 
     name: str
     volumes: tuple[VolumeRef, ...]
     reason: str
+    lost_span: LostSpan | None = None
 
 
 def entry_name(volume: VolumeRef) -> str:
@@ -35,11 +40,11 @@ class SetAsideArea:
         self.path = pool / DIRECTORY
         self._ids = ids
 
-    def announce(self, volumes: tuple[VolumeRef, ...], reason: str) -> Path:
+    def announce(self, volumes: tuple[VolumeRef, ...], reason: str, lost_span: LostSpan | None = None) -> Path:
         """Return a new path to move or copy a directory with `volumes` to. It is reported once it exists."""
         name = "".join(filter(str.isalnum, self._ids.fresh()))
         self.path.mkdir(0o700, exist_ok=True)
-        note = SetAsideNote(name=name, volumes=tuple(outermost(volumes)), reason=reason)
+        note = SetAsideNote(name=name, volumes=tuple(outermost(volumes)), reason=reason, lost_span=lost_span)
         write_durably(self.path / f"{name}.json", msgspec.json.encode(note))
         return self.path / name
 

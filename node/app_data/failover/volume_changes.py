@@ -71,7 +71,12 @@ class VolumeChanges:
             await (self._export if change.is_removal else self._import)(places, is_final=change.is_switching)
         if change.is_switching:
             await self._store.sync()
-            await self._store.update(lambda record: replace(record, switched_change=change.id))
+            imported = () if change.is_removal else sorted(change.volume_ids)
+            await self._store.update(
+                lambda record: replace(
+                    record, switched_change=change.id, originals=tuple(dict.fromkeys((*record.originals, *imported)))
+                )
+            )
         if not change.is_removal:
             await self._confirm()
 

@@ -4,6 +4,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.failover import RecordSetAside
@@ -84,7 +86,7 @@ class VolumeMounts:
                 at_ms=context.clock.wall(), node=context.node, transfer=name, volume=volume, place=path
             )
             raise_if_rejected(await context.replica.propose(command))
-            message = f"volume {volume.label} fails over now; the files that {context.name} had there are in {path}"
+            message = f"the files that {context.name} had in the place of volume {volume.label} are set aside in {path}"
             context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.INFO, subject=volume.id)
 
     async def release_others(self) -> None:
@@ -138,7 +140,13 @@ class VolumeMounts:
         place = await self.place_of(volume)
         if self._store.pool.root.is_relative_to(place.directory.path):
             raise ConflictError(f"volume {volume.label} contains this node's pool")
-        await self.clear_place(place)
+        # Whatever a standby's host has there may be its own. The mount hides it only while this node is the owner.
+        is_same_type = await on_disk(lambda: source.is_dir() == place.directory.path.is_dir())
+        if volume.id in self._store.record.originals or not is_same_type:
+            await self.clear_place(place)
+            await self._store.update(
+                lambda record: replace(record, originals=tuple(name for name in record.originals if name != volume.id))
+            )
         await on_disk(bind, source, place.directory.path)
 
     async def _record(self, volume: VolumeRef, fingerprint: str) -> None:
