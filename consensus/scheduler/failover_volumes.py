@@ -61,17 +61,11 @@ class FailoverProject:
 
     def obstacle(self, volume: VolumeRef, pooled: Sequence[VolumeRef] = ()) -> str:
         """Return why a wanted volume can be in no pool, next to those that are `pooled`; empty if it can."""
-        state, uses = self._state, self.uses[volume.id]
-        record = state.volumes.get(volume.id)
+        return _mount_obstacle(volume, self.uses[volume.id]) or self._data_obstacle(volume, pooled)
+
+    def _data_obstacle(self, volume: VolumeRef, pooled: Sequence[VolumeRef]) -> str:
+        state, record = self._state, self._state.volumes.get(volume.id)
         nodes = owners(record)
-        if any(use.volume.mount.options and _has_driver(use.volume) for use in uses):
-            return "it has a driver or driver options"
-        if _HOST_DIRECTORY.fullmatch(volume.path.rstrip("/")):
-            return "it belongs to the host; mount a directory inside it, or mark the mount `x-orca-data: false`"
-        if shared := [use.spec.name for use in uses if use.spec.is_global]:
-            return f"the global service {shared[0]} has a volume of that name on every node"
-        if not volume.path and len({use.spec.runtime for use in uses}) > 1:
-            return "containers and Wasm services each have their own volume of that name"
         if len(nodes) > 1:
             return "its replicas have separate copies on several nodes"
         if record is not None and record.lost:
@@ -146,9 +140,18 @@ def _asks_for_failover(use: VolumeUse) -> bool:
     return use.spec.failover is not None and not use.volume.mount.read_only and not replicates_itself(use.spec)
 
 
-def _has_driver(volume: Volume) -> bool:
-    options = volume.mount.options
-    return options is not None and bool(options.driver or options.driver_options)
+def _mount_obstacle(volume: VolumeRef, uses: Sequence[VolumeUse]) -> str:
+    if any(
+        options and (options.driver or options.driver_options) for options in (use.volume.mount.options for use in uses)
+    ):
+        return "it has a driver or driver options"
+    if _HOST_DIRECTORY.fullmatch(volume.path.rstrip("/")):
+        return "it belongs to the host; mount a directory inside it, or mark the mount `x-orca-data: false`"
+    if shared := [use.spec.name for use in uses if use.spec.is_global]:
+        return f"the global service {shared[0]} has a volume of that name on every node"
+    if not volume.path and len({use.spec.runtime for use in uses}) > 1:
+        return "containers and Wasm services each have their own volume of that name"
+    return ""
 
 
 def _new_reference(volume: Volume) -> VolumeRef:

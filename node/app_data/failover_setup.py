@@ -4,11 +4,14 @@ from collections.abc import Awaitable, Callable
 
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.failover.confirmation import Confirmations
+from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.driver import FailoverDriver
 from node.app_data.failover.pool import PoolLocation
 from node.app_data.failover.start_gate import StartGate
 from node.app_data.volumes.transfer.context import TransferContext
+from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.cluster.setup import ClusterServices
+from node.core.wakeup import Wakeup
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from orca.model.failover import WriteHold
@@ -21,27 +24,32 @@ class Failover:
         self,
         node: NodeContext,
         cluster: ClusterServices,
-        context: TransferContext,
+        transfers: TransferContext,
+        *,
         restores: RestoreLocks,
+        ownership: OwnershipCheck,
         gate: StartGate,
         gate_changed: Callable[[], None],
     ) -> None:
-        settings = node.config.failover
+        settings, changed = node.config.failover, Wakeup()
+        cluster.changes.on_state.subscribe(changed.notify)
+        cluster.removal.evicted.subscribe(changed.notify)
+        shared = FailoverContext(
+            transfers=transfers,
+            restores=restores,
+            ownership=ownership,
+            changed=changed,
+            is_removed=lambda: cluster.removal.record is not None,
+            quorum_silence_s=cluster.feed.age_s,
+        )
         self.driver = FailoverDriver(
-            context,
+            shared,
             PoolLocation(node.data_path / "pool", settings.pool, settings.file_bytes_max),
-            restores,
             gate,
             gate_changed=gate_changed,
             report=lambda pool: cluster.local_node.update(pool=pool),
-            quorum_silence_s=cluster.feed.age_s,
-            is_removed=lambda: cluster.removal.record is not None,
         )
-        cluster.removal.evicted.subscribe(self.driver.changed.notify)
-        cluster.changes.on_state.subscribe(self.driver.changed.notify)
-        self._confirmations = Confirmations(
-            cluster.mesh, lambda: context.state, self.driver.changed, self.driver.confirm
-        )
+        self._confirmations = Confirmations(cluster.mesh, lambda: transfers.state, changed, self.driver.confirm)
         self.confirm: Callable[[WriteHold], Awaitable[None]] = self._confirmations.confirm
 
     def feature(self) -> Feature:

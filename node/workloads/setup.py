@@ -146,7 +146,15 @@ class Workloads:
         """Return the routes, mesh handlers, tasks and counters: those of replicas, of volumes and of failover."""
         node, cluster, runner, docker = self._context, self._cluster, self._runner, self._runtimes.docker
         context = transfer_context(node, cluster, docker, self._runtimes.volumes, runner.ownership)
-        failover = Failover(node, cluster, context, self._restores, runner.failover, runner.reassign)
+        failover = Failover(
+            node,
+            cluster,
+            context,
+            restores=self._restores,
+            ownership=runner.ownership,
+            gate=runner.failover,
+            gate_changed=runner.reassign,
+        )
         proxy.confirm_writes = failover.confirm
         volumes = volume_feature(
             node,

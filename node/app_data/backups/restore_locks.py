@@ -22,9 +22,13 @@ class RestoreLocks:
         """Return whether a restore of the volume is running or has failed."""
         return (project, volume) in self._incomplete
 
+    def is_running(self, project: ProjectName, volume: str) -> bool:
+        """Return whether the volume is being restored."""
+        return (project, volume) in self._ends
+
     def check_free(self, project: ProjectName, volume: str) -> None:
         """Raise ConflictError if the volume is being restored."""
-        if (project, volume) in self._ends:
+        if self.is_running(project, volume):
             raise ConflictError(f"volume {volume} is being restored", hint="try again when the restore has finished")
 
     @contextmanager

@@ -4,8 +4,11 @@ import re
 from typing import Final
 
 from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import EMPTIED, FailoverPhase
+from consensus.state.replicated_data.lookup import failover_group_of
 from consensus.state.volume_queries import data_nodes, losses_of
 from consensus.state.volume_records import VolumeRecord
+from node.runtime.volume_identity import is_same_volume
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import NodeId, ProjectName, ServiceName
 from orca.model.spec import ContainerImage, MountKind, MountSpec, RuntimeKind, ServiceSpec
@@ -30,6 +33,8 @@ def restore_target(state: ClusterState, record: VolumeRecord, on: str | None, he
 
     Raises NotFoundError for an unknown node, ConflictError if the replica could never start there.
     """
+    if on is None and (pool := failover_group_of(state, (record.id,))) is not None and pool.owner in state.nodes:
+        return pool.owner
     if on is None:
         if any(home.node not in record.lost for home in record.homes):
             raise ConflictError(f"volume {record.id} is lost on one node and intact on another", hint="add `--on NODE`")
@@ -43,6 +48,20 @@ def restore_target(state: ClusterState, record: VolumeRecord, on: str | None, he
             f"the service that needs {record.id} has its other data on {name}", hint=f"use `--on {name}`"
         )
     return target
+
+
+def check_pooled_target(state: ClusterState, volume: str, node: NodeId, found: str) -> None:
+    """Raise ConflictError if `volume` fails over, and what has the fingerprint `found` on `node` is not its live data."""
+    if (group := failover_group_of(state, (volume,))) is None:
+        return
+    if group.owner != node:
+        raise ConflictError(f"volume {volume} fails over, and this node is not its owner", hint="see `orca status`")
+    recorded = state.volumes[volume].fingerprint(node) if volume in state.volumes else ""
+    is_mounted = recorded == EMPTIED or is_same_volume(recorded, found)
+    if group.phase is not FailoverPhase.SERVING or group.change is not None or not is_mounted:
+        raise ConflictError(
+            f"volume {volume} is not mounted from its failover pool", hint="try again when `orca status` shows it ready"
+        )
 
 
 def named_node(state: ClusterState, name: str) -> NodeId:

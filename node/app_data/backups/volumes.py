@@ -10,6 +10,7 @@ import trio
 from consensus.state.backup_queries import primary_of
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.volumes import RecordVolumeBackup
+from consensus.state.replicated_data.lookup import failover_group_of
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, barred_nodes
 from consensus.state.volume_groups import is_inside
@@ -21,7 +22,13 @@ from node.app_data.backups.omissions import listed
 from node.app_data.backups.reader_factory import Exec, PreparedVolume, ReaderFactory
 from node.app_data.backups.replicated_restore import ReplicatedRestore
 from node.app_data.backups.restore_locks import RestoreLocks
-from node.app_data.backups.restore_target import check_creatable, named_node, replaced_node, restore_target
+from node.app_data.backups.restore_target import (
+    check_creatable,
+    check_pooled_target,
+    named_node,
+    replaced_node,
+    restore_target,
+)
 from node.app_data.backups.snapshots.driver import Snapshots
 from node.app_data.backups.tar_streams import is_empty_tar
 from node.app_data.backups.thread_streams import iterate_in_thread, stream_from_thread
@@ -376,6 +383,9 @@ class VolumeBackups:
                 hint=f"run `orca stop {display_name(users[0].service)}` first",
             )
         self._check_no_transfer(f"{project}/{volume}")
+        if failover_group_of(self._replica.state, (f"{project}/{volume}",)) is not None:
+            found = await data.fingerprint(project, source)
+            check_pooled_target(self._replica.state, f"{project}/{volume}", self._node, found)
         with self.restores.lock(project, volume):
             if not await data.has(project, source):
                 await data.create(project, source)

@@ -1,5 +1,6 @@
 """Open this node's pool when it is needed, run a member for each copy in it, and publish their reports."""
 
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -11,7 +12,7 @@ import trio
 from consensus.state.commands.failover import RecordSetAside
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import Cleanup, LeftoverRecord
-from node.app_data.backups.restore_locks import RestoreLocks
+from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import RECORD, CopyStore, directory_of, read_record
 from node.app_data.failover.member import Member
@@ -20,10 +21,9 @@ from node.app_data.failover.pool import Pool, PoolLocation, missing_prerequisite
 from node.app_data.failover.sender import STALL_TIMEOUT_S
 from node.app_data.failover.set_aside import SetAsideArea, entry_name
 from node.app_data.failover.start_gate import StartGate, must_stop_writers
-from node.app_data.volumes.transfer.context import TransferContext, failure_text
+from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.request_to_command import raise_if_rejected
-from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import ConflictError, NotAvailableError, OrcaError
@@ -43,20 +43,16 @@ class FailoverDriver:
 
     def __init__(
         self,
-        context: TransferContext,
+        shared: FailoverContext,
         location: PoolLocation,
-        restores: RestoreLocks,
         gate: StartGate,
         *,
         gate_changed: Callable[[], None],
         report: Callable[[PoolReport], None],
-        quorum_silence_s: Callable[[], float],
-        is_removed: Callable[[], bool],
     ) -> None:
-        self._context, self._location, self._restores = context, location, restores
+        self._shared, self._context, self._location = shared, shared.transfers, location
         self._gate, self._gate_changed, self._report = gate, gate_changed, report
-        self._quorum_silence_s, self._is_removed = quorum_silence_s, is_removed
-        self.changed = Wakeup()
+        self._changed = shared.changed
         self._pool: Pool | None = None
         self._members: dict[str, Member] = {}
         self._failures: dict[str, str] = {}
@@ -88,7 +84,7 @@ class FailoverDriver:
         offer = read_offer(await stream.receive(), peer)
         with trio.move_on_after(POLL_S):  # the owner may have heard of a change first
             while (member := self._members.get(offer.group)) is None or member.store.record.refusal(peer, offer):
-                await self.changed.wait(self.changed.count)
+                await self._changed.wait(self._changed.count)
         if (member := self._members.get(offer.group)) is None:
             raise ConflictError(self._problem or self._failures.get(offer.group) or "it has no copy of the project")
         await member.receiver.serve(offer, stream)
@@ -117,13 +113,13 @@ class FailoverDriver:
             if record.has_live and leftover.volume.id.startswith(f"{record.group.project}/"):
                 with trio.move_on_after(RETRY_S):
                     while leftover.volume.id in member.store.record.group.volume_ids:
-                        await self.changed.wait(self.changed.count)
+                        await self._changed.wait(self._changed.count)
                 if leftover.volume.id in member.store.record.group.volume_ids:
                     raise ConflictError(f"volume {leftover.volume.label} has yet to leave the failover pool")
                 await member.mounts.delete(leftover.volume)
 
     def _groups(self) -> list[FailoverGroup]:
-        groups = () if self._is_removed() else self._context.state.failover.values()
+        groups = () if self._shared.is_removed() else self._context.state.failover.values()
         return [group for group in groups if self._context.node in group.members]
 
     async def _wait_until_needed(self) -> None:
@@ -133,7 +129,7 @@ class FailoverDriver:
             self._publish()
             with trio.move_on_after(IDLE_S):
                 while not self._groups():
-                    await self.changed.wait(self.changed.count)
+                    await self._changed.wait(self._changed.count)
 
     async def _run_pool(self, pool: Pool) -> None:
         aside = SetAsideArea(pool.root, self._context.ids)
@@ -148,15 +144,20 @@ class FailoverDriver:
                         self._start(nursery, CopyStore(pool, aside, record))
             self._pool = pool
             while True:
-                heard = self.changed.count
+                heard = self._changed.count
                 for group in self._groups():
                     if group.id not in self._members:
                         await self._join(nursery, pool, aside, group)
-                await self.changed.wait(heard, RETRY_S if self._failures else IDLE_S)
+                await self._changed.wait(heard, RETRY_S if self._failures else IDLE_S)
 
     async def _join(self, nursery: trio.Nursery, pool: Pool, aside: SetAsideArea, group: FailoverGroup) -> None:
         try:
             record = await on_disk(read_record, directory_of(pool, group))
+            if record is None:  # a state that is being replayed could be from before an election that it took part in
+                await self._context.replica.read_barrier()
+                if (current := next((one for one in self._groups() if one.id == group.id), None)) is None:
+                    return
+                group = current
             store = CopyStore(pool, aside, record or CopyRecord(node=self._context.node, group=group))
             if record is None:
                 await store.create()
@@ -172,12 +173,12 @@ class FailoverDriver:
             await member.run()
             del self._members[store.record.group.id]
             self._publish()
-            self.changed.notify()
+            self._changed.notify()
 
-        member = Member(self._context, store, self._restores, self.changed, self._publish, self._is_removed)
+        member = Member(self._shared, store, self._publish)
         self._members[store.record.group.id] = member
         nursery.start_soon(run)
-        self.changed.notify()
+        self._changed.notify()
 
     async def _maintain(self, pool: Pool) -> None:
         while True:
@@ -211,7 +212,7 @@ class FailoverDriver:
                             message = f"volume {volume.label} {note.reason} is set aside on {context.name} in {place}"
                             context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.WARNING, subject=volume.id)
                     await on_disk(aside.mark_reported, note)
-            await self.changed.wait(self.changed.count, RETRY_S * 5)
+            await self._changed.wait(self._changed.count, RETRY_S * 5)
             await trio.sleep(POLL_S)
 
     def _publish(self) -> None:
@@ -239,8 +240,8 @@ class FailoverDriver:
             group = member.store.record.group
             if member.ownership is not None and member.ownership.mounted is not None:
                 mounted[group.project] = member.ownership.mounted
-            silence_s = 0.0 if member.sender is None else member.sender.shipping.silence_s(now)
-            if silence_s and must_stop_writers(group, silence_s, self._quorum_silence_s()):
+            silence_s = math.inf if member.sender is None else member.sender.shipping.silence_s(now)
+            if member.ownership is not None and must_stop_writers(group, silence_s, self._shared.quorum_silence_s()):
                 isolated.add(group.project)
         if (mounted, isolated) != (self._gate.mounted, self._gate.isolated):
             self._gate.mounted, self._gate.isolated = mounted, isolated

@@ -8,15 +8,15 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.failover import btrfs
+from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import CopyStore
 from node.app_data.failover.ownership import Ownership
 from node.app_data.failover.receiver import Receiver
 from node.app_data.failover.sender import NESTED, Sender
 from node.app_data.failover.volume_mounts import VolumeMounts
-from node.app_data.volumes.transfer.context import TransferContext, failure_text
+from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
@@ -28,6 +28,9 @@ RETRY_S: Final = 1.0
 RECHECK_S: Final = 15.0
 GARBAGE_S: Final = 3.0
 CHANGE_TIMEOUT_S: Final = 3600.0
+OUTDATED: Final = "a standby has later data, so its disk must have been restored"
+FAILURE_KEPT_S: Final = 30.0
+"""How long a failure to take snapshots is reported after the last attempt. An election stops the attempts."""
 FULL: Final = "its pool is full and cannot grow; free some space on its disk"
 
 
@@ -49,34 +52,30 @@ class _Task:
 
 
 class Member:
-    """`changed` is notified when the state has changed. `publish` is called when the report may have."""
+    """`publish` is called when the report may have changed."""
 
-    def __init__(
-        self,
-        context: TransferContext,
-        store: CopyStore,
-        restores: RestoreLocks,
-        changed: Wakeup,
-        publish: Callable[[], None],
-        is_removed: Callable[[], bool],
-    ) -> None:
-        self._is_removed = is_removed
-        self._context, self.store, self._changed, self._publish = context, store, changed, publish
+    def __init__(self, shared: FailoverContext, store: CopyStore, publish: Callable[[], None]) -> None:
+        self._shared, self._context, self._changed = shared, shared.transfers, shared.changed
+        self.store, self._publish = store, publish
         self._progress = Wakeup()
-        self.mounts = VolumeMounts(context, store, restores)
+        self.mounts = VolumeMounts(shared.transfers, store, shared.restores)
         self.receiver = Receiver(store, self._progress.notify)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
         self._sending: _Task | None = None
         self._owning: _Task | None = None
         self._failure = ""
+        self._send_failure = ("", 0.0)
         self._is_checked = False
 
     def report(self) -> CopyReport | None:
         """Return the report; None until the copy has been checked against its record."""
         record, pool = self.store.record, self.store.pool
         own, now = record.report(pool.mount), trio.current_time()
-        failure = self._failure or ("" if self.sender is None else self.sender.failure)
+        if self.sender is not None:
+            self._send_failure = (self.sender.failure, now + FAILURE_KEPT_S)
+        send_failure, until = self._send_failure
+        failure = self._failure or (send_failure if now < until and record.has_live else "")
         if not (self._is_checked or failure):
             return None
         if own.final is not None and not record.is_owner and self.receiver.current_at_ms is not None:
@@ -130,9 +129,15 @@ class Member:
                     self._failure = failure_text(error)
                 self._progress.notify()
                 with trio.move_on_after(RETRY_S if self._failure or seen is None else RECHECK_S):
-                    while self._current() is seen and (self._failure or not self._is_removed()):
+                    while self._current() is seen and (self._failure or not self._must_give_up()):
                         await self._changed.wait(self._changed.count)
             nursery.cancel_scope.cancel()
+
+    def _must_give_up(self) -> bool:
+        return self._shared.is_removed() or self._is_outdated()
+
+    def _is_outdated(self) -> bool:
+        return self.sender is not None and self.sender.shipping.is_outdated
 
     def _current(self) -> FailoverGroup | None:
         stored = self.store.record.group
@@ -142,7 +147,9 @@ class Member:
     async def _follow(self, nursery: trio.Nursery) -> bool:
         """Take one step; return whether the copy is gone."""
         store, mount = self.store, self.store.pool.mount
-        if self._is_removed() or store.record.node != self._context.node:  # it may have joined again, as a new node
+        if (
+            self._shared.is_removed() or store.record.node != self._context.node
+        ):  # it may have joined again, as a new node
             await self._leave(is_known_to_be_safe=False)
             return True
         if (group := self._current()) is None and await self._has_ended():
@@ -156,7 +163,7 @@ class Member:
             await self._leave(is_known_to_be_safe=True)
             return True
         if not record.has_live and await on_disk(store.live.exists):
-            await store.set_live_aside("was being handed over when its node stopped; what that had")
+            await store.set_live_aside("is no longer current on its node; what that had")
         if (source := record.live_source(mount)) is not None:
             await store.make_live(source)
             await store.update(lambda record: replace(record, has_live=True, seal=0))
@@ -172,6 +179,9 @@ class Member:
 
     async def _check(self) -> None:
         store = self.store
+        if self._is_outdated():
+            await store.update(lambda record: replace(record, has_live=False, damage=OUTDATED))
+            await self._stop_tasks(may_serve=False)
         if store.record.has_live and not await on_disk(store.live.exists):
             await self._stop_tasks(may_serve=False)
             await store.update(lambda record: replace(record, has_live=False))
@@ -234,11 +244,10 @@ class Member:
             group = store.record.group
             hold = WriteHold(project=group.project, group=group.id, epoch=group.epoch, timeout_s=CHANGE_TIMEOUT_S)
             self.ownership = Ownership(
-                context,
+                self._shared,
                 store,
                 self.mounts,
                 confirm=lambda standby: self._confirm_own(hold, standby),
-                changed=self._changed,
                 publish=self._publish,
             )
             self._owning = _Task(nursery, self.ownership.run)
@@ -263,6 +272,8 @@ class Member:
         while True:
             heard = self._progress.count
             self._publish()
+            if self._is_outdated():
+                self._changed.notify()
             await self._progress.wait(heard)
 
     async def _collect_garbage(self) -> None:

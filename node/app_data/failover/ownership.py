@@ -7,12 +7,12 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_store import CopyStore
 from node.app_data.failover.start_gate import MountedVolumes
 from node.app_data.failover.volume_changes import VolumeChanges, wait_until_unused
 from node.app_data.failover.volume_mounts import VolumeMounts
-from node.app_data.volumes.transfer.context import TransferContext, failure_text
-from node.core.wakeup import Wakeup
+from node.app_data.volumes.transfer.context import failure_text
 from orca.errors import OrcaError
 from orca.model.failover import ChangeReport, CopyFault, CopyReport
 from orca.model.ids import NodeId
@@ -26,23 +26,22 @@ UNMOUNTED_S: Final = 30.0
 class Ownership:
     """Runs while this node may serve the live data of one epoch.
 
-    `confirm` waits until the given standby, or else any that counts, has the data. `changed` is notified when the
-    record or the state has changed, and `publish` called when `mounted` or the report has.
+    `confirm` waits until the given standby, or else any that counts, has the data. `publish` is called when
+    `mounted` or the report has changed.
     """
 
     def __init__(
         self,
-        context: TransferContext,
+        shared: FailoverContext,
         store: CopyStore,
         mounts: VolumeMounts,
         *,
         confirm: Callable[[NodeId | None], Awaitable[None]],
-        changed: Wakeup,
         publish: Callable[[], None],
     ) -> None:
-        self._context, self._store, self._mounts = context, store, mounts
-        self._confirm, self._changed, self._publish = confirm, changed, publish
-        self._changes = VolumeChanges(context, store, mounts, lambda: confirm(None))
+        self._shared, self._context, self._store, self._mounts = shared, shared.transfers, store, mounts
+        self._confirm, self._changed, self._publish = confirm, shared.changed, publish
+        self._changes = VolumeChanges(shared, store, mounts, lambda: confirm(None))
         self.mounted: MountedVolumes | None = None
         self._failure, self._failed_at = "", 0.0
         self._change: ChangeReport | None = None
@@ -110,10 +109,14 @@ class Ownership:
                 nursery.cancel_scope.cancel()
 
     async def _await_current(self, group: FailoverGroup) -> None:
-        """The stored version may be from before a restart. The state also has to close the volumes to replicas."""
+        """The stored version may be from before a restart. The state also has to close the volumes to replicas.
+
+        The fence keeps them closed if the node restarts and replays an earlier state.
+        """
         while True:
             try:
                 await self._context.replica.read_barrier()
+                await self._shared.ownership.record_copy()
             except OrcaError:
                 await trio.sleep(RETRY_S)
                 continue
@@ -139,7 +142,7 @@ class Ownership:
         await self._await_current(group)
         while self._stepped_down_in != group.version:
             try:
-                await wait_until_unused(self._context, group.volumes)
+                await wait_until_unused(self._shared, group.volumes)
                 await self._confirm(group.successor)
                 self._stepped_down_in = group.version
             except OrcaError:  # the leader calls it off if this lasts

@@ -12,16 +12,17 @@ from msgspec.structs import replace
 from consensus.state.failover_records import VolumeChange
 from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import allocations_using, outermost
+from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_store import CopyStore
 from node.app_data.failover.mount_table import read_mounts
 from node.app_data.failover.set_aside import entry_name
 from node.app_data.failover.volume_mounts import INCOMING, VolumeMounts
-from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, disk_usage, on_disk
 from node.app_data.volumes.transfer.rsync import copy_locally, has_holes
 from node.runtime.volume_directory import sync_file_system
 from orca.errors import ConflictError, OrcaError
 from orca.model.allocation import TERMINAL_PHASES, Phase
+from orca.model.ids import ProjectName, display_name
 from orca.model.storage import local_volumes
 from orca.model.units import Bytes, format_bytes
 
@@ -31,33 +32,36 @@ _NOT_RUNNING: Final = TERMINAL_PHASES | {Phase.PENDING, Phase.PREPARING, Phase.B
 _GENERATION: Final = "0"
 
 
-async def wait_until_unused(context: TransferContext, volumes: Collection[VolumeRef]) -> None:
+async def wait_until_unused(shared: FailoverContext, volumes: Collection[VolumeRef]) -> None:
     """Wait until nothing writes to volumes that no replica may open any more. Raises OrcaError."""
-    names, user = {volume.id for volume in volumes}, ""
+    writer = "a container"
     with trio.move_on_after(STOP_WAIT_S):
-        while True:
-            statuses = context.observed.statuses
-            replicas = allocations_using(context.state, context.node, names)
-            running = (one for one in replicas if one.id not in statuses or statuses[one.id].phase not in _NOT_RUNNING)
-            user = next((f"a replica of {one.service}" for one in running), "")
-            if not user:
-                places = [place for volume in volumes for place in await context.volumes.find(volume)]
-                user = next(
-                    (f"container {one.name}" for one in await context.volumes.users(places) if one.is_writable), ""
-                )
-            if not user:
-                return
+        while writer := await _find_writer(shared, volumes):  # noqa: ASYNC110
             await trio.sleep(POLL_S)
-    raise ConflictError(f"{user or 'a container'} did not stop")
+        return
+    raise ConflictError(f"{writer} did not stop")
+
+
+async def _find_writer(shared: FailoverContext, volumes: Collection[VolumeRef]) -> str:
+    context = shared.transfers
+    for replica in allocations_using(context.state, context.node, {volume.id for volume in volumes}):
+        if (status := context.observed.statuses.get(replica.id)) is None or status.phase not in _NOT_RUNNING:
+            return f"a replica of {display_name(replica.service)}"
+    for volume in volumes:
+        if shared.restores.is_running(ProjectName(volume.id.partition("/")[0]), entry_name(volume)):
+            return f"the restore of volume {volume.label}"
+    places = [place for volume in volumes for place in await context.volumes.find(volume)]
+    return next((f"container {user.name}" for user in await context.volumes.users(places) if user.is_writable), "")
 
 
 class VolumeChanges:
     """`confirm` waits until the live data is as safe as the group promises. Raises OrcaError."""
 
     def __init__(
-        self, context: TransferContext, store: CopyStore, mounts: VolumeMounts, confirm: Callable[[], Awaitable[None]]
+        self, shared: FailoverContext, store: CopyStore, mounts: VolumeMounts, confirm: Callable[[], Awaitable[None]]
     ) -> None:
-        self._context, self._store, self._mounts, self._confirm = context, store, mounts, confirm
+        self._shared, self._context = shared, shared.transfers
+        self._store, self._mounts, self._confirm = store, mounts, confirm
 
     async def perform(self, change: VolumeChange) -> None:
         """Perform the present step of `change`. It can be repeated after a crash."""
@@ -67,7 +71,7 @@ class VolumeChanges:
             places = [await self._mounts.place_of(volume) for volume in pooled if volume in change.volumes]
             await self._check_foreign_writers(places)
             if change.is_switching:
-                await wait_until_unused(self._context, change.volumes)
+                await wait_until_unused(self._shared, change.volumes)
             await (self._export if change.is_removal else self._import)(places, is_final=change.is_switching)
         if change.is_switching:
             await self._store.sync()

@@ -30,7 +30,7 @@ from node.runtime.volume_place import VolumePlace
 from node.runtime.volume_tar_validation import CHUNK_BYTES, spooled
 from orca import safe_paths
 from orca.errors import ConflictError, NotFoundError
-from orca.model.ids import DEFAULT_PROJECT, AllocationId, ClusterId, NodeId, ProjectName
+from orca.model.ids import AllocationId, ClusterId, NodeId, ProjectName
 from orca.model.mount_options import MountOptions
 
 if TYPE_CHECKING:
@@ -115,8 +115,9 @@ class DockerVolumeData:
     async def writers(self, project: ProjectName, source: str) -> dict[str, NodeId | None]:
         """Return the running containers that write to a volume or host path, with their node if in this cluster."""
         name = source if source.startswith("/") else await self._find(project, source)
-        if name is None:
-            return {}
+        return {} if name is None else await self._writers_of(name)
+
+    async def _writers_of(self, name: str) -> dict[str, NodeId | None]:
         try:
             running = await self._calls.query("list", running_with_mounts)
         except DockerApiError as refusal:
@@ -131,12 +132,15 @@ class DockerVolumeData:
     async def locate(self, project: ProjectName, volume: str) -> VolumePlace:
         """Return where the volume's files are. Raises like `read`."""
         name = await self._existing(project, volume)
+        return VolumePlace(await self._directory(name), (name,))
+
+    async def _directory(self, name: str) -> Path | None:
         try:
             found = await self._calls.query("inspect_volume", lambda client: client.inspect_volume(name))
         except DockerApiError as refusal:
             raise as_error(refusal, f"inspect volume {name}") from refusal
         is_plain = found["Driver"] == "local" and not found.get("Options")
-        return VolumePlace(await self._visible(found["Mountpoint"]) if is_plain else None, (name,))
+        return await self._visible(found["Mountpoint"]) if is_plain else None
 
     async def _visible(self, path: str) -> Path | None:
         """Return the directory if this node can read all of it, and sees the same owners as a container."""
@@ -239,7 +243,10 @@ class DockerVolumeData:
         return not any(read[tarfile.BLOCKSIZE : 2 * tarfile.BLOCKSIZE])
 
     async def _clear(self, name: str) -> None:
-        """Empty the volume by recreating it with the same settings."""
+        """Empty the volume by recreating it with the same settings. Docker cannot remove a mount point."""
+        if (directory := await self._mount_point(name)) is not None:
+            await self._empty(name, directory)
+            return
         try:
             await self._calls.change("clear_volume", f"volume {name}", partial(_recreate, name))
         except DockerApiError as refusal:
@@ -251,6 +258,19 @@ class DockerVolumeData:
             raise as_error(refusal, f"clear volume {name}") from refusal
         if not await self._is_empty(name):
             raise ConflictError(f"volume {name} is stored outside Docker and still has files; remove them there")
+
+    async def _mount_point(self, name: str) -> Path | None:
+        """Return the directory of a plain volume if something is mounted there, as from the failover pool."""
+        directory = await self._directory(name)
+        return directory if directory is not None and await trio.Path(directory).is_mount() else None
+
+    async def _empty(self, source: str, directory: Path) -> None:
+        if await self._writers_of(source):
+            raise ConflictError(f"a running container writes to {source}", hint="`docker ps` lists them; stop it first")
+        try:
+            await trio.to_thread.run_sync(_empty_directory, directory)
+        except OSError as error:
+            raise ConflictError(f"cannot empty {source}: {error}", hint="empty it as root and restore again") from error
 
 
 class DockerBindData(DockerVolumeData):
@@ -287,12 +307,7 @@ class DockerBindData(DockerVolumeData):
             yield container
 
     async def _clear(self, name: str) -> None:
-        if await self.writers(DEFAULT_PROJECT, name):
-            raise ConflictError(f"a running container writes to {name}", hint="`docker ps` lists them; stop it first")
-        try:
-            await trio.to_thread.run_sync(_empty_directory, await self.sources.resolve(name))
-        except OSError as error:
-            raise ConflictError(f"cannot empty {name}: {error}", hint="empty it as root and restore again") from error
+        await self._empty(name, await self.sources.resolve(name))
 
 
 def _empty_directory(directory: Path) -> None:
