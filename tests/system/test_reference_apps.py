@@ -2,11 +2,23 @@
 
 import contextlib
 import os
+import secrets
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.support.apps.failover import (
+    cut_power_after_last_writes,
+    damage_pool,
+    failover_view,
+    full_pool,
+    measure_outage_s,
+    restart_daemon,
+    set_failover,
+    wait_for_alert,
+    wait_for_protection,
+)
 from tests.support.apps.images import push_app_images
 from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs
 from tests.support.hosts.cluster import running_cluster, wait_for
@@ -15,6 +27,9 @@ from tests.support.hosts.host import WAIT_S
 from tests.support.http_client import request
 
 pytestmark = pytest.mark.steps
+OUTAGE_S_MAX = 30
+ORIGINALS = {"blog": {"ibdata1", "wp-config.php"}, "comments": {"comments.db"}, "docs": {"PG_VERSION", "appendonlydir"}}
+"""Some files at the top of each project's volumes."""
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +58,7 @@ def traffic(cluster):
 def for_each(sites, step):
     """Run a step on all sites at once, since it mostly waits."""
     with ThreadPoolExecutor() as pool:
-        list(pool.map(step, sites))
+        return list(pool.map(step, sites))
 
 
 def django_containers(docs):
@@ -92,6 +107,7 @@ def test_release_that_does_not_start_is_rolled_back_whole(cluster, sites, docs):
         assert failed.code == 1, failed
         if site is not docs:
             site.shell(f"orca rollback {site.name}").good()
+            site.prepare(2)
         site.check(2)
 
     with docs.api_clients.without_errors():
@@ -105,6 +121,8 @@ def test_rollback_of_a_project_undoes_a_release_that_succeeded(cluster, docs):
         docs.check(3)
         cluster.hosts[2].orca("rollback", "docs").good()
         docs.check(2)
+    docs.edit("config/settings.py", "RELEASE = 3", "RELEASE = 2")
+    docs.host.path("docs/files/migrations/0003_column.py").unlink()
 
 
 def test_second_replica_has_every_upload(cluster, docs):
@@ -165,6 +183,7 @@ def test_createsuperuser_asks_at_a_terminal(cluster, docs):
 
 def test_no_password_is_shown_or_stored(cluster, sites, docs):
     docs.shell("sed -i '/SECRET_KEY/s/$/x/' .env; orca plan; orca plan --json").good()
+    docs.edit(".env", "(SECRET_KEY=.*)x", r"\1")
     for command in ("status", "ps", "events", "audit", "alerts", "history docs/web", "logs docs", "logs blog/"):
         docs.shell(f"orca {command}").good()
     host = docs.host
@@ -190,3 +209,138 @@ def test_apps_return_with_their_data_after_every_host_loses_power(cluster, sites
         host.cut_power()
     cluster.power_on(*cluster.hosts)
     for_each(sites, recover)
+
+
+# Failover
+
+
+@contextlib.contextmanager
+def visited(sites):
+    """Write to the sites during the block. Then assert that they take writes, have lost none, and are intact."""
+    with contextlib.ExitStack() as visitors:
+        for site in sites:
+            visitors.enter_context(site.visitors)
+        for_each(sites, lambda site: site.visitors.wait_for_writes())
+        yield
+        for_each(sites, lambda site: site.visitors.wait_for_writes())
+    for_each(sites, lambda site: site.check_stored())
+    for_each(sites, lambda site: site.check_integrity())
+
+
+def ownerships(sites):
+    return {site.name: (wait_for_protection(site).name, failover_view(site)["epoch"]) for site in sites}
+
+
+def files_set_aside(site):
+    """Return the names at the top of the project's copies that are set aside."""
+    hosts, names = {host.name: host for host in site.cluster.hosts}, set()
+    for volume in site.host.ask("/v1/volumes")["volumes"]:
+        for copy in volume["leftovers"] if volume["project"] == site.name else ():
+            names.update(hosts[copy["node_name"]].run("ls", copy["path"]).good().out.split())
+    return names
+
+
+def test_failover_line_keeps_the_data_and_sets_the_original_aside(cluster, sites, traffic):
+    def turn_on(site):
+        set_failover(site)
+        site.shell("orca deploy").good()
+        site.host.disk.sync()
+        wait_for_protection(site)
+        assert ORIGINALS[site.name] <= files_set_aside(site)
+
+    traffic.close()
+    with visited(sites):
+        for_each(sites, turn_on)
+
+
+@pytest.mark.parametrize("number", range(3))
+def test_failover_after_a_power_cut_loses_no_acknowledged_write(cluster, sites, number):
+    """An owner changes only when its host is lost, so each app loses its owner at least once."""
+    host, before = cluster.hosts[number], ownerships(sites)
+    with visited(sites):
+        cut_at = cut_power_after_last_writes(cluster, host, sites)
+        outages_s = for_each(sites, lambda site: measure_outage_s(site, cut_at))
+        for site, outage_s in zip(sites, outages_s, strict=True):
+            print(f"{site.name}, owned by {before[site.name][0]}: served after {outage_s:.1f} s")  # noqa: T201
+        for_each(sites, lambda site: site.check_stored())
+        cluster.power_on(host)
+        after = ownerships(sites)
+    for name, (owner, _) in before.items():
+        assert after[name][0] != owner if owner == host.name else after[name] == before[name], (before, after)
+    assert max(outages_s) <= OUTAGE_S_MAX
+
+
+def test_failover_without_holding_loses_an_acknowledged_write(cluster, sites):
+    """This shows that the previous test can fail."""
+    _, _, comments = sites
+    comments.edit("compose.yaml", "      domain:", "      ingress: { hold: [] }\n      domain:")
+    comments.shell("orca deploy").good()
+    comments.edit("compose.yaml", "      ingress: .*\n", "")
+    comments.host.disk.sync()
+    owner, held = wait_for_protection(comments), set(comments.visitors.acknowledged)
+    assert comments.visitors.write_once(owner)
+
+    measure_outage_s(comments, cut_power_after_last_writes(cluster, owner, [comments]))
+
+    lost = comments.lost_writes()
+    assert lost
+    assert lost.isdisjoint(held)
+    comments.visitors.rewind([row for row in comments.visitors.acknowledged if row not in lost])
+    cluster.power_on(owner)
+    comments.shell("orca deploy").good()
+
+
+def test_failover_projects_switch_over_in_a_drain(cluster, sites, docs):
+    ownerships(sites)
+    host = wait_for_protection(docs)
+    with visited(sites):
+        cluster.orca("drain", host.name)
+        assert host.container_ids() == []
+        takeover = failover_view(docs)["takeover"]
+        assert (takeover["source"], takeover["is_planned"]) == (host.name, True)
+        cluster.orca("undrain", host.name)
+
+
+def test_failover_projects_stay_when_the_owners_daemon_restarts(cluster, sites, docs):
+    before, containers = ownerships(sites), cluster.container_starts()
+    with visited(sites):
+        restart_daemon(wait_for_protection(docs))
+    assert (ownerships(sites), cluster.container_starts()) == (before, containers)
+
+
+def test_failover_pool_that_is_full_raises_an_alert_and_loses_nothing(cluster, sites, docs):
+    host = wait_for_protection(docs)
+    with visited(sites):
+        with full_pool(host):
+            wait_for_alert(cluster, host, "pool is full")
+        ownerships(sites)
+
+
+def test_failover_standby_that_is_damaged_raises_an_alert_and_is_repaired(cluster, sites):
+    _, _, comments = sites
+    set_failover(comments, "x-orca: { failover: { verify_every: 5s } }")
+    comments.shell("orca deploy").good()
+    standby, block = cluster.others(wait_for_protection(comments))[0], secrets.token_hex(2048)
+    comments.execute("isso", f"printf {block} >/db/block")
+    with visited([comments]):
+        copies = f"cat {standby.pool_file.parent}/mnt/comments-*/snapshots/*/*/block"
+        wait_for(lambda: block in standby.run("sh", "-c", copies).out, f"{standby.name} has the block")
+        standby.run("sync", "--file-system", str(standby.pool_file.with_name("mnt"))).good()
+        damage_pool(standby, block.encode())
+        wait_for_alert(cluster, standby, "damaged")
+        wait_for_protection(comments)
+        cluster.orca("switchover", "comments", "--to", standby.name)
+        assert wait_for_protection(comments) is standby
+    assert comments.execute("isso", "cat /db/block") == block
+
+
+def test_failover_turned_off_keeps_the_data(cluster, sites):
+    def turn_off(site):
+        set_failover(site, "")
+        site.shell("orca deploy").good()
+        wait_for(lambda: not failover_view(site), f"the volumes of {site.name} have left the pool")
+
+    with visited(sites):
+        for_each(sites, turn_off)
+    for host in cluster.hosts:
+        assert set(host.run("findmnt", "-rn", "-t", "btrfs", "-o", "FSROOT").out.split()) <= {"/"}

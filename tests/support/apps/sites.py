@@ -198,8 +198,8 @@ class Comments(Site):
 
     def prepare(self, release, *, is_broken=False):
         self.edit("isso.cfg", "max-age = .*", f"max-age = {release}m")
-        if is_broken:
-            self.edit("isso.cfg", "dbpath = .*", "dbpath = /no/such/directory/comments.db")
+        directory = "/no/such/directory" if is_broken else "/db"
+        self.edit("isso.cfg", "dbpath = .*", f"dbpath = {directory}/comments.db")
 
     def releases(self):
         self.replicas("isso")
