@@ -93,8 +93,11 @@ class FailoverProject:
         return all(allowed is None or node in allowed.nodes for allowed in bounds)
 
     def unwanted(self, group: FailoverGroup) -> list[VolumeRef]:
-        """Return the volumes that leave the pool. One that no service mounts stays, unless failover is turned off."""
-        is_off = bool(self.specs) and self.settings is None
+        """Return the volumes that leave the pool. One that no service mounts stays, unless failover is turned off.
+
+        That is also so once the project is removed, and only paths and volumes that Orca did not create are left.
+        """
+        is_off = self.settings is None and (bool(self.specs) or all(one.path or one.engine_name for one in group.volumes))
         leaving = [
             volume
             for volume in group.volumes

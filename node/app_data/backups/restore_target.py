@@ -51,7 +51,7 @@ def restore_target(state: ClusterState, record: VolumeRecord, on: str | None, he
 
 
 def check_pooled_target(state: ClusterState, volume: str, node: NodeId, found: str) -> None:
-    """Raise ConflictError if `volume` fails over, and what has the fingerprint `found` on `node` is not its live data."""
+    """Raise ConflictError if `volume` fails over, and the fingerprint `found` on `node` is not of its live data."""
     if (group := failover_group_of(state, (volume,))) is None:
         return
     if group.owner != node:

@@ -4,6 +4,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
@@ -161,8 +162,10 @@ class VolumeMounts:
         if await on_disk(lambda: VolumeDirectory(path).has_data()):
             draft = self._store.directory / "draft"
             await _clone(path, draft / entry_name(volume))
-            await on_disk(draft.rename, await on_disk(self._store.aside.announce, (volume,), reason))
-            await self._store.sync()
+            with trio.CancelScope(shield=True):  # or a second attempt would set it aside again
+                await on_disk(draft.rename, await on_disk(self._store.aside.announce, (volume,), reason))
+                await self._store.sync()
+                await on_disk(_remove, path)
         await on_disk(_remove, path)
 
 
