@@ -106,6 +106,7 @@ from consensus.state.commands.backups import (
     SetBackupRepository,
 )
 from consensus.state.commands.deploy_order import BeginDeploy
+from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.public_address import (
     AdoptDomain,
@@ -136,6 +137,7 @@ from consensus.state.commands.volume_transfers import (
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.records import TunnelEndpoint
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
+from consensus.state.transfer_records import VolumeRef
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
 from orca.model.custom_alert_rule import OwnRule
@@ -567,6 +569,10 @@ OF_VOLUMES: list[Drawn] = [
     st.builds(ReportMissingVolume, volume=VOLUMES, allocation=ALLOCATION_IDS, at_ms=TIMES),
     st.builds(SwitchPrimary, service=SERVICES, node=NODES, **STAMP),
     st.builds(ResetReplication, service=SERVICES, node=NODES, **STAMP),
+    st.builds(SwitchProject, project=PROJECTS, node=NODES, accepts_loss=st.booleans(), **STAMP),
+    st.builds(
+        RecordSetAside, node=NODES, transfer=TEXTS, volume=st.builds(VolumeRef, id=VOLUMES), place=TEXTS, at_ms=TIMES
+    ),
     st.builds(AcceptEmptyVolumes, service=SERVICES, reservations=RESERVATIONS, **STAMP),
     st.builds(
         SetBackupRepository, runner=SAVERS, settings=mostly(st.just(RepositorySettings(url="/r")), None), **STAMP

@@ -34,6 +34,7 @@ from consensus.state.commands.backups import (
     RecordRestoreProgress,
     SetBackupRepository,
 )
+from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
@@ -46,6 +47,7 @@ from orca.errors import error_classes
 from orca.model.ids import LogIndex, ProjectName
 from orca.model.image_pin import ImagePin
 from tests.support.consensus.desired_state import image
+from tests.support.consensus.scheduler.failover_world import FailoverWorld
 from tests.support.example_counts import examples
 from tests.support.paths import ROOT
 from tests.unit.consensus.state.command_adapter import on_present_state
@@ -249,6 +251,9 @@ def test_every_command_kind_is_generated_and_applied() -> None:
         RecordRestoreProgress(at_ms=2, runner="n-2", since_ms=1),
     ]
     sent, outcomes = run(finished, ClusterState())
+    world = FailoverWorld.running()  # only the scheduler creates groups
+    world.order(SwitchProject, project="shop", node=world.group.standbys[0])
+    worked[SwitchProject] += 1
     worked.update(type(command) for command, outcome in zip(sent, outcomes, strict=True) if not outcome.error)
     never = [kind.__name__ for kind in kinds if not drawn[kind]]
     assert not never, f"nobody draws {never}"

@@ -1,0 +1,271 @@
+"""Pools and snapshots on real btrfs, without a cluster."""
+
+import mmap
+import os
+import subprocess
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+from msgspec.structs import replace
+
+from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from node.app_data.failover.copy_record import CopyRecord
+from node.app_data.failover.copy_store import CopyStore
+from node.app_data.failover.messages import read_offer
+from node.app_data.failover.mount_table import read_mounts, unbind
+from node.app_data.failover.pool import PoolLocation
+from node.app_data.failover.pool_space import MIB
+from node.app_data.failover.receiver import Receiver
+from node.app_data.failover.sender import Sender
+from node.app_data.failover.set_aside import SetAsideArea
+from node.app_data.volumes.transfer.rsync import copy_locally
+from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.wakeup import Wakeup
+from node.mesh.chunk_stream import ChunkStream
+from node.mesh.length_prefixed_stream import FrameStream
+from orca.errors import ConflictError, OrcaError
+from orca.model.failover import NO_SNAPSHOT, FailoverSpec
+
+SMALL = 256 * MIB
+WAIT_S = 60
+
+
+def run(*command):
+    return subprocess.run(list(map(str, command)), check=True, capture_output=True, text=True).stdout.strip()
+
+
+@pytest.fixture
+def directory(tmp_path):
+    yield tmp_path
+    for mount in reversed(read_mounts()):
+        if mount.point.is_relative_to(tmp_path):
+            unbind(mount.point)
+    for image in tmp_path.rglob("*.img"):
+        image.unlink()
+
+
+@pytest.fixture
+def device(directory):
+    run("truncate", "--size", SMALL, directory / "disk.img")
+    name = run("losetup", "--find", "--show", directory / "disk.img")
+    yield name
+    run("losetup", "--detach", name)
+
+
+class Pair:
+    """An owner and its standby, connected in memory."""
+
+    def __init__(self, nursery, owner, standby):
+        self.owner, self.standby, self._nursery = owner, standby, nursery
+        self.receiver = Receiver(standby, lambda: None)
+        self.sender = Sender(owner, SimpleNamespace(connect=self._connect), SystemClock(), Wakeup())
+        nursery.start_soon(self.sender.run)
+
+    @asynccontextmanager
+    async def _connect(self, _node, _purpose):
+        ours, theirs = trio.testing.memory_stream_pair()
+        self._nursery.start_soon(self._serve, theirs)
+        async with ours:
+            yield FrameStream(ours)
+
+    async def _serve(self, connection):
+        async with connection:
+            stream = ChunkStream(FrameStream(connection), "owner", WAIT_S)
+            try:
+                await self.receiver.serve(read_offer(await stream.receive(), "owner"), stream)
+            except OrcaError as error:
+                self.refusal = error.message
+
+    async def confirm(self):
+        ticket = self.sender.shipping.take_ticket()
+        await self.sender.wait_until(lambda: self.sender.shipping.is_confirmed(ticket))
+
+    @property
+    def copy(self):
+        return self.standby.path_of(self.standby.record.newest)
+
+
+@asynccontextmanager
+async def shipping_pair(directory, setting="", verify_every_s=3600):
+    group = FailoverGroup(
+        id="g",
+        project="shop",
+        settings=FailoverSpec(verify_every_s=verify_every_s),
+        members=("owner", "standby"),
+        owner="owner",
+        synchronous=("standby",),
+        is_asynchronous=False,
+    )
+    stores = []
+    for node, where in (("owner", ""), ("standby", setting)):
+        pool = await PoolLocation(directory / node, where, SMALL).open()
+        record = CopyRecord(node=node, group=group, has_live=node == "owner")
+        stores.append(CopyStore(pool, SetAsideArea(pool.root, SystemIds()), record))
+        await stores[-1].create()
+    await stores[0].make_live(NO_SNAPSHOT)
+    with trio.fail_after(WAIT_S):
+        async with trio.open_nursery() as nursery:
+            yield Pair(nursery, *stores)
+            nursery.cancel_scope.cancel()
+
+
+async def until(condition):
+    while not condition():  # noqa: ASYNC110
+        await trio.sleep(0.05)
+
+
+async def test_pool_file_grows_and_keeps_its_data(directory):
+    pool = await PoolLocation(directory / "pool", "", SMALL).open()
+    (pool.root / "file").write_text("data")
+    await pool.maintain()
+    assert pool.space.size == SMALL
+    larger = PoolLocation(directory / "pool", "", 2 * SMALL)
+    (directory / "pool/lock").unlink()  # as if the first daemon had exited
+    again = await larger.open()
+    await again.maintain()
+    assert (again.space.size, again.mount, (again.root / "file").read_text()) == (2 * SMALL, pool.mount, "data")
+
+
+async def test_pool_that_is_mounted_anew_has_another_identity(directory):
+    location = PoolLocation(directory / "pool", "", SMALL)
+    first = await location.open()
+    run("umount", first.root)
+    with pytest.raises(ConflictError, match="no btrfs file system is mounted"):
+        await first.maintain()
+    assert (await location.open()).mount != first.mount
+
+
+async def test_two_nodes_cannot_share_a_pool(directory):
+    await PoolLocation(directory / "first", str(directory), SMALL).open()
+    with pytest.raises(ConflictError, match="another node uses"):
+        await PoolLocation(directory / "second", str(directory), SMALL).open()
+
+
+async def test_device_with_data_is_not_formatted(directory, device):
+    run("mkfs.ext4", "-q", device)
+    with pytest.raises(ConflictError, match=r"has data \(ext4\)"):
+        await PoolLocation(directory / "pool", device, 0).open()
+    assert run("wipefs", "--noheadings", "--output", "TYPE", device) == "ext4"
+
+
+@pytest.mark.parametrize("kind", ["file", "device", "subvolume of the host"])
+async def test_confirmed_writes_are_on_the_standby_although_nobody_synced_them(directory, device, kind):
+    setting, host = {"file": "", "device": device}.get(kind), directory / "host"
+    if setting is None:
+        host.mkdir()
+        run("mkfs.btrfs", device)
+        run("mount", device, host)
+        run("btrfs", "subvolume", "create", host / "@")
+        run("umount", host)
+        run("mount", "-o", "subvol=@", device, host)
+        setting = str(host)
+    async with shipping_pair(directory, setting) as pair:
+        file = pair.owner.live / "file"
+        file.write_bytes(b"a" * MIB)
+        await pair.confirm()
+        with file.open("r+b") as opened, mmap.mmap(opened.fileno(), MIB) as pages:
+            for letter in b"bcd":
+                pages[0] = letter
+                await pair.confirm()
+                assert (pair.copy / "file").read_bytes()[0] == letter
+        run("cp", "--reflink=always", file, pair.owner.live / "clone")
+        await pair.confirm()
+        assert (pair.copy / "clone").read_bytes() == file.read_bytes()
+        assert await pair.standby.digest(pair.standby.record.newest) == await pair.owner.digest(
+            pair.owner.record.newest
+        )
+    assert (directory / "standby/pool.img").exists() == (kind == "file")
+    assert not (host / "pool.img").exists()
+
+
+async def test_reads_take_no_snapshot(directory):
+    async with shipping_pair(directory) as pair:
+        (pair.owner.live / "file").write_text("data")
+        await pair.confirm()
+        before = pair.owner.record.newest
+        assert (pair.owner.live / "file").read_text() == "data"
+        await pair.confirm()
+        assert pair.owner.record.newest == before
+
+
+async def test_old_snapshots_are_deleted(directory):
+    async with shipping_pair(directory) as pair:
+        for number in range(8):
+            (pair.owner.live / "file").write_text(str(number))
+            await pair.confirm()
+        for store in (pair.owner, pair.standby):
+            await store.collect_garbage()
+            assert set(store.snapshots.iterdir()) == set(map(store.path_of, store.record.snapshots))
+            assert len(store.record.snapshots) <= 3
+
+
+async def test_standby_in_an_election_stores_and_confirms_nothing(directory):
+    async with shipping_pair(directory) as pair:
+        await pair.confirm()
+        electing = pair.standby.record.group.revised(phase=FailoverPhase.ELECTING)
+        await pair.standby.update(lambda record: record.adopted(electing))
+        final, shipping = pair.standby.record.newest, pair.sender.shipping
+        (pair.owner.live / "file").write_text("late")
+        ticket = shipping.take_ticket()
+        await pair.sender.wait_until(lambda: shipping.lanes["standby"].failures >= 2)
+        assert (pair.refusal, pair.standby.record.newest) == ("it is electing an owner", final)
+        assert not shipping.is_confirmed(ticket)
+
+
+async def test_nothing_is_confirmed_while_a_snapshot_would_leave_out_a_subvolume(directory):
+    async with shipping_pair(directory) as pair:
+        await pair.confirm()
+        before, shipping = pair.standby.record.newest, pair.sender.shipping
+        run("btrfs", "subvolume", "create", pair.owner.live / "nested")
+        ticket = shipping.take_ticket()
+        await pair.sender.wait_until(lambda: shipping.lanes["standby"].acknowledged.snapshot > before)
+        assert (pair.sender.has_nested_subvolumes, shipping.is_confirmed(ticket)) == (True, False)
+        (pair.owner.live / "nested").rmdir()
+        await pair.sender.wait_until(lambda: shipping.is_confirmed(ticket))
+
+
+@pytest.mark.parametrize("damage", ["modified", "deleted"])
+async def test_snapshot_that_was_tampered_with_is_replaced_before_anything_is_confirmed(directory, damage):
+    async with shipping_pair(directory) as pair:
+        (pair.owner.live / "file").write_text("data")
+        await pair.confirm()
+        if damage == "deleted":
+            run("btrfs", "subvolume", "delete", pair.copy)
+        else:
+            run("btrfs", "property", "set", "-f", pair.copy, "ro", "false")
+            (pair.copy / "file").unlink()
+            run("btrfs", "property", "set", "-f", pair.copy, "ro", "true")
+        await pair.confirm()
+        assert ((pair.copy / "file").read_text(), pair.receiver.was_damaged) == ("data", True)
+
+
+async def test_comparison_finds_contents_that_differ(directory):
+    async with shipping_pair(directory, verify_every_s=0.2) as pair:
+        (pair.owner.live / "file").write_text("data")
+        await pair.confirm()
+        verified_at_ms = pair.standby.record.verified_at_ms
+        await until(lambda: pair.standby.record.verified_at_ms > verified_at_ms)
+        assert not pair.receiver.was_damaged
+        await pair.standby.update(lambda record: replace(record, seal=0))  # so that only the comparison can tell
+        damaged = pair.copy
+        run("btrfs", "property", "set", "-f", damaged, "ro", "false")
+        (damaged / "file").write_text("date")
+        run("btrfs", "property", "set", "-f", damaged, "ro", "true")
+        await until(lambda: pair.copy != damaged)
+        assert ((pair.copy / "file").read_text(), pair.receiver.was_damaged) == ("data", True)
+
+
+async def test_local_comparison_sees_a_change_that_keeps_size_and_time(tmp_path):
+    source, target = tmp_path / "source", tmp_path / "target"
+    for path in (source, target):
+        path.mkdir()
+    (source / "file").write_text("old")
+    assert (await copy_locally(source, target, (), file="")).code == 0
+    times = (source / "file").stat()
+    (source / "file").write_text("new")
+    os.utime(source / "file", ns=(times.st_atime_ns, times.st_mtime_ns))
+    compared = await copy_locally(source, target, ("--checksum", "--dry-run", "--itemize-changes"), file="")
+    assert (compared.output.split()[-1], (target / "file").read_text()) == ("file", "old")
