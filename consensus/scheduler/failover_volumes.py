@@ -97,7 +97,9 @@ class FailoverProject:
 
         That is also so once the project is removed, and only paths and volumes that Orca did not create are left.
         """
-        is_off = self.settings is None and (bool(self.specs) or all(one.path or one.engine_name for one in group.volumes))
+        is_off = self.settings is None and (
+            bool(self.specs) or all(one.path or one.engine_name for one in group.volumes)
+        )
         leaving = [
             volume
             for volume in group.volumes

@@ -202,6 +202,19 @@ async def test_old_snapshots_are_deleted(directory):
             assert len(store.record.snapshots) <= 3
 
 
+async def test_standby_can_leave_while_snapshots_are_being_sent(directory):
+    async with shipping_pair(directory) as pair:
+        await pair.confirm()
+        (pair.owner.live / "file").write_text("data")
+        pair.sender.shipping.take_ticket()
+        await pair.sender.wait_until(lambda: pair.sender.shipping.lanes["standby"].sending is not None)
+        alone = pair.owner.record.group.revised(members=("owner",), synchronous=(), is_asynchronous=True)
+        await pair.owner.update(lambda record: record.adopted(alone))
+        await pair.sender.adopt(alone)
+        await pair.confirm()
+        assert not pair.sender.shipping.lanes
+
+
 async def test_standby_in_an_election_stores_and_confirms_nothing(directory):
     async with shipping_pair(directory) as pair:
         await pair.confirm()

@@ -334,6 +334,26 @@ def test_failover_standby_that_is_damaged_raises_an_alert_and_is_repaired(cluste
     assert comments.execute("isso", "cat /db/block") == block
 
 
+def test_failover_volume_that_docker_has_emptied_blocks_its_service_until_it_is_restored(cluster, sites):
+    _, blog, _ = sites
+    owner = wait_for_protection(blog)
+    cluster.orca("stop", "blog/wordpress")
+    owner.orca("backup", "volume", "blog/wordpress", "/srv/site.age").good()
+    clone = f"test -d {owner.pool_file.parent}/mnt/blog-*/unused/wordpress"
+    wait_for(lambda: owner.run("sh", "-c", clone).code == 0, "the unused volume has its clone")
+
+    owner.run("docker", "volume", "rm", "orca-blog-wordpress")  # it deletes the files, and then fails at the mount
+
+    refused = owner.orca("start", "blog/wordpress")
+    assert (refused.code, "it was emptied" in refused.err) == (1, True), refused
+    owner.orca("backup", "restore", "/srv/site.age", "blog/wordpress", "--yes").good()
+    cluster.orca("start", "blog/wordpress")
+    cluster.orca("stop", "blog/wordpress")
+    owner.orca("backup", "restore", "/srv/site.age", "blog/wordpress", "--overwrite", "--yes").good()
+    cluster.orca("start", "blog/wordpress")
+    blog.check_stored()
+
+
 def test_failover_turned_off_keeps_the_data(cluster, sites):
     def turn_off(site):
         set_failover(site, "")

@@ -1,6 +1,6 @@
 """Make this node's copy of one group follow the group's record."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +15,7 @@ from node.app_data.failover.copy_store import CopyStore
 from node.app_data.failover.ownership import Ownership
 from node.app_data.failover.receiver import Receiver
 from node.app_data.failover.sender import NESTED, Sender
+from node.app_data.failover.stoppable_task import StoppableTask
 from node.app_data.failover.volume_mounts import VolumeMounts
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
@@ -34,23 +35,6 @@ FAILURE_KEPT_S: Final = 30.0
 FULL: Final = "its pool is full and cannot grow; free some space on its disk"
 
 
-class _Task:
-    """A task that can be stopped and awaited."""
-
-    def __init__(self, nursery: trio.Nursery, run: Callable[[], Awaitable[None]]) -> None:
-        self._scope, self._ended = trio.CancelScope(), trio.Event()
-        nursery.start_soon(self._run, run)
-
-    async def stop(self) -> None:
-        self._scope.cancel()
-        await self._ended.wait()
-
-    async def _run(self, run: Callable[[], Awaitable[None]]) -> None:
-        with self._scope:
-            await run()
-        self._ended.set()
-
-
 class Member:
     """`publish` is called when the report may have changed."""
 
@@ -62,8 +46,8 @@ class Member:
         self.receiver = Receiver(store, self._progress.notify)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
-        self._sending: _Task | None = None
-        self._owning: _Task | None = None
+        self._sending: StoppableTask | None = None
+        self._owning: StoppableTask | None = None
         self._failure = ""
         self._send_failure = ("", 0.0)
         self._is_checked = False
@@ -203,7 +187,7 @@ class Member:
             await store.set_snapshot_aside(before.newest, "went on from earlier data than this node had; its copy")
         await store.update(lambda record: record.adopted(group))
         if self.sender is not None:
-            self.sender.shipping.adopt(group)
+            await self.sender.adopt(group)
         self._changed.notify()
 
     async def _give_up_live(self, record: CopyRecord, group: FailoverGroup) -> None:
@@ -239,7 +223,7 @@ class Member:
         context, store = self._context, self.store
         if self.sender is None and store.record.may_send(store.pool.mount):
             self.sender = Sender(store, context.mesh, context.clock, self._progress)
-            self._sending = _Task(nursery, self.sender.run)
+            self._sending = StoppableTask(nursery, self.sender.run)
         if self.ownership is None and store.record.may_serve(store.pool.mount):
             group = store.record.group
             hold = WriteHold(project=group.project, group=group.id, epoch=group.epoch, timeout_s=CHANGE_TIMEOUT_S)
@@ -250,7 +234,7 @@ class Member:
                 confirm=lambda standby: self._confirm_own(hold, standby),
                 publish=self._publish,
             )
-            self._owning = _Task(nursery, self.ownership.run)
+            self._owning = StoppableTask(nursery, self.ownership.run)
 
     async def _confirm_own(self, hold: WriteHold, standby: NodeId | None) -> None:
         """While replicas are stopped for it, a confirmation may take no longer than that of a response."""

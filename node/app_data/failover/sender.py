@@ -3,17 +3,20 @@
 import subprocess
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import msgspec
 import trio
 from msgspec.structs import replace
 
+from consensus.state.failover_records import FailoverGroup
 from node.app_data.failover import btrfs
 from node.app_data.failover.copy_record import common_parent
 from node.app_data.failover.copy_store import CopyStore, UnreadableCopyError
 from node.app_data.failover.messages import Offer, read_inventory
 from node.app_data.failover.shipping import Lane, Round, Shipping
+from node.app_data.failover.stoppable_task import StoppableTask
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.rsync import CHUNK_BYTES, child_process, enlarge_buffer, read_start, run_together
 from node.core.wakeup import Wakeup
@@ -45,7 +48,7 @@ class Sender:
         """Why no snapshot can be taken."""
         self.has_nested_subvolumes = False
         self._is_settled = False
-        self._lanes: dict[NodeId, tuple[Lane, trio.CancelScope]] = {}
+        self._lanes: dict[NodeId, StoppableTask] = {}
         self._rejections: dict[NodeId, int] = {}
 
     async def run(self) -> None:
@@ -54,15 +57,18 @@ class Sender:
             nursery.start_soon(self._take_snapshots)
             while True:
                 heard = self._progress.count
-                for node, (lane, scope) in list(self._lanes.items()):
-                    if self.shipping.lanes.get(node) is not lane:
-                        scope.cancel()
-                        del self._lanes[node]
                 for node, lane in self.shipping.lanes.items():
                     if node not in self._lanes:
-                        self._lanes[node] = lane, trio.CancelScope()
-                        nursery.start_soon(self._serve_standby, node, *self._lanes[node])
+                        self._lanes[node] = StoppableTask(nursery, partial(self._serve_standby, node, lane))
                 await self._progress.wait(heard)
+
+    async def adopt(self, group: FailoverGroup) -> None:
+        """Follow a version of the group that has been stored."""
+        while leaving := [task for node, task in self._lanes.items() if node not in group.standbys and task.is_running]:
+            await leaving[0].stop()
+        self._lanes = {node: task for node, task in self._lanes.items() if node in group.standbys}
+        self.shipping.adopt(group)
+        self._progress.notify()
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Wait for something that follows from `shipping`."""
@@ -110,17 +116,16 @@ class Sender:
         assert store.record.newest is not None, "without a snapshot, the data counts as changed"
         shipping.end_round(Round(tickets, store.record.newest, at_ms))
 
-    async def _serve_standby(self, node: NodeId, lane: Lane, scope: trio.CancelScope) -> None:
-        with scope:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._compare_regularly, node, lane)
-                while True:
-                    await self._sleep_until(lambda _now: self.shipping.next_offer_at(node))
-                    try:
-                        await self._offer(node, lane, self.shipping.begin_offer(node, self._store.record))
-                    except OrcaError as error:
-                        self.shipping.on_failure(node, error.message, trio.current_time())
-                    self._progress.notify()
+    async def _serve_standby(self, node: NodeId, lane: Lane) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._compare_regularly, node, lane)
+            while True:
+                await self._sleep_until(lambda _now: self.shipping.next_offer_at(node))
+                try:
+                    await self._offer(node, lane, self.shipping.begin_offer(node, self._store.record))
+                except OrcaError as error:
+                    self.shipping.on_failure(node, error.message, trio.current_time())
+                self._progress.notify()
 
     async def _offer(self, node: NodeId, lane: Lane, offer: Offer) -> None:
         with trio.move_on_after(RESPONSE_TIMEOUT_S) as first_response:
