@@ -9,8 +9,9 @@ import sys
 import time
 import traceback
 
-from tests.system.chaos.run import Run, chaos_cluster, has_replication
+from tests.system.chaos.run import Run, chaos_cluster, has_failover, has_replication
 from tests.system.chaos.schedule import episodes
+from tests.system.chaos.workload import PRESS, REPLICATED
 
 say = functools.partial(print, flush=True)
 
@@ -21,13 +22,21 @@ def parse_arguments():
     parser.add_argument("--episodes", type=int, default=20, help="episodes per seed (default: 20)")
     parser.add_argument("--minutes", type=float, help="start no episode after this time (default: run one seed)")
     parser.add_argument("--commit", default="", help="install this commit instead of the working tree")
-    parser.add_argument("--postgres", action="store_true", help="aim every episode at the replicated database")
+    aims = parser.add_mutually_exclusive_group()
+    for option, subject, description in (
+        ("--postgres", REPLICATED, "the replicated database"),
+        ("--failover", PRESS, "the project that fails over"),
+    ):
+        text = f"aim every episode at {description}"
+        aims.add_argument(option, dest="only", action="store_const", const=subject, default="", help=text)
     parser.add_argument("--list", action="store_true", help="print the episodes of --seed and run nothing")
     arguments = parser.parse_args()
     if arguments.list and arguments.seed is None:
         parser.error("--list needs --seed")
-    if arguments.postgres and not has_replication(arguments.commit):
+    if arguments.only == REPLICATED and not has_replication(arguments.commit):
         parser.error(f"--postgres needs a commit that replicates Postgres, which {arguments.commit} does not")
+    if arguments.only == PRESS and not has_failover(arguments.commit):
+        parser.error(f"--failover needs a commit whose volumes fail over, which those of {arguments.commit} do not")
     return arguments
 
 
@@ -35,7 +44,7 @@ def passes(seed, arguments, ends_at):
     say(f"seed {seed}")
     with (
         chaos_cluster(arguments.commit) as cluster,
-        Run(cluster, seed, arguments.commit, echo=say, is_only_replication=arguments.postgres) as run,
+        Run(cluster, seed, arguments.commit, echo=say, only=arguments.only) as run,
     ):
         try:
             run.start()
@@ -56,7 +65,10 @@ def main():
     arguments = parse_arguments()
     if arguments.list:
         planned = episodes(
-            arguments.seed, has_replication=has_replication(arguments.commit), is_only_replication=arguments.postgres
+            arguments.seed,
+            has_replication=has_replication(arguments.commit),
+            has_failover=has_failover(arguments.commit),
+            only=arguments.only,
         )
         for episode in itertools.islice(planned, arguments.episodes):
             say(f"{'; '.join(map(str, episode.steps))}; hold {episode.hold_s} s")

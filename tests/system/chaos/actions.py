@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
-from tests.system.chaos.workload import SEED_JOB
+from tests.system.chaos.workload import PRESS, SEED_JOB
 
 TIMEOUT = ("--timeout", "20s")
 PATIENT = ("--timeout", "90s")
@@ -46,7 +46,7 @@ class Operator:
         return hosts[(hosts.index(self.homes[step.subject]) + step.host) % len(hosts)]
 
     def perform(self, step):
-        service = self._workload.services[step.subject]
+        service = self._workload.subject(step.subject)
         if service.role in self._without_data or (service.is_removed and step.kind != "deploy"):
             self._history.note(f"skipped, because {service.name} is out of service: {step}")
             return
@@ -189,10 +189,10 @@ class Operator:
         self._stop(service)
         self._orca("start", service.id, *TIMEOUT)
 
-    # The replicated database
+    # The replicated database, and the project that fails over
 
     def switch_over(self, service, step):
-        words = ("switchover", service.id, "--to", self.host_of(step).name)
+        words = ("switchover", PRESS if service.role == PRESS else service.id, "--to", self.host_of(step).name)
         self._report(self.host, "orca", words, self.host.run("timeout", "30", "orca", *words))
 
     def prune_member(self, service, step):

@@ -20,7 +20,8 @@ from tests.system.chaos.faults import Faults
 from tests.system.chaos.history import History
 from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, episodes
 from tests.system.chaos.traffic import REPORT_PORT, Traffic
-from tests.system.chaos.workload import CLIENT, DATABASES, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
+from tests.system.chaos.uploads import Uploads
+from tests.system.chaos.workload import CLIENT, DATABASES, PRESS, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
 
 
 @contextlib.contextmanager
@@ -35,19 +36,28 @@ def chaos_cluster(commit=""):
 
 def has_replication(commit):
     """Return whether `commit`, or else the working tree, can replicate Postgres."""
-    command = ["git", "-C", ROOT, "ls-tree", commit, "consensus/postgres"]
+    return _has_package(commit, "consensus/postgres")
+
+
+def has_failover(commit):
+    """Return whether the volumes of a project can fail over in `commit`, or else in the working tree."""
+    return _has_package(commit, "node/app_data/failover")
+
+
+def _has_package(commit, path):
+    command = ["git", "-C", ROOT, "ls-tree", commit, path]
     return not commit or bool(subprocess.run(command, capture_output=True, check=True).stdout)
 
 
 class Run:
     """One seed on one cluster. Entering it starts the checks; `start` deploys the workload."""
 
-    def __init__(self, cluster, seed, commit="", echo=None, *, is_only_replication=False):
+    def __init__(self, cluster, seed, commit="", echo=None, *, only=""):
         self.played = 0
         self._cluster, self._seed, self._commit = cluster, seed, commit
-        self._is_only_replication = is_only_replication
+        self._only = only
         replicates = has_replication(commit)
-        self._episodes = episodes(seed, has_replication=replicates, is_only_replication=is_only_replication)
+        self._episodes = episodes(seed, has_replication=replicates, has_failover=has_failover(commit), only=only)
         self._tag = secrets.token_hex(4)
         history = self._history = History(echo)
         self._workload = Workload(
@@ -55,6 +65,7 @@ class Run:
         )
         self._responses, self._rows, self._health = Responses(self._workload, history), Rows(history), Health(history)
         self._job_runs = JobRuns(history)
+        self._uploads = Uploads(cluster, history) if has_failover(commit) else None
         self._traffic = Traffic(cluster, self._judge)
         self._faults = Faults(cluster, history, self._announce_rollback)
         self._operator = Operator(cluster, self._workload, self._rows, self._job_runs, history)
@@ -75,11 +86,16 @@ class Run:
         for thread in self._threads:
             thread.join()
         self._traffic.close()
+        if self._uploads:
+            self._uploads.stop_visitors()
 
     def start(self):
         with self._reporting():
             for host in self._cluster.hosts:  # so that each has the layer that a recompressed image repeats
                 host.docker("pull", "python:3.11-slim")
+            if self._uploads:
+                self._uploads.deploy()
+                self._uploads.start_visitors()
             self._converge()
 
     def play_episode(self):
@@ -96,7 +112,8 @@ class Run:
 
     def summary(self):
         rows = sum(map(len, self._rows.acknowledged.values()))
-        return f"seed {self._seed}: {self.played} episodes, {self._responses.count} responses, {rows} acknowledged rows"
+        writes = f"{rows} acknowledged rows" + (f" and {self._uploads.count} uploads" if self._uploads else "")
+        return f"seed {self._seed}: {self.played} episodes, {self._responses.count} responses, {writes}"
 
     def _play(self, steps):
         operator = self._operator
@@ -117,7 +134,7 @@ class Run:
                 self._faults.inject(operator.host_of(step), step)
             elif step.kind in EXPECTATIONS:
                 self._history.note(f"expect: {step}")
-                getattr(self, f"_{step.kind}")(self._workload.services[step.subject])
+                getattr(self, f"_{step.kind}")(self._workload.subject(step.subject))
             else:
                 operator.perform(step)
 
@@ -173,6 +190,19 @@ class Run:
         self._faults.heal()
         self._accepts_writes(service)
 
+    def _accepts_uploads(self, _):
+        """Later steps count their hosts from the new owner."""
+        hosts = [one for one in self._cluster.hosts if one not in self._faults.affected]
+        self._wait(lambda: self._uploads.is_accepted_through(hosts), f"{PRESS} accepts uploads without a command")
+        owner = self._operator.homes[PRESS] = self._uploads.owner_seen_by(hosts[0])
+        self._history.note(f"{PRESS} accepts uploads on {owner.name}")
+
+    def _check_uploads(self):
+        self._operator.homes[PRESS] = self._wait(self._uploads.protected_owner, f"{PRESS} has two standbys")
+        hosts = self._cluster.hosts
+        self._wait(lambda: self._uploads.is_accepted_through(hosts), f"{PRESS} accepts uploads on every host")
+        self._uploads.check()
+
     def _streaming_primary(self):
         """Return the one primary, once Postgres itself says that both standbys stream and can confirm commits."""
         streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND sync_state <> 'async'"
@@ -207,12 +237,15 @@ class Run:
             primary = self._wait(self._streaming_primary, "both standbys stream from one primary")
             self._operator.homes[REPLICATED] = primary.host
             self._rows.check(REPLICATED, lambda: primary.sql("SELECT id FROM rows"))
+        if self._uploads:
+            self._check_uploads()
         self._history.check()
         self._history.note(f"converged: {', '.join(f'{k} on {v.name}' for k, v in self._operator.homes.items())}")
 
     def _settled_replicas(self):
         """Return the containers of each service, once they are what every node reports and the files ask for."""
         wanted = {one.id: one.replicas for one in self._workload.services.values()}
+        wanted |= {f"{PRESS}/wordpress": 1, f"{PRESS}/db": 1} if self._uploads else {}
         for host in self._cluster.hosts:
             views = [one for one in host.get("/v1/services").get("services", ()) if one["id"] not in {CLIENT, SEED_JOB}]
             if {one["id"]: one["replicas"] for one in views} != wanted:
@@ -295,6 +328,6 @@ class Run:
         except Exception as error:
             commit = f" --commit {self._commit}" if self._commit else ""
             replay = f"python -m tests.system.chaos --seed {self._seed} --episodes {self.played}{commit}"
-            replay += " --postgres" if self._is_only_replication else ""
+            replay += {REPLICATED: " --postgres", PRESS: " --failover"}.get(self._only, "")
             error.add_note("\n".join((f"history of seed {self._seed}:", *self._history.lines, f"replay: {replay}")))
             raise

@@ -4,7 +4,7 @@ import itertools
 import random
 from dataclasses import dataclass
 
-from tests.system.chaos.workload import DATABASES, DOMAINS, NAMED, REPLICATED, SERVERS
+from tests.system.chaos.workload import DATABASES, DOMAINS, NAMED, PRESS, REPLICATED, SERVERS
 
 SERVICES = (*SERVERS, *DATABASES)
 FAULTS = {
@@ -49,7 +49,9 @@ REPLICATED_ACTIONS = {
     "restore": "",
 }
 """The actions on the replicated database, with their variants. Its host is that of its primary."""
-EXPECTATIONS = ("fails_over", "keeps_routing", "spreads_again", "accepts_writes", "replaces_primary", "rejoins")
+EXPECTATIONS = (
+    "fails_over", "keeps_routing", "spreads_again", "accepts_writes", "replaces_primary", "rejoins", "accepts_uploads",
+)  # fmt: skip
 """Steps that wait for Orca to do something by itself."""
 HOLDS_S = (2, 2, 2, 5, 5, 10, 25, 45)
 """How long faults outlast the actions. The longer ones exceed the delay before replicas are replaced."""
@@ -81,17 +83,22 @@ class Episode:
     hold_s: int
 
 
-def episodes(seed, *, has_replication=True, is_only_replication=False):
+def episodes(seed, *, has_replication=True, has_failover=True, only=""):
     """Yield episodes without end. Every third from the fifth on is a recovery, so that 20 episodes have each one.
 
-    The episode after a recovery is about the replicated database. The first of those cuts its primary's power.
+    The episode after a recovery is about the replicated database. The first of those cuts its primary's power. Every
+    sixth from the tenth on is about the project that fails over. `only` aims all at `REPLICATED` or at `PRESS`.
     """
     for number in itertools.count():
         rng = random.Random(f"{seed}/{number}")
+        if only == PRESS or (has_failover and not only and number > 5 and number % 6 == 3):
+            patterns, weights = zip(*_PRESS_PATTERNS.items(), strict=True)
+            yield Episode(tuple(rng.choices(patterns, weights)[0](rng)), rng.choice(HOLDS_S))
+            continue
         if has_replication and number == 5:
             yield Episode((Step("power", REPLICATED, "off"), _WRITES), 0)
             continue
-        if is_only_replication or (has_replication and number > 5 and number % 3 == 2):
+        if only == REPLICATED or (has_replication and number > 5 and number % 3 == 2):
             patterns, weights = zip(*_REPLICATED_PATTERNS.items(), strict=True)
             yield Episode(tuple(rng.choices(patterns, weights)[0](rng)), rng.choice(HOLDS_S))
             continue
@@ -251,6 +258,32 @@ def _member_loses_its_volume(rng):
     return [Step("prune_member", REPLICATED, variant, rng.choice((0, 0, 1))), _WRITES]
 
 
+def _press_action(rng):
+    return Step(rng.choice(("switch_over", "drain", "crash")), PRESS, host=rng.choice((1, 2)))
+
+
+def _copy_fails(rng, hosts=(0, 0, 0, 1)):
+    return [_fault(rng, PRESS, hosts=hosts), _UPLOADS]
+
+
+def _copy_is_restored(rng):
+    """The host forgets snapshots and perhaps a change of owner."""
+    host = rng.choice((0, 0, 1))
+    between = rng.choice(([], [], [Step("switch_over", PRESS, host=1)]))
+    return [Step("snapshot", PRESS, host=host), *between, Step("restored_disk", PRESS, host=host), _UPLOADS]
+
+
+def _next_owner_fails_too(rng):
+    first = rng.choice((Step("power", PRESS, "off"), Step("partition", PRESS, "both ways")))
+    return [first, _UPLOADS, _fault(rng, PRESS, hosts=(0,))]
+
+
+def _press_action_and_fault(rng):
+    return [_fault(rng, PRESS, delay_s=rng.choice((0, 0, 1, 2, 3, 5))), _press_action(rng)]
+
+
+_UPLOADS = Step("accepts_uploads", PRESS)
+_PRESS_PATTERNS = {_copy_fails: 4, _copy_is_restored: 1, _next_owner_fails_too: 1, _press_action_and_fault: 3}
 _WRITES = Step("accepts_writes", REPLICATED)
 _REPLICATED_PATTERNS = {
     _member_fails: 4,

@@ -17,6 +17,8 @@ DATABASES = ("orders", "users")
 REPLICATED = "ledger"
 """A third database, with a Postgres standby on each of the other hosts."""
 ALL_DATABASES = (*DATABASES, REPLICATED)
+PRESS = "press"
+"""A project of its own, whose volumes fail over. Its host is their owner."""
 NAMED = ("api", "auth")
 """Clients call these by name."""
 DOMAINS = {"web": "shop.test", "site": "blog.test"}
@@ -62,7 +64,7 @@ class Service:
 
     @property
     def project(self):
-        return "blog" if self.role == "site" else "shop"
+        return {"site": "blog", PRESS: PRESS}.get(self.role, "shop")
 
     @property
     def id(self):
@@ -99,6 +101,10 @@ class Workload:
         self._tag = tag
         self._report_to = report_to
         self._pushed = {}
+
+    def subject(self, role):
+        """Return the service that a step is aimed at."""
+        return Service(PRESS, "db", Release()) if role == PRESS else self.services[role]
 
     def of_project(self, project):
         return [one for one in self.services.values() if one.project == project and not one.is_removed]
