@@ -6,6 +6,7 @@ from typing import Any, Final
 import msgspec
 
 from consensus.raft import RaftMachine
+from simulations.mutations import failover as failover_bugs
 from simulations.mutations import gossip as members
 from simulations.mutations import nodes, voter_selection
 from simulations.mutations import postgres as postgres_bugs
@@ -13,7 +14,7 @@ from simulations.mutations import volumes as volume_bugs
 from simulations.mutations.raft import MACHINES
 from simulations.mutations.raft_driver_and_disk import HOSTS
 from simulations.register_node import RegisterNode
-from simulations.scenarios import gossip, postgres, raft, services, volumes
+from simulations.scenarios import failover, gossip, postgres, raft, services, volumes
 from simulations.scenarios import voter_selection as subgroup
 from simulations.scenarios.raft_fault_plans import PLANS
 from simulations.scenarios.report import Report
@@ -120,6 +121,7 @@ MUTATIONS: Final[tuple[Mutation, ...]] = (
     *(_node_mutation(bug, _SERVICES, _run_services) for bug in nodes.BUGS),
     *(_node_mutation(bug, _VOLUMES, _run_volumes) for bug in volume_bugs.BUGS),
     *(_node_mutation(bug, (postgres.NAME,), lambda seed, _: postgres.run(seed)) for bug in postgres_bugs.BUGS),
+    *(_node_mutation(bug, (failover.NAME,), lambda seed, _: failover.run(seed)) for bug in failover_bugs.BUGS),
 )
 
 

@@ -1,6 +1,5 @@
 """The hosts, the leader that schedules on them, and a client that writes to every server that lets it."""
 
-import itertools
 from collections.abc import Callable
 from typing import Final
 
@@ -8,17 +7,10 @@ from msgspec.structs import replace
 
 from consensus.postgres.failover import Reports
 from consensus.postgres.health import reports_of
-from consensus.scheduler.planner import Planner
-from consensus.state.apply import apply
-from consensus.state.cluster import ClusterState, NodeRecord
-from consensus.state.commands import Command
-from consensus.state.commands.base import SCHEMA
+from consensus.state.cluster import ClusterState
 from consensus.state.commands.volume_transfers import ReportCleanup
-from node.core.observed_state import ObservedTable
-from orca.model.ids import LogIndex, NodeId
-from orca.model.node import NodeFacts, RuntimeState
-from orca.model.spec import RuntimeKind
-from orca.model.units import Bytes, MilliCpu, WallMs
+from orca.model.ids import NodeId
+from simulations.control_plane import ControlPlane, facts_of
 from simulations.postgres.host import SERVICE, Host
 from simulations.postgres.server import Container, Data, Record
 from simulations.world import World
@@ -26,45 +18,21 @@ from simulations.world import World
 TICK_S: Final = 0.25
 
 
-class Cluster:
+class Cluster(ControlPlane):
     """`fail` is called when an acknowledged commit is missing from a server that leads or acknowledges."""
 
     def __init__(self, world: World, size: int, fail: Callable[[str], None]) -> None:
-        self._world, self._fail = world, fail
+        super().__init__(world, size)
+        self._fail = fail
         self._rng = world.random_stream("cluster")
-        self._numbers = itertools.count(1)
-        nodes = [NodeId(f"n{number + 1}") for number in range(size)]
-        records = {one: NodeRecord(id=one, name=one, admitted_at_ms=WallMs(0), schema=SCHEMA) for one in nodes}
-        self.state = ClusterState(schema=SCHEMA, nodes=records)
-        self._log: list[ClusterState] = [self.state.freeze()]
-        self.hosts = {one: Host(world, one, self._log, self._dial, self.reports) for one in nodes}
+        self.hosts = {one: Host(world, one, self.log, self._dial, self.reports) for one in self.state.nodes}
         self.broken_links: set[frozenset[str]] = set()
         self.acknowledged: list[Record] = []
-        self._observed = ObservedTable(self.wall)
-        self._planner = Planner()
-        self._planned: tuple[int, int] = (0, 0)
-        self._wake_at_ms: WallMs | None = None
-
-    def wall(self) -> WallMs:
-        """Return the time on every host."""
-        return WallMs(round(self._world.now * 1000))
-
-    def fresh(self) -> str:
-        """Return a new ID."""
-        return f"i{next(self._numbers)}"
 
     def reports(self, state: ClusterState | None = None) -> Reports:
         """Return the members' reports as gossip has them, for the latest or an earlier state."""
-        state, observed = state or self.state, self._observed
+        state, observed = state or self.state, self.observed
         return reports_of(state.postgres[SERVICE], state.allocations.values(), observed.statuses.get, observed.nodes)
-
-    def commit(self, command: Command) -> str:
-        """Apply a command, and return why it was rejected, if it was."""
-        outcome = apply(self.state, LogIndex(len(self._log)), command)
-        self.state.check_invariants()
-        self._log.append(self.state.freeze())
-        self._world.note(f"commit {type(command).__name__} {outcome.message}", show=lambda: repr(command))
-        return outcome.message
 
     def tick(self) -> None:
         """Take a step on every host and on the leader, and schedule the next."""
@@ -74,12 +42,12 @@ class Cluster:
             self._gossip(host)
         if 2 * sum(one.is_reachable for one in self.hosts.values()) > len(self.hosts):
             self._clean_up()
-            self._plan()
+            self.plan()
         group = self.state.postgres.get(SERVICE)
         data = None if group is None else self.hosts[group.primary].data
         if group is not None and data is not None and data.copy == group.primary_copy != "" and not data.is_rolled_back:
             self._require_acknowledged(data.wal, f"the primary on {group.primary}")
-        self._world.after(TICK_S, self.tick)
+        self.world.after(TICK_S, self.tick)
 
     def _write(self, host: Host) -> None:
         if (one := host.container) is not None and one.group and one.is_primary and not one.settings.is_primary:
@@ -103,36 +71,16 @@ class Cluster:
     def _gossip(self, host: Host) -> None:
         if not host.is_reachable:
             if self._rng.happens(0.15):
-                self._observed.drop_node(host.node)
+                self.observed.drop_node(host.node)
         elif not host.is_gossip_late and self._rng.happens(0.7):
-            self._observed.put_node(_facts(host.node))
+            self.observed.put_node(facts_of(host.node))
             for status in host.statuses.values():
                 report = status.postgres and replace(status.postgres, lags=dict.fromkeys(status.postgres.lags, 0))
-                self._observed.put_status(replace(status, postgres=report))  # the lag would cause a plan on every tick
+                self.observed.put_status(replace(status, postgres=report))  # the lag would cause a plan on every tick
 
     def _clean_up(self) -> None:
         for key, leftover in list(self.state.leftovers.items()):
             host = self.hosts[leftover.node]
-            if host.is_reachable and host.container is None and key in self._log[host.applied].leftovers:
+            if host.is_reachable and host.container is None and key in self.log[host.applied].leftovers:
                 host.data = Data()
                 self.commit(ReportCleanup(at_ms=self.wall(), leftover=key))
-
-    def _plan(self) -> None:
-        inputs = (len(self._log), self._observed.changes)
-        if inputs != self._planned or (self._wake_at_ms is not None and self.wall() >= self._wake_at_ms):
-            plan = self._planner.plan(self.state, self._observed.view(), self.wall(), self)
-            self._planned, self._wake_at_ms = inputs, plan.wake_at_ms
-            rejection = "" if plan.command is None else self.commit(plan.command)
-            assert not rejection, rejection
-
-
-def _facts(node: NodeId) -> NodeFacts:
-    return NodeFacts(
-        id=node,
-        name=node,
-        version="",
-        architecture="x86_64",
-        cpu_milli=MilliCpu(2000),
-        memory_bytes=Bytes(2**32),
-        runtimes=(RuntimeState(kind=RuntimeKind.DOCKER, is_available=True),),
-    )

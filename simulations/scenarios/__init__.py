@@ -8,12 +8,13 @@
 - `services` injects faults into complete nodes. `services-large` has 50 nodes and 1,000 services.
 - `volumes` moves and promotes the volumes of databases on complete nodes, under the same faults.
 - `postgres` fails over, updates and drains a replicated database.
+- `failover` does the same to a project whose volumes fail over.
 """
 
 from collections.abc import Callable
 from typing import Final
 
-from simulations.scenarios import gossip, postgres, quorum_recovery, raft, services, volumes, voter_selection
+from simulations.scenarios import failover, gossip, postgres, quorum_recovery, raft, services, volumes, voter_selection
 from simulations.scenarios.raft_fault_plans import PLANS, Plan
 from simulations.scenarios.report import Report
 
@@ -37,5 +38,6 @@ SCENARIOS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Report]
     services.LARGE.name: lambda seed, trace: services.run(seed, trace, services.LARGE),
     volumes.NAME: volumes.run,
     postgres.NAME: postgres.run,
+    failover.NAME: failover.run,
     "yardstick": _negative_control,
 }

@@ -1,0 +1,103 @@
+"""A host's daemon: it applies the log, runs a member for each copy, keeps the start gate, and reports to the leader."""
+
+from collections import deque
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.app_data.failover.copy_record import CopyRecord
+from node.app_data.failover.start_gate import StartGate, must_stop_writers
+from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
+from orca.model.allocation import AllocationStatus
+from orca.model.failover import CopyFault, CopyReport, PoolReport
+from orca.model.node import NodeFacts
+from simulations.control_plane import facts_of
+from simulations.failover.containers import Containers
+from simulations.failover.ledger import Ledger
+from simulations.failover.machine import PROJECT, Machine
+from simulations.failover.member import Member
+from simulations.failover.pool import Copy
+from simulations.failover.sender import Peers
+
+REPLAYED_MAX: Final = 6
+"""How many entries a daemon may not know to be committed after a restart."""
+
+
+class Host:
+    """`outbox` has the reports that gossip has yet to deliver, oldest first."""
+
+    def __init__(self, machine: Machine, peers: Peers, ledger: Ledger) -> None:
+        self.machine, self._peers, self._ledger = machine, peers, ledger
+        self.containers = Containers(machine, ledger)
+        self.members: dict[str, Member] = {}
+        self.outbox: deque[tuple[NodeFacts, tuple[AllocationStatus, ...]]] = deque(maxlen=16)
+        self._facts = facts_of(machine.node)
+        self._gate = StartGate(machine.node)
+        self._fence = OwnershipFence(machine.node, machine.served_at)
+        self._quorum_at = 0.0
+
+    def restart_daemon(self) -> None:
+        """Forget what was in memory, which includes that the last few entries were committed."""
+        machine = self.machine
+        for member in self.members.values():
+            member.stop_tasks(may_serve=False)
+        self.members, self._gate, self._quorum_at = {}, StartGate(machine.node), machine.plane.world.now
+        self._fence = OwnershipFence(machine.node, machine.served_at)
+        machine.applied = max(0, machine.applied - machine.rng.between(0, REPLAYED_MAX))
+
+    def reboot(self) -> None:
+        """Lose the containers, the mounts and the writes that were not synced."""
+        machine = self.machine
+        for allocation in list(self.containers.running):
+            self.containers.kill(allocation)
+        for volume in (machine.plain, *(copy.live for copy in machine.copies.values())):
+            if volume is not None:
+                volume.lose_power()
+        machine.mount, machine.bound = machine.plane.fresh(), None
+        self.restart_daemon()
+
+    def tick(self) -> None:
+        """Let the daemon take a step. Its parts do not keep pace with each other."""
+        machine = self.machine
+        if not (machine.has_daemon and machine.rng.happens(0.8)):
+            return
+        if machine.has_quorum:
+            self._quorum_at, last = machine.plane.world.now, len(machine.plane.log) - 1
+            if machine.applied < last and not machine.suffers("late_state"):
+                machine.applied = last if machine.rng.happens(0.5) else machine.rng.between(machine.applied, last)
+        is_hung = machine.suffers("hung_disk")
+        if not is_hung and machine.rng.happens(0.9):
+            self._run_members()
+        self._update_gate()
+        self._fence.is_confirmed |= machine.is_current
+        self.containers.reconcile(self._gate.restrict(machine.state, self._fence.restrict(machine.state, {})))
+        self._publish(is_hung=is_hung)
+
+    def _run_members(self) -> None:
+        machine = self.machine
+        group = machine.state.failover.get(PROJECT)
+        if group is not None and machine.node in group.members and group.id not in machine.copies:
+            machine.copies[group.id] = Copy(CopyRecord(node=machine.node, group=group))
+        for name, copy in list(machine.copies.items()):
+            if name not in self.members:
+                self.members[name] = Member(machine, copy, self._peers, self._ledger, self.containers.is_volume_in_use)
+            elif self.members[name].tick():
+                del self.members[name], machine.copies[name]
+
+    def _update_gate(self) -> None:
+        gate, now = self._gate, self.machine.plane.world.now
+        gate.mounted, gate.isolated = {}, set()
+        for member in self.members.values():
+            if member.ownership is not None and member.ownership.mounted is not None:
+                gate.mounted[PROJECT] = member.ownership.mounted
+            silence_s = 0.0 if member.sender is None else member.sender.shipping.silence_s(now)
+            if must_stop_writers(member.copy.record.group, silence_s, now - self._quorum_at):
+                gate.isolated.add(PROJECT)
+
+    def _publish(self, *, is_hung: bool) -> None:
+        group, copies = self.machine.state.failover.get(PROJECT), {}
+        for name, member in self.members.items():
+            if group is None or group.id == name:
+                copies[PROJECT] = CopyReport(group=name, fault=CopyFault.UNAVAILABLE) if is_hung else member.report()
+        facts = replace(self._facts, pool=PoolReport(room_bytes=2**34, copies=copies))
+        self.outbox.append((facts, tuple(self.containers.statuses.values())))

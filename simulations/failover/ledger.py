@@ -1,0 +1,125 @@
+"""Remember which writes were acknowledged, and check every promise about the data."""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import FailoverGroup
+from orca.model.ids import NodeId
+from simulations.failover.machine import PROJECT, VOLUME, Machine
+from simulations.failover.pool import PRESENT, Copy, Volume, Writes
+
+SNAPSHOTS_PER_MEMBER_MAX: Final = 3
+
+
+class Ledger:
+    """`fail` takes the name of a check and what went wrong.
+
+    `weakened` are the writes of which a fault has destroyed a copy. One may be lost, but only in an election in which
+    no member that has it takes part. `whole_copies` lists the standbys that were sent more than an increment.
+    """
+
+    def __init__(self, machines: Mapping[NodeId, Machine], fail: Callable[[str, str], None]) -> None:
+        self._machines, self._fail = machines, fail
+        self.acknowledged: Writes = 0
+        self.weakened: Writes = 0
+        self.is_rebuilding = False
+        """Whether a witness may lack writes because its copy was destroyed, although none may be lost."""
+        self.whole_copies: list[NodeId] = []
+        self._last: Writes = PRESENT
+
+    def write(self, machine: Machine, volume: Volume) -> Writes:
+        """Add a new write to a volume, and return it."""
+        if volume.is_retired:
+            self._fail("handover", f"a replica on {machine.node} writes to data that has been handed over")
+        self._last <<= 1
+        volume.writes |= self._last
+        return self._last
+
+    def on_confirmed(self, write: Writes, owner: NodeId, group: FailoverGroup) -> None:
+        """Record that a client has seen a success, which `owner` confirmed under `group`."""
+        self.acknowledged |= write
+        keepers = (owner,) if group.is_asynchronous else group.standbys
+        is_stored = any(write & self._stored(node, group) for node in keepers)
+        if not (is_stored or write & self.weakened or self.is_rebuilding):
+            self._fail("durability", f"{owner} has confirmed a write that is in no snapshot on {', '.join(keepers)}")
+
+    def on_start(self, machine: Machine, volume: Volume) -> None:
+        """Check the data on which a database starts, against what its host knows."""
+        group = machine.state.failover.get(PROJECT)
+        if group is not None and group.volumes:
+            copy = machine.copies.get(group.id)
+            is_mounted = copy is not None and copy.live is volume and copy.record.group.mount == machine.mount
+            if copy is None or not is_mounted or copy.record.group.epoch != group.epoch:
+                self._fail("start", f"a replica starts on {machine.node} without the data of epoch {group.epoch}")
+
+    def on_whole_copy(self, node: NodeId) -> None:
+        """Record that a standby is sent a whole snapshot."""
+        self.whole_copies.append(node)
+
+    def on_commit(self, before: FailoverGroup | None, after: FailoverGroup | None) -> None:
+        """Check an entry that makes another copy of the volume the current one."""
+        if before is None or after is None:
+            return
+        source, copy = self._machines[before.owner], self._copy(before.owner, before)
+        live = None if copy is None else copy.live
+        if before.epoch != after.epoch:
+            base = after.ancestors[-1]
+            self._excuse(before, after)
+            if before.is_switching_over and before.owner != after.owner and not self.weakened:
+                target = self._copy(after.owner, after)
+                self._hand_over(live, 0 if target is None else target.snapshots.get(base, 0), "a switchover")
+        elif after.volumes and not before.volumes and live is not None and not self.weakened:
+            self._hand_over(source.plain, live.synced, "turning failover on")
+        elif before.volumes and not after.volumes and source.plain is not None:
+            self._hand_over(live, source.plain.synced, "turning failover off")
+
+    def check(self, state: ClusterState) -> None:
+        """Check what must hold at any moment."""
+        group = state.failover.get(PROJECT)
+        if (served := self._current_data(state, group)) is not None:
+            self._require(self.acknowledged, served.writes, "the data that is served")
+        if group is not None and group.volumes and group.is_protected and not self.is_rebuilding:
+            held = 0
+            for node in group.witnesses:
+                held |= self._stored(node, group)
+            self._require(self.acknowledged & ~self.weakened, held, f"every witness of version {group.version}")
+        for machine in self._machines.values():
+            for copy in machine.copies.values():
+                if len(copy.snapshots) > SNAPSHOTS_PER_MEMBER_MAX * len(self._machines):
+                    self._fail("space", f"{machine.node} keeps {len(copy.snapshots)} snapshots")
+
+    def _current_data(self, state: ClusterState, group: FailoverGroup | None) -> Volume | None:
+        if group is None or not group.volumes:
+            homes = state.volumes[VOLUME].homes if VOLUME in state.volumes else ()
+            return self._machines[homes[0].node].plain if homes else None
+        copy = self._copy(group.owner, group)
+        is_served = copy is not None and copy.record.may_serve(self._machines[group.owner].mount)
+        return copy.live if copy is not None and is_served and copy.record.group.epoch == group.epoch else None
+
+    def _excuse(self, before: FailoverGroup, after: FailoverGroup) -> None:
+        """Give up the writes that this election is allowed to lose."""
+        if before.accepts_loss:
+            self.acknowledged &= self._stored(after.owner, after)
+            return
+        offered = 0
+        for node in (after.owner, *after.witnesses):
+            offered |= self._stored(node, after)
+        self.acknowledged &= offered | ~self.weakened
+
+    def _hand_over(self, source: Volume | None, writes: Writes, what: str) -> None:
+        if source is not None:
+            source.is_retired = True
+            if lost := source.writes & ~writes:
+                self._fail("handover", f"{what} loses {lost.bit_count()} writes")
+
+    def _require(self, wanted: Writes, found: Writes, where: str) -> None:
+        if lost := wanted & ~found:
+            self._fail("durability", f"{lost.bit_count()} acknowledged writes are missing from {where}")
+
+    def _copy(self, node: NodeId, group: FailoverGroup) -> Copy | None:
+        return self._machines[node].copies.get(group.id)
+
+    def _stored(self, node: NodeId, group: FailoverGroup) -> Writes:
+        copy = self._copy(node, group)
+        return 0 if copy is None else copy.newest

@@ -1,0 +1,87 @@
+"""What a host is without its daemon: its disks, its faults, and its links to the others."""
+
+from collections.abc import Callable
+from typing import Final
+
+from consensus.state.cluster import ClusterState
+from orca.model.ids import NodeId, ProjectName, ServiceId, StateRevision
+from simulations.control_plane import ControlPlane
+from simulations.failover.pool import Copy, Volume
+
+PROJECT: Final = ProjectName("shop")
+DATABASE: Final = ServiceId("shop/db")
+FRONTEND: Final = ServiceId("shop/web")
+VOLUME: Final = "shop/data"
+
+
+class Machine:
+    """`plain` is the volume's usual place, and `bound` the live data that is mounted over it.
+
+    `faults` has the names of those that last; `nemesis` lists them. `unreachable` are the nodes that get none of its
+    messages. `felt` is called with a fault's name whenever it changes what happens.
+    """
+
+    def __init__(self, plane: ControlPlane, node: NodeId, felt: Callable[[str], None]) -> None:
+        self.plane, self.node, self.felt = plane, node, felt
+        self.rng = plane.world.random_stream(f"host {node}")
+        self.faults: dict[str, None] = {}
+        self.unreachable: list[NodeId] = []
+        self.mount = plane.fresh()
+        self.copies: dict[str, Copy] = {}
+        self.plain: Volume | None = None
+        self.bound: Volume | None = None
+        self.applied = 0
+        self.served_at = StateRevision(0)
+        """The revision at which it last began to hand its data over. It is stored outside the pool."""
+        self.has_quorum = True
+
+    @property
+    def state(self) -> ClusterState:
+        """The state that it has applied."""
+        return self.plane.log[self.applied]
+
+    @property
+    def is_running(self) -> bool:
+        """Whether its containers run."""
+        return not self.suffers("removed", "power", "hang")
+
+    @property
+    def has_daemon(self) -> bool:
+        """Whether its daemon runs."""
+        return not self.suffers("removed", "power", "hang", "daemon")
+
+    @property
+    def is_in_touch(self) -> bool:
+        """Whether gossip and Raft reach its daemon."""
+        return not self.suffers("removed", "power", "hang", "daemon", "partition", "blip", "lost_control")
+
+    @property
+    def is_current(self) -> bool:
+        """Whether a read barrier would return now."""
+        return self.has_quorum and self.applied == len(self.plane.log) - 1
+
+    def suffers(self, *faults: str) -> bool:
+        """Return whether it has one of `faults`, which then counts as having had an effect."""
+        for fault in self.faults:
+            if fault in faults:
+                self.felt(fault)
+                return True
+        return False
+
+    def reaches(self, other: "Machine") -> bool:
+        """Return whether a packet from this host arrives at `other`."""
+        if other.node in self.unreachable:
+            self.felt("one_way")
+            return False
+        is_cut = other is not self and (self.suffers("partition", "blip") or other.suffers("partition", "blip"))
+        return not is_cut and other.is_running
+
+    def talks_to(self, other: "Machine") -> bool:
+        """Return whether a connection between the two works."""
+        return self.reaches(other) and other.reaches(self)
+
+    def send(self, other: "Machine", deliver: Callable[[], None]) -> None:
+        """Send a message to the daemon of `other`. It may be lost, or be overtaken by later ones."""
+        if self.reaches(other) and not (self.suffers("loss") and self.rng.happens(0.3)):
+            delay_s = self.rng.pause_s(3.0 if self.suffers("slow_network") else 0.05)
+            self.plane.world.after(delay_s, lambda: deliver() if other.has_daemon else None)

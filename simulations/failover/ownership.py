@@ -1,0 +1,94 @@
+"""What the owner does besides sending: mount the volume, move it into the pool or out of it, and step down."""
+
+from collections.abc import Callable, Iterator
+
+from msgspec.structs import replace
+
+from consensus.state.commands import ConfirmVolume
+from consensus.state.failover_records import UNATTACHED, FailoverGroup, FailoverPhase, VolumeChange
+from node.app_data.failover.start_gate import MountedVolumes
+from orca.model.failover import ChangeReport, CopyReport
+from orca.model.ids import NodeId
+from simulations.failover.machine import PROJECT, VOLUME, Machine
+from simulations.failover.pool import PRESENT, Copy, Volume
+
+Steps = Iterator[None]
+"""A task that yields whenever it waits, and is cancelled by dropping it."""
+
+
+class Ownership:
+    """Lasts while its host may serve one epoch. `confirm` waits for the given standby, or else any that counts."""
+
+    def __init__(
+        self, machine: Machine, copy: Copy, confirm: Callable[[NodeId | None], Steps], is_in_use: Callable[[], bool]
+    ) -> None:
+        assert copy.live is not None, "an owner has live data"
+        self._machine, self._copy, self._live = machine, copy, copy.live
+        self._confirm, self._is_in_use = confirm, is_in_use
+        self.mounted: MountedVolumes | None = None
+        self._change: ChangeReport | None = None
+        self._stepped_down_in = 0
+        self._order: VolumeChange | int | None = None
+        self._task: Steps = iter(())
+
+    def report(self, own: CopyReport) -> CopyReport:
+        """Add the state of the volume to the member's report."""
+        return replace(own, change=self._change, has_stepped_down=self._stepped_down_in == own.version)
+
+    def tick(self) -> None:
+        """Keep the volume mounted, and go on with what the group orders."""
+        group = self._copy.record.group
+        self._mount(group)
+        order = group.version if group.phase is FailoverPhase.STEPPING_DOWN else group.change
+        if order != self._order:
+            self._order = order
+            self._task = iter(()) if order is None else self._perform(group)
+        next(self._task, None)
+
+    def _mount(self, group: FailoverGroup) -> None:
+        machine, change = self._machine, group.change
+        is_leaving = change is not None and change.is_switching and change.is_removal
+        if group.volumes and not is_leaving and self._live.writes & PRESENT:
+            machine.plain, machine.bound = None, self._live
+            record = machine.state.volumes.get(VOLUME)
+            is_unattached = record is not None and record.fingerprint(machine.node) == UNATTACHED
+            if is_unattached and machine.has_quorum and _is_same_epoch(machine.state.failover.get(PROJECT), group):
+                at_ms, name = machine.plane.wall(), machine.plane.fresh()
+                machine.plane.commit(ConfirmVolume(at_ms=at_ms, volume=VOLUME, node=machine.node, fingerprint=name))
+        volumes = group.volume_ids if machine.bound is self._live else frozenset()
+        self.mounted = MountedVolumes(group.id, group.epoch, volumes)
+
+    def _perform(self, group: FailoverGroup) -> Steps:
+        while not self._machine.is_current:
+            yield
+        current = self._machine.state.failover.get(PROJECT)
+        if current is None or not _is_same_epoch(current, group) or current.change != group.change:
+            return
+        self._machine.served_at = self._machine.state.revision
+        if group.change is None or group.change.is_switching:
+            while self._is_in_use():
+                yield
+        if group.change is None:
+            yield from self._confirm(group.successor)
+            self._stepped_down_in = group.version
+        else:
+            yield from self._perform_change(group.change)
+
+    def _perform_change(self, change: VolumeChange) -> Steps:
+        machine, copy, live = self._machine, self._copy, self._live
+        if change.is_switching and copy.record.switched_change != change.id:
+            if change.is_removal:
+                machine.plain, machine.bound = Volume(live.writes, live.writes), None
+            else:
+                live.writes = PRESENT if machine.plain is None else machine.plain.writes
+                live.is_retired = False
+            yield
+            live.sync()
+            copy.store(replace(copy.record, switched_change=change.id))
+        if not change.is_removal:
+            yield from self._confirm(None)
+        self._change = ChangeReport(change=change.id, is_switched=change.is_switching)
+
+
+def _is_same_epoch(current: FailoverGroup | None, group: FailoverGroup) -> bool:
+    return current is not None and (current.id, current.epoch) == (group.id, group.epoch)

@@ -1,0 +1,179 @@
+"""Mutations of the rules by which a project's volumes change their owner, and by which writes are confirmed."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus import owner_election
+from consensus.failover import ownership
+from consensus.failover.ownership import Evidence, _check_owner, _supervise, _without_standby
+from consensus.scheduler import failover_controller
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover_controller import _stops
+from consensus.scheduler.failover_volumes import FailoverProject
+from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from node.app_data.failover.copy_record import CopyRecord
+from node.app_data.failover.messages import Offer
+from node.app_data.failover.shipping import Round, Shipping
+from node.app_data.failover.start_gate import StartGate
+from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
+from orca.model.failover import CopyReport, WriteHold
+from orca.model.ids import AllocationId, NodeId
+from simulations.failover import member
+from simulations.mutations.nodes import NodeBug
+from simulations.mutations.postgres import ElectsTheFirstToReport, IgnoresPositions
+
+_end_round: Final = Shipping.end_round
+_refusal: Final = CopyRecord.refusal
+_with_received: Final = CopyRecord.with_received
+
+
+class ElectsWithoutAllWitnesses(ElectsTheFirstToReport):
+    """Hands the volumes to a standby before all witnesses have reported."""
+
+
+class ElectsAnOlderSnapshot(IgnoresPositions):
+    """Hands the volumes to any witness instead of the one with the newest snapshot."""
+
+
+class ReceivesWhileElecting:
+    """Accepts snapshots after it has reported its newest in an election."""
+
+    @staticmethod
+    def put(record: CopyRecord, sender: NodeId, offer: Offer) -> str:
+        """Ignore the phase."""
+        return _refusal(replace(record, group=replace(record.group, phase=FailoverPhase.SERVING)), sender, offer)
+
+
+class ConfirmsInALaterEpoch:
+    """Lets a later ownership confirm the writes of a request."""
+
+    @staticmethod
+    def put(group: FailoverGroup, hold: WriteHold) -> bool:
+        """Accept any epoch from that of the request on."""
+        return group.id == hold.group and group.epoch >= hold.epoch
+
+
+class ResumesAfterReboot:
+    """Lets an owner whose pool was mounted anew go on in its old epoch."""
+
+    @staticmethod
+    def put(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
+        """Only record the new mount."""
+        own = evidence.reports.get(group.owner)
+        if own is not None and own.has_data and own.mount != group.mount:
+            return group.revised(mount=own.mount, since_ms=None)
+        return _check_owner(group, evidence)
+
+
+class CountsAnEarlierRound:
+    """Confirms a ticket with a round that began before it was taken."""
+
+    @staticmethod
+    def put(shipping: Shipping, ended: Round) -> None:
+        """Count the tickets when the round ends."""
+        _end_round(shipping, ended._replace(tickets=shipping._tickets))  # noqa: SLF001
+
+
+class ConfirmsUnchangedAlone:
+    """Confirms a snapshot that a standby has already, without asking it again."""
+
+    @staticmethod
+    def put(shipping: Shipping, ended: Round) -> None:
+        """Count the round as acknowledged wherever its snapshot was."""
+        _end_round(shipping, ended)
+        for lane in shipping.lanes.values():
+            if lane.acknowledged is not None and lane.acknowledged.snapshot == ended.snapshot:
+                lane.acknowledged = ended
+
+
+class ForgetsAWitness:
+    """Drops a witness before the owner has confirmed that it no longer counts."""
+
+    @staticmethod
+    def put(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> FailoverGroup:
+        """Replace the witnesses instead of adding to them."""
+        after = _supervise(group, owner, evidence)
+        return replace(after, witnesses=after.synchronous)
+
+
+class FailsOverAfterGoingAlone:
+    """Still counts as protected after the owner has confirmed writes alone."""
+
+    @staticmethod
+    def put(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
+        """Keep the witnesses."""
+        return replace(_without_standby(group, evidence), witnesses=group.witnesses, is_protected=group.is_protected)
+
+
+class KeepsTheFrontends:
+    """Leaves the stateless replicas running at a takeover."""
+
+    @staticmethod
+    def put(
+        situation: SchedulingContext, project: FailoverProject, before: FailoverGroup | None, after: FailoverGroup
+    ) -> Iterator[AllocationId]:
+        """Stop only the replicas that mount a volume."""
+        state = situation.state
+        stops = _stops(situation, project, before, after)
+        return (name for name in stops if state.spec_of(state.allocations[name]).mounts)
+
+
+class StartsBeforeTheMount:
+    """Starts a replica whether or not its volumes are mounted."""
+
+    @staticmethod
+    def put(_gate: StartGate, *_arguments: object) -> str:
+        """Find no reason to wait."""
+        return ""
+
+
+class StartsInAReplayedState:
+    """Starts a replica on data that was handed over, while the log is replayed after a restart."""
+
+    @staticmethod
+    def put(_fence: OwnershipFence, _state: object) -> dict[AllocationId, str]:
+        """Hold no replica back."""
+        return {}
+
+
+class TakesOverAtOnce:
+    """Replaces an owner as soon as gossip gives it up."""
+
+
+class DropsTheParent:
+    """Deletes a standby's previous snapshot before the owner knows of the new one."""
+
+    @staticmethod
+    def put(record: CopyRecord, offer: Offer, seal: int) -> CopyRecord:
+        """Keep only the latest snapshot that the owner has too."""
+        return _with_received(record, offer, seal).thinned(offer.holdings, offer.in_use)
+
+
+class KeepsEverySnapshot:
+    """Never deletes a snapshot."""
+
+    @staticmethod
+    def put(record: CopyRecord, *_arguments: object) -> CopyRecord:
+        """Leave the record as it is."""
+        return record
+
+
+BUGS: Final = (
+    NodeBug(part=ElectsWithoutAllWitnesses, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
+    NodeBug(part=ElectsAnOlderSnapshot, place=owner_election, name="_most_current", put=IgnoresPositions.put),
+    NodeBug(part=ReceivesWhileElecting, place=CopyRecord, name="refusal", put=ReceivesWhileElecting.put),
+    NodeBug(part=ConfirmsInALaterEpoch, place=member, name="may_confirm", put=ConfirmsInALaterEpoch.put),
+    NodeBug(part=ResumesAfterReboot, place=ownership, name="_check_owner", put=ResumesAfterReboot.put),
+    NodeBug(part=CountsAnEarlierRound, place=Shipping, name="end_round", put=CountsAnEarlierRound.put),
+    NodeBug(part=ConfirmsUnchangedAlone, place=Shipping, name="end_round", put=ConfirmsUnchangedAlone.put),
+    NodeBug(part=ForgetsAWitness, place=ownership, name="_supervise", put=ForgetsAWitness.put),
+    NodeBug(part=FailsOverAfterGoingAlone, place=ownership, name="_without_standby", put=FailsOverAfterGoingAlone.put),
+    NodeBug(part=KeepsTheFrontends, place=failover_controller, name="_stops", put=KeepsTheFrontends.put),
+    NodeBug(part=StartsBeforeTheMount, place=StartGate, name="_reason", put=StartsBeforeTheMount.put),
+    NodeBug(part=StartsInAReplayedState, place=OwnershipFence, name="_reasons", put=StartsInAReplayedState.put),
+    NodeBug(part=TakesOverAtOnce, place=failover_controller, name="TAKEOVER_AFTER_MS", put=0),
+    NodeBug(part=DropsTheParent, place=CopyRecord, name="with_received", put=DropsTheParent.put),
+    NodeBug(part=KeepsEverySnapshot, place=CopyRecord, name="thinned", put=KeepsEverySnapshot.put),
+)

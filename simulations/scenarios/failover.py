@@ -1,0 +1,263 @@
+"""Keep a project with `failover` running under faults. No acknowledged write may ever be missing.
+
+Each run has rounds of random faults, with at most one that destroys a copy. After each, the project must be served and
+protected again, and the scheduler must come to rest. Then a few single faults hit the healthy cluster, for which the
+promises are stricter: what may move, how soon, and that no copy is sent whole.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from consensus.failover.reports import can_fail_over, owner_report, reports_of
+from consensus.state.commands.failover import SwitchProject
+from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from orca.model.allocation import DesiredStatus
+from orca.model.failover import CopyFault
+from orca.model.ids import NodeId
+from simulations.checker_base import CheckerSet
+from simulations.failover.cluster import Cluster
+from simulations.failover.machine import DATABASE, FRONTEND, PROJECT
+from simulations.failover.nemesis import DESTRUCTIONS, EVENTS, Nemesis
+from simulations.fault_selection import FaultMix
+from simulations.scenarios.report import Report
+from simulations.world import World
+
+NAME: Final = "failover"
+ROUNDS: Final = 2
+CHAOS_S: Final = 70.0
+SETTLED_WITHIN_S: Final = 90.0
+RESTING_S: Final = 6.0
+TAKEOVER_WITHIN_S: Final = 20.0
+KNOBS: Final = (*EVENTS, *DESTRUCTIONS)
+_HARMLESS_S: Final = {"daemon": 12.0, "blip": 3.0, "no_quorum": 45.0}
+"""The faults that must move nothing, and how long they last."""
+
+
+class Failover:
+    """One run of the scenario."""
+
+    def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
+        self.world = World(seed, trace)
+        self._rng = self.world.random_stream("scenario")
+        self._checks = CheckerSet(self.world, ())
+        self.cluster = Cluster(self.world, self._rng.pick((2, 3, 3, 4, 5, 5)), self._checks.report)
+        self._nemesis = Nemesis(self.cluster)
+
+    def run(self) -> Report:
+        """Run every phase, up to the first violation."""
+        cluster = self.cluster
+        cluster.tick()
+        if self._rng.happens(0.5):
+            cluster.deploy(None)
+            self._pass(5.0)
+        cluster.deploy(self._nemesis.settings)
+        is_good = self._rng.happens(0.3) or self._settle("the first deploy")
+        _ = is_good and all(self._disturb() for _ in range(ROUNDS)) and all(one() for one in self._single_faults())
+        return Report(
+            scenario=NAME,
+            seed=self.world.seed,
+            digest=self.world.digest(),
+            mood=FaultMix(amounts=dict.fromkeys(KNOBS, 1.0)),
+            violations=self._checks.violations,
+            effects={knob: cluster.effects[knob] for knob in KNOBS},
+            steps=self.world.actions,
+            virtual_s=self.world.now,
+            done=cluster.ledger.acknowledged.bit_count(),
+        )
+
+    def _disturb(self) -> bool:
+        rng, world = self._rng, self.world
+        events = [event for event in EVENTS if rng.happens(0.8 if event == "power" else 0.45)] or ["power"]
+        pause_s, ends_at = rng.pick((1.5, 3.0, 6.0)), world.now + CHAOS_S
+        self._nemesis.take_images()
+        if rng.happens(0.5):
+            world.after(rng.uniform(0, CHAOS_S), partial(self._destroy, rng.pick(DESTRUCTIONS)))
+        while self._pass(min(rng.pause_s(pause_s), ends_at - world.now)) and world.now < ends_at:
+            event = rng.pick(events)
+            lasts_s = rng.uniform(0, 3.0) if event == "blip" else rng.pause_s(rng.pick((2.0, 10.0, 25.0)))
+            undo = self._nemesis.begin(event, self._victim())
+            world.at(min(ends_at, world.now + lasts_s), undo)
+        return self._settle("healing")
+
+    def _destroy(self, event: str) -> None:
+        """Spare the only copy of the data, and the last two nodes."""
+        cluster, node = self.cluster, self._victim()
+        if (group := cluster.group) is None or (event == "remove" and len(cluster.state.nodes) <= 2):
+            return
+        is_pooled = bool(group.volumes) and group.change is None
+        if node != group.owner or (is_pooled and group.is_protected) or not (group.volumes or event == "remove"):
+            for copy in cluster.machines[node].copies.values():
+                cluster.ledger.weakened |= copy.newest | (0 if copy.live is None else copy.live.writes)
+            self._nemesis.destroy(event, node)
+
+    def _single_faults(self) -> list[Callable[[], bool]]:
+        faults: list[Callable[[], bool]] = [partial(self._move_nothing, self._rng.pick(list(_HARMLESS_S)))]
+        faults += [self._rng.pick((self._switch_over, self._delay_standby))]
+        if len(self.cluster.state.nodes) > 2:
+            faults += [
+                partial(self._take_over, self._rng.pick(("power", "hang", "partition", "hung_disk", "lost_control")))
+            ]
+            faults += [self._split_off_owner]
+        return [*faults, partial(self._destroy_one_copy, self._rng.pick(("wipe", "restore", "damage")))]
+
+    def _move_nothing(self, fault: str) -> bool:
+        def placement() -> object:
+            containers = self.cluster.hosts[self._group.owner].containers.running
+            databases = [name for name, one in containers.items() if one.volume is not None and one.stops_at is None]
+            return self._group.owner, self._group.epoch, databases
+
+        before = placement()
+        self._suffer(fault, self._group.owner, _HARMLESS_S[fault])
+        if self._settle(fault) and placement() != before:
+            self._checks.report("stability", f"{fault} has changed {before} to {placement()}")
+        return not self._checks.violations
+
+    def _switch_over(self) -> bool:
+        before, successor = self._group, self._rng.pick(self._group.synchronous)
+        self.cluster.ledger.whole_copies.clear()
+        self.cluster.order(SwitchProject, project=PROJECT, node=successor)
+        if self._rng.happens(0.5):
+            self._replay_after_stepping_down(before.owner)
+        if self._settle("a switchover") and self._group.owner != successor:
+            self._checks.report("settled", f"{successor} has not taken over: {self._group.failure}")
+        return self._has_rejoined(before, "a switchover")
+
+    def _replay_after_stepping_down(self, owner: NodeId) -> None:
+        """Restart the owner's daemon, with a state from before the switchover, once its last snapshot has arrived."""
+        self.world.run(self.world.now + TAKEOVER_WITHIN_S, lambda: self._group.phase is FailoverPhase.ELECTING)
+        self._nemesis.begin("daemon", owner)()
+        self._suffer("late_state", owner, 8.0)
+
+    def _delay_standby(self) -> bool:
+        before = self._group
+        self.cluster.ledger.whole_copies.clear()
+        self._suffer("partition", self._rng.pick(before.standbys), 12.0)
+        return self._has_rejoined(before, "a standby was cut off")
+
+    def _take_over(self, fault: str) -> bool:
+        before = self._group
+        self.cluster.ledger.whole_copies.clear()
+        self._suffer("blip", self._rng.pick(before.standbys), 1.5)  # so that the witnesses differ
+        undo = self._nemesis.begin(fault, before.owner)
+        self._await_successor(before.owner, fault)
+        undo()
+        return self._has_rejoined(before, f"the owner's {fault}")
+
+    def _split_off_owner(self) -> bool:
+        """The owner is replaced while it is idle, and its ingress and its database can still be reached."""
+        cluster, before = self.cluster, self._group
+        cluster.ledger.whole_copies.clear()
+        cluster.clients.is_quiet = True
+        self._pass(3.0)
+        undo = self._nemesis.begin("lost_control", before.owner)
+        self._await_successor(before.owner, "lost_control")
+        for frontend in [one for host in cluster.hosts.values() for one in host.containers.running.values()]:
+            frontend.connection = frontend.connection if self._rng.happens(0.5) else None
+        cluster.clients.request(cluster.hosts[before.owner], FRONTEND)
+        self._pass(1.5)
+        cluster.clients.is_quiet = False
+        self._pass(8.0)
+        undo()
+        return self._has_rejoined(before, "the owner was split off")
+
+    def _destroy_one_copy(self, event: str) -> bool:
+        """With every other member healthy, this excuses no loss and needs no command."""
+        self._nemesis.take_images()
+        self._pass(5.0)
+        node = self._group.owner if self._rng.happens(0.7) else self._rng.pick(self._group.standbys)
+        self.cluster.ledger.is_rebuilding = True
+        self._nemesis.destroy(event, node)
+        return self._settle(f"the {event} of {node}")
+
+    def _suffer(self, fault: str, node: NodeId, seconds: float) -> None:
+        undo = self._nemesis.begin(fault, node)
+        self._pass(seconds)
+        undo()
+
+    def _await_successor(self, former: NodeId, fault: str) -> None:
+        def is_replaced() -> bool:
+            owner = self._group.owner
+            return owner != former and self.cluster.hosts[owner].containers.is_volume_in_use()
+
+        self.world.run(self.world.now + TAKEOVER_WITHIN_S, is_replaced)
+        if not is_replaced():
+            self._checks.report("settled", f"no standby serves {TAKEOVER_WITHIN_S:g} s after the owner's {fault}")
+
+    def _has_rejoined(self, before: FailoverGroup, after: str) -> bool:
+        if self._settle(after):
+            for node in self.cluster.ledger.whole_copies:
+                if node in before.members:
+                    self._checks.report("increments", f"{node} was sent a whole copy after {after}")
+        return not self._checks.violations
+
+    def _settle(self, after: str) -> bool:
+        """Run until the project has been in order for a while, with nothing added to the log."""
+        cluster, began_at = self.cluster, self.world.now
+        since, entries, successes = began_at, 0, 0
+        while self.world.now - since < RESTING_S or cluster.clients.successes == successes:
+            if not self._pass(1.0):
+                return False
+            problem = self._problem() or ("the scheduler does not rest" if len(cluster.log) != entries else "")
+            if problem:
+                since, entries, successes = self.world.now, len(cluster.log), cluster.clients.successes
+            if self.world.now - began_at > SETTLED_WITHIN_S:
+                problem = problem or "no request succeeds"
+                self._checks.report("settled", f"{SETTLED_WITHIN_S:g} s after {after}: {problem}")
+            elif problem and cluster.ledger.weakened and self.world.now - began_at > SETTLED_WITHIN_S / 3:
+                self._intervene()
+        cluster.ledger.weakened, cluster.ledger.is_rebuilding = 0, False
+        return not self._checks.violations
+
+    def _intervene(self) -> None:
+        """Give the command that a destroyed copy may need if other faults came on top of it.
+
+        A damaged owner whose switchover was called off would wait ten minutes. One without data is not replaced unless
+        a standby is proved to have all of it.
+        """
+        if (group := self.cluster.group) is None or group.accepts_loss:
+            return
+        reports = reports_of(group, self.cluster.observed.nodes)
+        owner = owner_report(group, reports)
+        if owner is not None and owner.fault is CopyFault.DAMAGED and group.retry_at_ms and group.synchronous:
+            self.cluster.order(SwitchProject, project=PROJECT, node=group.synchronous[0])
+        elif owner is None and not can_fail_over(group, reports):
+            for node in [node for node in group.standbys if node in reports and reports[node].has_data][:1]:
+                self.cluster.order(SwitchProject, project=PROJECT, node=node, accepts_loss=True)
+
+    def _problem(self) -> str:
+        cluster, state = self.cluster, self.cluster.state
+        if (group := cluster.group) is None or not group.volumes or group.change is not None:
+            return "its volume is not in the pool"
+        reports = reports_of(group, cluster.observed.nodes)
+        if group.phase is not FailoverPhase.SERVING or group.successor is not None:
+            return "its owner is changing"
+        if (owner := owner_report(group, reports)) is None or not can_fail_over(group, reports):
+            return "it is not protected"
+        wanted = min(group.settings.standbys, len(state.nodes) - 1)
+        if not len(group.standbys) == len(group.witnesses) == len(owner.following) == wanted:
+            return f"of {group.standbys}, {group.witnesses} are witnesses and {owner.following} follow"
+        if faulty := [node for node, report in reports.items() if report.fault is not CopyFault.NONE]:
+            return f"the copy on {faulty[0]} has a fault"
+        replicas = [one for one in state.allocations.values() if one.desired is DesiredStatus.RUNNING]
+        running = sorted(one.service for one in replicas if one.id in cluster.hosts[one.node].containers.running)
+        return "" if running == [DATABASE, FRONTEND, FRONTEND] else f"its running replicas are {running}"
+
+    @property
+    def _group(self) -> FailoverGroup:
+        return self.cluster.state.failover[PROJECT]
+
+    def _victim(self) -> NodeId:
+        group, nodes = self.cluster.group, list(self.cluster.state.nodes)
+        is_aimed = group is not None and group.owner in nodes and self._rng.happens(0.4)
+        return group.owner if group is not None and is_aimed else self._rng.pick(nodes)
+
+    def _pass(self, seconds: float) -> bool:
+        if not self._checks.violations:
+            self.world.run(self.world.now + seconds, lambda: bool(self._checks.violations))
+        return not self._checks.violations
+
+
+def run(seed: int, trace: Callable[[str], None] | None = None) -> Report:
+    """Run one seed of this scenario."""
+    return Failover(seed, trace).run()
