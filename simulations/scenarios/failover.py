@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from consensus.failover.ownership import is_pausing
 from consensus.failover.reports import can_fail_over, owner_report, reports_of
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
@@ -96,9 +97,9 @@ class Failover:
         faults += [self._rng.pick((self._switch_over, self._delay_standby))]
         if len(self.cluster.state.nodes) > 2:
             faults += [
-                partial(self._take_over, self._rng.pick(("power", "hang", "partition", "hung_disk", "lost_control")))
+                partial(self._take_over, self._rng.pick(("power", "hang", "partition", "hung_disk")))
             ]
-            faults += [self._split_off_owner]
+            faults += [self._rng.pick((self._split_off_idle_owner, self._split_off_busy_owner))]
         return [*faults, partial(self._destroy_one_copy, self._rng.pick(("wipe", "restore", "damage")))]
 
     def _move_nothing(self, fault: str) -> bool:
@@ -144,7 +145,7 @@ class Failover:
         undo()
         return self._has_rejoined(before, f"the owner's {fault}")
 
-    def _split_off_owner(self) -> bool:
+    def _split_off_idle_owner(self) -> bool:
         """The owner is replaced while it is idle, and its ingress and its database can still be reached."""
         cluster, before = self.cluster, self._group
         cluster.ledger.whole_copies.clear()
@@ -161,8 +162,23 @@ class Failover:
         undo()
         return self._has_rejoined(before, "the owner was split off")
 
+    def _split_off_busy_owner(self) -> bool:
+        """The owner goes on sending to standbys that have reported in the election, and are late to hear its result."""
+        cluster, before = self.cluster, self._group
+        cluster.ledger.whole_copies.clear()
+        undo = self._nemesis.begin("lost_control", before.owner)
+        self.world.run(self.world.now + TAKEOVER_WITHIN_S, lambda: self._group.owner != before.owner)
+        ends = [self._nemesis.begin("late_state", node) for node in before.standbys]
+        cluster.clients.request(cluster.hosts[before.owner], DATABASE)
+        self._pass(4.0)
+        for end in ends:
+            end()
+        self._await_successor(before.owner, "lost_control")
+        undo()
+        return self._has_rejoined(before, "the owner was split off")
+
     def _destroy_one_copy(self, event: str) -> bool:
-        """With every other member healthy, this excuses no loss and needs no command."""
+        """With every other member healthy, this excuses no loss."""
         self._nemesis.take_images()
         self._pass(5.0)
         node = self._group.owner if self._rng.happens(0.7) else self._rng.pick(self._group.standbys)
@@ -204,7 +220,7 @@ class Failover:
             if self.world.now - began_at > SETTLED_WITHIN_S:
                 problem = problem or "no request succeeds"
                 self._checks.report("settled", f"{SETTLED_WITHIN_S:g} s after {after}: {problem}")
-            elif problem and cluster.ledger.weakened and self.world.now - began_at > SETTLED_WITHIN_S / 3:
+            elif problem and self.world.now - began_at > SETTLED_WITHIN_S / 3:
                 self._intervene()
         cluster.ledger.weakened, cluster.ledger.is_rebuilding = 0, False
         return not self._checks.violations
@@ -219,9 +235,9 @@ class Failover:
             return
         reports = reports_of(group, self.cluster.observed.nodes)
         owner = owner_report(group, reports)
-        if owner is not None and owner.fault is CopyFault.DAMAGED and group.retry_at_ms and group.synchronous:
-            self.cluster.order(SwitchProject, project=PROJECT, node=group.synchronous[0])
-        elif owner is None and not can_fail_over(group, reports):
+        if owner is not None and owner.fault is CopyFault.DAMAGED and is_pausing(group, self.cluster.wall()):
+            self.cluster.order(SwitchProject, project=PROJECT, node=self._rng.pick(group.standbys))
+        elif owner is None and self.cluster.ledger.weakened and not can_fail_over(group, reports):
             for node in [node for node in group.standbys if node in reports and reports[node].has_data][:1]:
                 self.cluster.order(SwitchProject, project=PROJECT, node=node, accepts_loss=True)
 
