@@ -124,9 +124,14 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return added.thinned(offer.holdings, (*offer.in_use, *offer.holdings.get(self.group.owner, ())))
 
     def thinned(self, holdings: Holdings, in_use: Iterable[SnapshotId]) -> "CopyRecord":
-        """Keep the newest snapshot, those in use, and the latest that each other member has too."""
+        """Keep the newest snapshot, those in use, and the latest two that each other member is thought to have too.
+
+        The later of the two may never have arrived there, or be left behind by a takeover.
+        """
         others = {node: held for node, held in holdings.items() if node != self.node and node in self.group.members}
-        kept = {self.newest, *in_use, *(common_parent(self.snapshots, held) for held in others.values())}
+        kept = {self.newest, *in_use}
+        for held in others.values():
+            kept.update([one for one in self.snapshots if one in held][-2:])
         return replace(self, snapshots=tuple(one for one in self.snapshots if one in kept), holdings=others)
 
     def report(self, mount: str) -> CopyReport:

@@ -43,9 +43,13 @@ class Round(NamedTuple):
 
 @dataclass(kw_only=True)
 class Lane:
-    """The owner's knowledge of one standby. `lacks_since_ms` is when the data was last known to equal its copy."""
+    """The owner's knowledge of one standby. `lacks_since_ms` is when the data was last known to equal its copy.
+
+    It has asked for the data of `requested`, and may have stored that without its response arriving.
+    """
 
     holdings: tuple[SnapshotId, ...] = ()
+    requested: tuple[SnapshotId, ...] = ()
     acknowledged: Round | None = None
     sending: Round | None = None
     comparing: SnapshotId | None = None
@@ -62,7 +66,9 @@ class Shipping:
 
     def __init__(self, record: CopyRecord, now: float) -> None:
         self.group = record.group
-        self.lanes = {node: Lane(holdings=record.holdings.get(node, ())) for node in record.group.standbys}
+        # Holdings are stored only with a new snapshot, so the record may not show that a standby has its first copy.
+        assumed = record.snapshots[-1:]
+        self.lanes = {node: Lane(holdings=record.holdings.get(node) or assumed) for node in record.group.standbys}
         self.latest: Round | None = None
         self.needs_snapshot = record.newest is None or record.newest.epoch != record.group.epoch
         """Whether the next round takes a snapshot even if nothing has changed."""
@@ -155,7 +161,9 @@ class Shipping:
         offered = lane.sending
         assert offered is not None, "a response without an offer"
         lane.holdings, lane.heard_at, lane.verified_at_ms = inventory.snapshots, now, inventory.verified_at_ms
+        lane.requested = ()
         if inventory.newest is None or inventory.newest < offered.snapshot:
+            lane.requested = (offered.snapshot,)
             return True
         if inventory.newest > offered.snapshot:
             self.is_outdated = True
@@ -177,8 +185,9 @@ class Shipping:
         lane.sending, lane.failures, lane.failure = None, lane.failures + 1, reason
 
     def holdings(self, *, only_following: bool = False) -> dict[NodeId, tuple[SnapshotId, ...]]:
-        """Return the snapshots of each standby, as far as they are known."""
-        return {node: lane.holdings for node, lane in self.lanes.items() if not (only_following and lane.failures)}
+        """Return the snapshots that each standby has, or may have."""
+        lanes = ((node, lane) for node, lane in self.lanes.items() if not (only_following and lane.failures))
+        return {node: (*lane.holdings, *lane.requested) for node, lane in lanes}
 
     def in_use(self) -> tuple[SnapshotId, ...]:
         """Return the snapshots that are being sent or compared, or are about to be."""

@@ -98,10 +98,10 @@ def test_only_an_intact_copy_in_an_election_reports_a_final_snapshot(copy, fault
     assert (report.fault, report.final) == (fault, final)
 
 
-def test_owner_keeps_its_newest_those_in_use_and_a_parent_for_each_member():
-    holdings = {"b": snapshots(1, 2), "c": snapshots(4), "dropped": snapshots(1)}
-    after = record("a", snapshots=snapshots(1, 2, 3, 4, 5)).with_taken(*snapshots(6), 1000, holdings, snapshots(3))
-    assert after.snapshots == snapshots(2, 3, 4, 6)
+def test_owner_keeps_its_newest_those_in_use_and_two_parents_for_each_member():
+    holdings = {"b": snapshots(1, 2, 3), "c": snapshots(5), "dropped": snapshots(1)}
+    before = record("a", snapshots=snapshots(1, 2, 3, 4, 5, 6))
+    assert before.with_taken(*snapshots(7), 1000, holdings, snapshots(4)).snapshots == snapshots(2, 3, 4, 5, 7)
 
 
 def test_whole_snapshot_replaces_a_damaged_copy():

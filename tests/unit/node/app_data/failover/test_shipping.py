@@ -124,3 +124,15 @@ def test_failing_standby_does_not_follow_and_is_retried_with_a_bounded_pause():
         shipping.on_failure("b", "it does not respond", 0.0)
     assert (report(shipping).following, report(shipping).failures) == ((), {"b": "it does not respond"})
     assert shipping.next_offer_at("b") == RETRY_MAX_S
+
+
+def test_snapshot_whose_response_was_lost_is_kept_as_a_parent():
+    shipping = shipping_of()
+    run_round(shipping, 1)
+    assert respond(shipping, "b")
+    shipping.on_failure("b", "it does not respond", 0.0)
+    assert RECORD.with_taken(*snapshots(2), 1000, {"b": shipping.holdings()["b"]}, ()).snapshots == snapshots(1, 2)
+
+
+def test_first_copy_is_kept_as_a_parent_after_the_owner_has_restarted():
+    assert RECORD.with_taken(*snapshots(2), 1000, shipping_of().holdings(), ()).snapshots == snapshots(1, 2)
