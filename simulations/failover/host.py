@@ -1,5 +1,6 @@
 """A host's daemon: it applies the log, runs a member for each copy, keeps the start gate, and reports to the leader."""
 
+import math
 from collections import deque
 from typing import Final
 
@@ -75,7 +76,7 @@ class Host:
 
     def _run_members(self) -> None:
         machine = self.machine
-        group = machine.state.failover.get(PROJECT)
+        group = machine.state.failover.get(PROJECT) if machine.is_current else None
         if group is not None and machine.node in group.members and group.id not in machine.copies:
             machine.copies[group.id] = Copy(CopyRecord(node=machine.node, group=group))
         for name, copy in list(machine.copies.items()):
@@ -90,8 +91,9 @@ class Host:
         for member in self.members.values():
             if member.ownership is not None and member.ownership.mounted is not None:
                 gate.mounted[PROJECT] = member.ownership.mounted
-            silence_s = 0.0 if member.sender is None else member.sender.shipping.silence_s(now)
-            if must_stop_writers(member.copy.record.group, silence_s, now - self._quorum_at):
+            silence_s = math.inf if member.sender is None else member.sender.shipping.silence_s(now)
+            group = member.copy.record.group
+            if member.ownership is not None and must_stop_writers(group, silence_s, now - self._quorum_at):
                 gate.isolated.add(PROJECT)
 
     def _publish(self, *, is_hung: bool) -> None:

@@ -7,7 +7,6 @@ from typing import Final
 
 from node.app_data.failover.copy_record import common_parent
 from node.app_data.failover.messages import Inventory, Offer
-from node.app_data.failover.sender import RESPONSE_TIMEOUT_S
 from node.app_data.failover.shipping import Lane, Round, Shipping
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
@@ -15,6 +14,7 @@ from simulations.failover.ledger import Ledger
 from simulations.failover.machine import Machine
 from simulations.failover.pool import Copy, Writes
 
+RESPONSE_TIMEOUT_S: Final = 10.0
 _NO_COPY: Final = "it has no copy of the project"
 
 

@@ -2,7 +2,7 @@
 
 Each mutation is one class, whose docstring describes the bug. They are in `raft` (protocol rules),
 `raft_driver_and_disk` (disk, driver and state machine), `voter_selection`, `gossip`, `nodes` (components of a
-complete node), `volumes` and `postgres`.
+complete node), `volumes`, `postgres` and `failover`.
 
 `python -m simulations mutations` runs successive seeds under each fault plan (from
 `simulations.scenarios.raft_fault_plans`, `gossip`, `nodes` or `volumes`) until a checker fails. A catch counts only if
@@ -92,5 +92,20 @@ StaysProtectedAlone           38  postgres   durability
 SkipsRewind                    1  postgres   durability
 KeepsTheFirstSlot              1  postgres   durability
 TrustsItsDisk                  1  postgres   durability
+ElectsWithoutAllWitnesses      1  failover   settled
+ElectsAnOlderSnapshot          1  failover   durability
+ReceivesWhileElecting          1  failover   durability
+ConfirmsInALaterEpoch          1  failover   durability
+ResumesAfterReboot             1  failover   durability
+CountsAnEarlierRound           1  failover   durability
+ConfirmsUnchangedAlone        12  failover   durability
+ForgetsAWitness               26  failover   durability
+FailsOverAfterGoingAlone       5  failover   durability
+KeepsTheFrontends              1  failover   durability
+StartsBeforeTheMount           1  failover   handover
+StartsInAReplayedState         1  failover   handover
+TakesOverAtOnce                1  failover   stability
+DropsTheParent                 1  failover   increments
+KeepsEverySnapshot             1  failover   space
 =========================  =====  =========  =====================
 """

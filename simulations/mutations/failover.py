@@ -143,12 +143,12 @@ class TakesOverAtOnce:
 
 
 class DropsTheParent:
-    """Deletes a standby's previous snapshot before the owner knows of the new one."""
+    """Keeps only the newest snapshot on a standby, so that it has no parent in common with the others."""
 
     @staticmethod
     def put(record: CopyRecord, offer: Offer, seal: int) -> CopyRecord:
-        """Keep only the latest snapshot that the owner has too."""
-        return _with_received(record, offer, seal).thinned(offer.holdings, offer.in_use)
+        """Drop the earlier ones."""
+        return replace(_with_received(record, offer, seal), snapshots=(offer.snapshot,))
 
 
 class KeepsEverySnapshot:

@@ -96,9 +96,7 @@ class Failover:
         faults: list[Callable[[], bool]] = [partial(self._move_nothing, self._rng.pick(list(_HARMLESS_S)))]
         faults += [self._rng.pick((self._switch_over, self._delay_standby))]
         if len(self.cluster.state.nodes) > 2:
-            faults += [
-                partial(self._take_over, self._rng.pick(("power", "hang", "partition", "hung_disk")))
-            ]
+            faults += [partial(self._take_over, self._rng.pick(("power", "hang", "partition", "hung_disk")))]
             faults += [self._rng.pick((self._split_off_idle_owner, self._split_off_busy_owner))]
         return [*faults, partial(self._destroy_one_copy, self._rng.pick(("wipe", "restore", "damage")))]
 
