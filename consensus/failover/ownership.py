@@ -135,7 +135,8 @@ def _await_step_down(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     owner = working_owner(group, evidence)
     if owner is not None and owner.version == group.version and owner.has_stepped_down:
         return group.revised(phase=FailoverPhase.ELECTING, since_ms=evidence.now_ms)
-    if owner is None or group.successor not in evidence.reports:
+    successor = None if group.successor is None else evidence.reports.get(group.successor)
+    if owner is None or successor is None or successor.fault is not CopyFault.NONE:
         return _call_off(group, evidence, "one of its two nodes failed")
     if _has_waited(group, evidence, STEP_DOWN_MS):
         return _call_off(group, evidence, "the replicas did not stop, or the last snapshot did not arrive")

@@ -64,10 +64,10 @@ class Member:
             return None
         if own.final is not None and not record.is_owner and self.receiver.current_at_ms is not None:
             own = replace(own, final_at_ms=max(self.receiver.current_at_ms, own.final_at_ms or 0))
-        if pool.space.is_full and own.fault is CopyFault.NONE and self._is_checked:
+        if failure:
+            own = replace(own, fault=CopyFault.UNAVAILABLE, problem=FULL if pool.space.is_full else failure, final=None)
+        elif pool.space.is_full and own.fault is CopyFault.NONE:
             own = replace(own, fault=CopyFault.FULL, problem=FULL)
-        elif failure:
-            own = replace(own, fault=CopyFault.UNAVAILABLE, problem=failure, final=None)
         if self.receiver.was_damaged:
             own = replace(own, was_damaged=True)
         if self.ownership is not None:
@@ -148,6 +148,8 @@ class Member:
             return True
         if not record.has_live and await on_disk(store.live.exists):
             await store.set_live_aside("is no longer current on its node; what that had")
+        if not record.has_live:
+            await self.mounts.forget_unused()
         if (source := record.live_source(mount)) is not None:
             await store.make_live(source)
             await store.update(lambda record: replace(record, has_live=True, seal=0))

@@ -1,6 +1,7 @@
 """Mount the owner's volumes over their usual places, so that Docker, backups and users find them where they were."""
 
 import shutil
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
@@ -101,6 +102,7 @@ class VolumeMounts:
             elif name != INCOMING and (volume := f"{group.project}/{name}") not in kept:
                 record = self._context.state.volumes.get(volume)
                 await self.release(VolumeRef(id=volume) if record is None else reference(record))
+        await self.forget_unused([entry_name(volume) for volume in group.volumes])
 
     async def release(self, volume: VolumeRef) -> None:
         """Take a volume's data out of the live data, and set it aside."""
@@ -128,8 +130,14 @@ class VolumeMounts:
             elif not has_data and not self._restores.is_incomplete(group.project, entry_name(volume)):
                 await self._record(volume, EMPTIED)
                 await self._set_aside(clone, volume, "was emptied while no replica used it; what it had")
-            elif is_used:
-                await on_disk(_remove, clone)
+            elif is_used:  # deleting it would delay the start
+                await on_disk(_remove, discarded := clone.with_name(f".{clone.name}"))
+                await on_disk(clone.rename, discarded)
+
+    async def forget_unused(self, kept: Collection[str] = ()) -> None:
+        """Delete the clones of unused volumes, except for those named `kept`."""
+        for clone in await on_disk(lambda: [path for path in self._unused.glob("*") if path.name not in kept]):
+            await on_disk(_remove, clone)
 
     async def _mounted(self) -> set[str]:
         return {source.parts[0] for source, _ in await on_disk(bind_mounts_from, self._store.live)}

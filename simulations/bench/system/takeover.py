@@ -158,7 +158,7 @@ def measure_steady_writes(site, minutes):
 
 
 def daemon_usage(cluster):
-    """Return the mean share of a core, in percent, and the mean resident megabytes of the daemons and their children."""
+    """Return the mean percentage of a core that a daemon and its children use, and its mean resident megabytes."""
     daemons = [psutil.Process(host.process.pid).children()[0] for host in cluster.hosts]
     before = sum(sum(daemon.cpu_times()[:4]) for daemon in daemons)
     time.sleep(IDLE_S)
