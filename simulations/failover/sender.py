@@ -36,14 +36,14 @@ class Receiver:
         self._current = offer
         return self._copy.record.inventory()
 
-    def on_data(self, sender: NodeId, offer: Offer, parent: SnapshotId | None, added: Writes) -> Inventory | str:
-        """Store the snapshot that has `added` on top of `parent`, and return the response."""
+    def on_data(self, sender: NodeId, offer: Offer, parent: SnapshotId | None, changed: Writes) -> Inventory | str:
+        """Store the snapshot that differs from `parent` in `changed`, and return the response."""
         copy = self._copy
         if offer is not self._current or (parent is not None and parent not in copy.snapshots):
             return "the stream was interrupted"
         if refusal := copy.record.refusal(sender, offer):
             return refusal
-        copy.snapshots[offer.snapshot] = added | (0 if parent is None else copy.snapshots[parent])
+        copy.snapshots[offer.snapshot] = changed ^ (0 if parent is None else copy.snapshots[parent])
         copy.store(copy.record.with_received(offer, seal=1))
         return copy.record.inventory()
 
@@ -133,11 +133,11 @@ class Sender:
     def _send(self, attempt: _Attempt) -> None:
         copy, offer = self._copy, attempt.offer
         parent = common_parent(copy.record.snapshots, attempt.lane.holdings)
-        added = copy.snapshots[offer.snapshot] & ~(0 if parent is None else copy.snapshots[parent])
+        changed = copy.snapshots[offer.snapshot] ^ (0 if parent is None else copy.snapshots[parent])
         self._world.note(f"{self._machine.node} sends {offer.snapshot} to {attempt.node} from {parent}")
         if parent is None:
             self._ledger.on_whole_copy(attempt.node)
         attempt.deadline = self._world.now + RESPONSE_TIMEOUT_S
         self._call(
-            attempt, partial(Receiver.on_data, sender=self._machine.node, offer=offer, parent=parent, added=added)
+            attempt, partial(Receiver.on_data, sender=self._machine.node, offer=offer, parent=parent, changed=changed)
         )
