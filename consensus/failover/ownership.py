@@ -16,7 +16,7 @@ from orca.model.units import WallMs
 PATIENCE_MS: Final = 5_000
 """Time for a fault of the owner to pass, for a standby to follow it, and for the witnesses to report."""
 SILENCE_MS: Final = 30_000
-"""Time for an owner whose node is alive to report at all."""
+"""Time for an owner whose node is alive to report at all, and for the first witness to report before it resumes."""
 STEP_DOWN_MS: Final = 180_000
 """Time for the writers to stop, and for the successor to get the last snapshot."""
 RETRY_MS: Final = 600_000
@@ -184,7 +184,8 @@ def _candidates(group: FailoverGroup, evidence: Evidence, reporting: tuple[NodeI
     if group.owner in reporting:
         # It has every write, unless its disk was restored. The others are given time to show that.
         is_complete = all(node in reporting for node in group.witnesses)
-        return reporting if is_complete or _has_waited(group, evidence, PATIENCE_MS) else ()
+        wait_ms = PATIENCE_MS if any(node in reporting for node in group.witnesses) else SILENCE_MS
+        return reporting if is_complete or _has_waited(group, evidence, wait_ms) else ()
     return group.witnesses if group.is_protected else ()
 
 

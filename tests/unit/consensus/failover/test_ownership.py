@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.failover.ownership import PATIENCE_MS, Evidence, advance, in_quorum
+from consensus.failover.ownership import PATIENCE_MS, SILENCE_MS, Evidence, advance, in_quorum
 from consensus.state.failover_records import FailoverPhase
 from orca.model.failover import CopyFault, CopyReport, FailoverSpec, SnapshotId
 from orca.model.postgres import Priority
@@ -57,6 +57,8 @@ def test_election_begins_only_if_it_can_find_every_confirmed_write(before, copie
         ({}, {"a": final(2, mount="restored"), "b": final(4), "c": final(3)}, "b"),
         ({}, {"a": final(4, mount="rebooted"), "b": final(4)}, None),
         ({"since_ms": NOW_MS - PATIENCE_MS}, {"a": final(4, mount="rebooted"), "b": final(4)}, "a"),
+        ({"since_ms": NOW_MS - PATIENCE_MS}, {"a": final(2, mount="restored")}, None),
+        ({"since_ms": NOW_MS - SILENCE_MS}, {"a": final(4, mount="rebooted")}, "a"),
     ],
 )
 def test_newest_snapshot_wins_a_new_epoch_once_all_have_reported(changes, copies, winner):
