@@ -571,7 +571,12 @@ OF_VOLUMES: list[Drawn] = [
     st.builds(ResetReplication, service=SERVICES, node=NODES, **STAMP),
     st.builds(SwitchProject, project=PROJECTS, node=NODES, accepts_loss=st.booleans(), **STAMP),
     st.builds(
-        RecordSetAside, node=NODES, transfer=TEXTS, volume=st.builds(VolumeRef, id=VOLUMES), place=TEXTS, at_ms=TIMES
+        RecordSetAside,
+        node=NODES,
+        transfer=mostly(st.just("aside"), "no name"),
+        volume=st.builds(VolumeRef, id=VOLUMES),
+        place=mostly(st.just("/pool/aside"), ""),
+        at_ms=TIMES,
     ),
     st.builds(AcceptEmptyVolumes, service=SERVICES, reservations=RESERVATIONS, **STAMP),
     st.builds(
