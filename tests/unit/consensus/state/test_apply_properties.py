@@ -19,6 +19,7 @@ from consensus.state.commands import (
     AdmitNode,
     Change,
     Command,
+    PromoteService,
     PutServices,
     RaiseSchema,
     RestartService,
@@ -36,6 +37,7 @@ from consensus.state.commands.backups import (
 )
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.image_pins import PinImage
+from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
 from consensus.state.handlers.quotas import ResourceUsage, project_usage
@@ -46,10 +48,12 @@ from consensus.state.volume_groups import owners
 from orca.errors import error_classes
 from orca.model.ids import LogIndex, ProjectName
 from orca.model.image_pin import ImagePin
+from orca.model.rollout_settings import DeployStrategy
 from tests.support.consensus.desired_state import image
-from tests.support.consensus.scheduler.failover_world import FailoverWorld
+from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.example_counts import examples
 from tests.support.paths import ROOT
+from tests.support.postgres_site import Site, database
 from tests.unit.consensus.state.command_adapter import on_present_state
 from tests.unit.consensus.state.command_strategies import COMMANDS, COPYING, logs, transfer_logs
 
@@ -230,6 +234,20 @@ def is_accepted_somewhere(kind, states, indexes):
     return False
 
 
+def applied_to_scheduled_states() -> list[type]:
+    """Apply the commands that need what only the scheduler creates, and return their kinds."""
+    world = FailoverWorld.running()
+    world.order(SwitchProject, project="shop", node=world.group.standbys[0])
+    for version in "12":
+        world.put(app("api", volume="", env={"VERSION": version}, deploy={"strategy": DeployStrategy.CANARY}))
+        world.run()
+    world.order(PromoteService, service="shop/api")
+    site = Site(3)
+    assert not site.command(SwitchPrimary, service=database().id, node=site.standbys[0])
+    assert not site.command(ResetReplication, service=database().id, node=site.standbys[0])
+    return [SwitchProject, PromoteService, SwitchPrimary, ResetReplication]
+
+
 def test_every_command_kind_is_generated_and_applied() -> None:
     kinds = get_args(Command)
     drawn: Counter[type] = Counter()
@@ -251,9 +269,7 @@ def test_every_command_kind_is_generated_and_applied() -> None:
         RecordRestoreProgress(at_ms=2, runner="n-2", since_ms=1),
     ]
     sent, outcomes = run(finished, ClusterState())
-    world = FailoverWorld.running()  # only the scheduler creates groups
-    world.order(SwitchProject, project="shop", node=world.group.standbys[0])
-    worked[SwitchProject] += 1
+    worked.update(applied_to_scheduled_states())
     worked.update(type(command) for command, outcome in zip(sent, outcomes, strict=True) if not outcome.error)
     never = [kind.__name__ for kind in kinds if not drawn[kind]]
     assert not never, f"nobody draws {never}"
