@@ -246,7 +246,8 @@ def test_failover_line_keeps_the_data_and_sets_the_original_aside(cluster, sites
         site.shell("orca deploy").good()
         site.host.disk.sync()
         wait_for_protection(site)
-        assert ORIGINALS[site.name] <= files_set_aside(site)
+        # An original is set aside only after the entry that puts its volume into the pool.
+        wait_for(lambda: ORIGINALS[site.name] <= files_set_aside(site), f"the originals of {site.name} are set aside")
 
     traffic.close()
     with visited(sites):
