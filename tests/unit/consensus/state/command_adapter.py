@@ -31,7 +31,9 @@ from consensus.state.commands.volume_transfers import (
     SetStandby,
     SwitchOwner,
 )
+from consensus.state.handlers.image_pins import check_keeps_homes
 from consensus.state.volume_groups import owners
+from orca.errors import NotAvailableError
 
 
 def on_present_state(command: Command, state: ClusterState, index: int) -> Command:
@@ -39,6 +41,7 @@ def on_present_state(command: Command, state: ClusterState, index: int) -> Comma
 
     So with leases and secrets: most are asked for at the epoch or version that there is.
     """
+    command = _without_harmful_pin(command, state)
     if index % 5 == 0:
         return command
     match command:
@@ -67,6 +70,15 @@ def on_present_state(command: Command, state: ClusterState, index: int) -> Comma
             return msgspec.structs.replace(command, entries=tuple(entries))
         case _:
             return _fitting_transfer(command, state, index)
+
+
+def _without_harmful_pin(command: Command, state: ClusterState) -> Command:
+    """No node proposes such a pin. `test_volume_homes` shows what schema 2 would do with it."""
+    try:
+        check_keeps_homes(state, command)
+    except NotAvailableError:
+        return msgspec.structs.replace(command, service="default/absent")
+    return command
 
 
 def _fitting_transfer(command: Command, state: ClusterState, index: int) -> Command:
