@@ -24,6 +24,7 @@ from consensus.scheduler.relocation_policy import RESTART_GRACE_MS
 from consensus.state.backup_queries import restore_hold
 from consensus.state.commands import CommitPlan
 from consensus.state.failover_records import FailoverGroup, FailoverPhase, VolumeChange
+from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import allocations_using
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import Allocation, DesiredStatus, Phase
@@ -159,7 +160,9 @@ def _begin_change(
         candidates = project.candidates(group.volumes)
         future = group.volume_ids.union(volume.id for volume in candidates)
         if not ownership_obstacle(state, project, future, site):
-            volumes = [volume for volume in candidates if project.is_at(volume.id, group.owner)]
+            present = (volume for volume in candidates if project.is_at(volume.id, group.owner))
+            # A member that has yet to clean up an old copy could, as the next owner, do so to the pooled data.
+            volumes = [volume for volume in present if barred_nodes(state, volume.id).keys().isdisjoint(group.members)]
     names = {volume.id for volume in volumes}
     if not volumes or any(restore_hold(state, spec.id) for spec in project.users(names)):
         return group

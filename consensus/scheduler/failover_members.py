@@ -12,6 +12,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import home_of, host_tie
 from consensus.state.postgres_deploy_checks import machine_of
+from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from consensus.state.volume_queries import data_nodes
 from orca.model.failover import CopyFault
@@ -122,6 +123,9 @@ def standby_obstacles(
     """Return for each live node other than `members` why it can have no standby of `volumes`; empty if it can."""
     state = situation.state
     machines = {machine_of(state.nodes[node]) for node in members if node in state.nodes}
+    barred = {
+        node: f"{why} (volume {name})" for name in sorted(volumes) for node, why in barred_nodes(state, name).items()
+    }
     found = {}
     for site in situation.places.fleet.sites:
         if site.record is not None and site.id not in members:
@@ -130,6 +134,7 @@ def standby_obstacles(
                 ("is on the same host as another copy" if machine_of(site.record) in machines else "")
                 or site.ineligible_reason
                 or pool_obstacle(site)
+                or barred.get(site.id)
                 or ownership_obstacle(state, project, volumes, site)
                 or next((one.reason for one in unavailable), "")
             )

@@ -1,7 +1,7 @@
 """Copy volumes into the pool or out of it, in the two steps of `consensus.failover.volume_changes`."""
 
 import shutil
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -14,7 +14,7 @@ from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import allocations_using, outermost
 from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_store import CopyStore
-from node.app_data.failover.mount_table import read_mounts
+from node.app_data.failover.mount_table import bind_mounts_from, read_mounts
 from node.app_data.failover.set_aside import entry_name
 from node.app_data.failover.volume_mounts import INCOMING, VolumeMounts
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, disk_usage, on_disk
@@ -99,6 +99,8 @@ class VolumeChanges:
             if await on_disk((live / entry_name(place.ref)).exists):
                 await self._mounts.release(place.ref)
             await self._check_source(place)
+        pooled = [point for _, point in await on_disk(bind_mounts_from, self._store.pool.root)]
+        check_separate({place.ref.label: place.directory.path for place in places}, pooled)
         staged = [live / INCOMING / entry_name(place.ref) for place in places]
         if not await on_disk((live / INCOMING).exists):
             await _check_room([place.directory.path for place in places], self._store.pool.space.room, "the pool")
@@ -156,6 +158,14 @@ class VolumeChanges:
                 with suppress(OrcaError):
                     await on_disk(place.directory.delete_copy, transfer)
             raise
+
+
+def check_separate(places: Mapping[str, Path], pooled: Collection[Path]) -> None:
+    """Raise ConflictError if links make a volume part of another. On a host without them, it would be an old copy."""
+    for label, path in places.items():
+        others = (*pooled, *(other for name, other in places.items() if name != label))
+        if outer := next((other for other in others if path.is_relative_to(other)), None):
+            raise ConflictError(f"volume {label} leads into {outer}, which is another volume; mount it by that path")
 
 
 async def _check_room(sources: list[Path], room_bytes: int, target: str) -> None:

@@ -1,5 +1,7 @@
 """Which volumes enter and leave a project's pool, and what happens to their records."""
 
+from pathlib import Path
+
 import pytest
 
 from consensus.scheduler.failover_volumes import failover_projects
@@ -7,11 +9,12 @@ from consensus.state.commands import ConfirmVolume, RemoveService, ReportMissing
 from consensus.state.commands.failover import RecordSetAside
 from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.failover_records import EMPTIED, UNATTACHED
-from consensus.state.transfer_records import Cleanup
+from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
 from node.app_data.backups.restore_target import check_pooled_target
+from node.app_data.failover.volume_changes import check_separate
 from orca.errors import ConflictError
 from orca.model.allocation import DesiredStatus, Phase
-from orca.model.spec import MountKind, MountSpec
+from orca.model.spec import MountKind, MountSpec, PlacementSpec
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 
 DATA = MountSpec(target="/data", source="data")
@@ -70,6 +73,45 @@ def test_removed_project_keeps_its_pool_until_only_binds_are_left():
     world.run()
     assert not world.state.failover
     assert [record.path for record in world.state.volumes.values()] == ["/srv/uploads"]
+
+
+def leave_old_copy(world, node):
+    leftover = LeftoverRecord(
+        transfer="move", volume=VolumeRef(id="shop/data"), node=node, action=Cleanup.SET_ASIDE, since_ms=world.at_ms
+    )
+    world.state.leftovers[leftover.key] = leftover
+
+
+def test_node_that_has_yet_to_clean_up_an_old_copy_gets_no_standby():
+    world = FailoverWorld.running(app(failover=None))
+    (replica,) = running(world)
+    untidy = next(node.id for node in world.nodes if node.id != replica.node)
+    leave_old_copy(world, untidy)
+    world.put(app())
+    world.run()
+    assert (len(world.group.members), untidy in world.group.members) == (2, False)
+    world.state.leftovers.clear()
+    world.run()
+    assert untidy in world.group.witnesses
+
+
+def test_volume_waits_outside_the_pool_until_no_member_has_an_old_copy_to_clean_up():
+    first = app("first", volume="other")
+    world = FailoverWorld.running(first)
+    leave_old_copy(world, world.group.standbys[0])
+    world.put(first, app(placement=PlacementSpec(beside=("first",))))
+    world.run()
+    assert world.group.claimed_ids == {"shop/other"}
+    world.state.leftovers.clear()
+    world.run()
+    assert world.group.volume_ids == {"shop/other", "shop/data"}
+
+
+@pytest.mark.parametrize(("other", "pooled"), [("/srv/data", ()), ("/srv", ()), ("/opt", ("/srv",))])
+def test_bind_that_leads_into_another_volume_is_not_copied(other, pooled):
+    with pytest.raises(ConflictError, match="leads into"):
+        check_separate({"link": Path("/srv/data"), "other": Path(other)}, [Path(point) for point in pooled])
+    check_separate({"data": Path("/srv/data"), "other": Path("/srv/database")}, [Path("/opt")])
 
 
 def test_volume_that_waits_to_be_mounted_cannot_be_reported_missing():
