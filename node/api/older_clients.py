@@ -162,8 +162,9 @@ def _reduced_struct(release: Release, value: msgspec.Struct) -> msgspec.Struct:
     changes: dict[str, Any] = {}
     if hidden := hidden_fields(release, type(value)):
         for field in msgspec.structs.fields(value):
-            if field.name in hidden:
-                changes[field.name] = field.default_factory() if callable(field.default_factory) else field.default
+            default = field.default_factory() if callable(field.default_factory) else field.default
+            if field.name in hidden and getattr(value, field.name) is not default:
+                changes[field.name] = default
     for name in value.__struct_fields__:
         if name not in hidden and (reduced := _reduced(release, getattr(value, name))) is not getattr(value, name):
             changes[name] = reduced

@@ -26,7 +26,7 @@ from tests.support.hosts.engines import current_docker
 from tests.support.hosts.host import WAIT_S
 from tests.support.http_client import request
 
-pytestmark = pytest.mark.steps
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # a takeover has a limit on real time
 OUTAGE_S_MAX = 30
 ORIGINALS = {"blog": {"ibdata1", "wp-config.php"}, "comments": {"comments.db"}, "docs": {"PG_VERSION", "appendonlydir"}}
 """Some files at the top of each project's volumes."""

@@ -116,7 +116,9 @@ class Blog(Site):
 
     def write(self, host, row):
         response = self._call("wp.uploadFile", {"name": f"{row}.txt", "type": "text/plain", "bits": row.encode()}, host)
-        return response, response.status == 200 and "attachment_id" in response.text
+        # If MariaDB rejects the row, as it does without room in /tmp, WordPress responds with an empty ID.
+        has_id = re.search(r"<name>attachment_id</name><value><string>[1-9]", response.text) is not None
+        return response, response.status == 200 and has_id
 
     def stored(self):
         ((uploads,), _) = xmlrpc.client.loads(self._call("wp.getMediaLibrary", {"number": 100_000}).text)
