@@ -206,8 +206,11 @@ async def test_standby_can_leave_while_snapshots_are_being_sent(directory):
     async with shipping_pair(directory) as pair:
         await pair.confirm()
         (pair.owner.live / "file").write_text("data")
+        lane = pair.sender.shipping.lanes["standby"]
         pair.sender.shipping.take_ticket()
-        await pair.sender.wait_until(lambda: pair.sender.shipping.lanes["standby"].sending is not None)
+        await pair.sender.wait_until(lambda: True)  # which starts the round
+        while lane.sending is None:  # nothing announces the beginning of an offer
+            await trio.lowlevel.checkpoint()
         alone = pair.owner.record.group.revised(members=("owner",), synchronous=(), is_asynchronous=True)
         await pair.owner.update(lambda record: record.adopted(alone))
         await pair.sender.adopt(alone)
