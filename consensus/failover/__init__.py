@@ -10,7 +10,7 @@ clock:
    that it no longer counts, and that a remaining one has everything up to that moment.
 3. In an election (`consensus.owner_election`), every member stores the group's version, stops taking and accepting
    snapshots, and reports its newest. The newest of all witnesses has every confirmed write, and so has the owner's.
-4. An owner whose pool was mounted anew may have lost unsynced writes, so it needs an election and a new epoch too.
+4. An owner whose pool was mounted again may have lost unsynced writes, so it needs an election and a new epoch too.
 5. An owner that did not step down may still be running. The entry that replaces it therefore also stops the project's
    replicas on all other nodes, which could still write to it.
 

@@ -56,7 +56,7 @@ class ConfirmsInALaterEpoch:
 
 
 class ResumesAfterReboot:
-    """Lets an owner whose pool was mounted anew go on in its old epoch."""
+    """Lets an owner whose pool was mounted again go on in its old epoch."""
 
     @staticmethod
     def put(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:

@@ -129,7 +129,7 @@ async def test_pool_file_grows_and_keeps_its_data(directory):
     assert (again.space.size, again.mount, (again.root / "file").read_text()) == (2 * SMALL, pool.mount, "data")
 
 
-async def test_pool_that_is_mounted_anew_has_another_identity(directory):
+async def test_pool_that_is_mounted_again_has_another_identity(directory):
     location = PoolLocation(directory / "pool", "", SMALL)
     first = await location.open()
     run("umount", first.root)

@@ -127,7 +127,7 @@ def _allocate(file: Path, size: int) -> None:
 
 
 class Pool:
-    """A mounted pool. `mount` identifies this mount: the kernel numbers it anew each time. The constructor blocks."""
+    """A mounted pool. `mount` identifies this mount: the kernel gives each one a new number. The constructor blocks."""
 
     def __init__(self, root: Path, file: Path | None, file_bytes_max: int) -> None:
         self.root = root

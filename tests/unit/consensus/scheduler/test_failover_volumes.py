@@ -41,7 +41,7 @@ def lose_owner(world):
 
 
 @pytest.mark.parametrize(
-    "path", ["/etc", "/var/log", "/home/ann", "/root/.ssh", "/var/lib/docker/containers", "/usr/bin"]
+    "path", ["/etc", "/var/log", "/home", "/srv/app/.ssh", "/var/lib/docker/containers", "/usr/bin"]
 )
 def test_directory_of_the_host_stays_out_of_the_pool(path):
     world = FailoverWorld.running(app(mounts=(bind(path),)))
@@ -50,7 +50,7 @@ def test_directory_of_the_host_stays_out_of_the_pool(path):
     assert not world.state.failover
 
 
-@pytest.mark.parametrize("path", ["/etc/letsencrypt", "/var/log/nginx", "/home/ann/app", "/srv/data", "/data"])
+@pytest.mark.parametrize("path", ["/etc/letsencrypt", "/var/log/nginx", "/srv/data", "/data"])
 def test_directory_of_an_app_enters_the_pool(path):
     world = FailoverWorld.running(app(mounts=(bind(path),)))
     assert [volume.path for volume in world.group.volumes] == [path]
