@@ -3,6 +3,7 @@
 import fcntl
 import hashlib
 import os
+import re
 import shutil
 import sys
 from collections.abc import Generator
@@ -21,6 +22,8 @@ from orca.model.units import Bytes, format_bytes
 LABEL: Final = "orca-pool"
 HUNG_S: Final = 15.0
 _FILE: Final = "pool.img"
+_OLDEST_KERNEL: Final = (5, 8)
+"""Before that, `syncfs` returns success after a failed write."""
 _PACKAGES: Final = {"btrfs": "btrfs-progs", "mkfs.btrfs": "btrfs-progs", "rsync": "rsync", "losetup": "util-linux"}
 
 
@@ -28,6 +31,8 @@ def missing_prerequisite() -> str:
     """Return why this host can have no pool; empty if nothing says so."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "the node does not run as root on Linux"
+    if tuple(map(int, re.findall(r"\d+", release := os.uname().release)[:2])) < _OLDEST_KERNEL:
+        return f"its kernel is Linux {release}, but only 5.8 or later reports that a snapshot could not be written"
     missing = (package for name, package in _PACKAGES.items() if shutil.which(name, path=btrfs.PROGRAM_PATH) is None)
     return next((f"{package} is not installed" for package in missing), "")
 
