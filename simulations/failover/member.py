@@ -43,7 +43,7 @@ class Member:
         sender, ticket = None, 0
         while True:
             if self.sender is not None and self.sender is not sender and may_confirm(self.copy.record.group, hold):
-                sender, ticket = self.sender, self.sender.shipping.take_ticket()
+                sender, ticket = self.sender, self.sender.shipping.take_ticket(self._machine.plane.world.now)
             if sender is not None and sender is self.sender:
                 shipping = sender.shipping
                 if shipping.is_confirmed(ticket) if standby is None else shipping.has_reached(ticket, standby):

@@ -80,7 +80,7 @@ class Pair:
                 self.refusal = error.message
 
     async def confirm(self):
-        ticket = self.sender.shipping.take_ticket()
+        ticket = self.sender.shipping.take_ticket(trio.current_time())
         await self.sender.wait_until(lambda: self.sender.shipping.is_confirmed(ticket))
 
     @property
@@ -207,7 +207,7 @@ async def test_standby_can_leave_while_snapshots_are_being_sent(directory):
         await pair.confirm()
         (pair.owner.live / "file").write_text("data")
         lane = pair.sender.shipping.lanes["standby"]
-        pair.sender.shipping.take_ticket()
+        pair.sender.shipping.take_ticket(trio.current_time())
         await pair.sender.wait_until(lambda: True)  # which starts the round
         while lane.sending is None:  # nothing announces the beginning of an offer
             await trio.lowlevel.checkpoint()
@@ -225,7 +225,7 @@ async def test_standby_in_an_election_stores_and_confirms_nothing(directory):
         await pair.standby.update(lambda record: record.adopted(electing))
         final, shipping = pair.standby.record.newest, pair.sender.shipping
         (pair.owner.live / "file").write_text("late")
-        ticket = shipping.take_ticket()
+        ticket = shipping.take_ticket(trio.current_time())
         await pair.sender.wait_until(lambda: shipping.lanes["standby"].failures >= 2)
         assert (pair.refusal, pair.standby.record.newest) == ("it is electing an owner", final)
         assert not shipping.is_confirmed(ticket)
@@ -236,7 +236,7 @@ async def test_nothing_is_confirmed_while_a_snapshot_would_leave_out_a_subvolume
         await pair.confirm()
         before, shipping = pair.standby.record.newest, pair.sender.shipping
         run("btrfs", "subvolume", "create", pair.owner.live / "nested")
-        ticket = shipping.take_ticket()
+        ticket = shipping.take_ticket(trio.current_time())
         await pair.sender.wait_until(lambda: shipping.lanes["standby"].acknowledged.snapshot > before)
         assert (pair.sender.has_nested_subvolumes, shipping.is_confirmed(ticket)) == (True, False)
         (pair.owner.live / "nested").rmdir()

@@ -89,7 +89,7 @@ class Member:
                 if group.id != hold.group or group.epoch > hold.epoch:
                     raise ConflictError("the owner of the volumes has changed")
                 if self.sender is not None and self.sender is not sender and group.epoch == hold.epoch:
-                    sender, ticket = self.sender, self.sender.shipping.take_ticket()
+                    sender, ticket = self.sender, self.sender.shipping.take_ticket(trio.current_time())
                     self._progress.notify()
                 if sender is not None and sender is self.sender:
                     shipping = sender.shipping

@@ -28,6 +28,12 @@ ROUNDS_PER_S: Final = 10.0
 """The sustained limit, so that a flood of requests cannot saturate the disk. They share the rounds instead."""
 OVERLAP_AFTER_S: Final = 1.0
 """How long new tickets wait for the previous round to be confirmed."""
+GATHER_GAP_S: Final = 0.04
+GATHER_S: Final = 0.3
+"""While several tickets wait, a round waits for more until there is such a gap between them, or for this long.
+
+A snapshot delays the app's own syncs, so an app that has a queue of requests finishes it sooner with fewer rounds.
+"""
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 2.0
 BEHIND_MS: Final = 5_000
@@ -76,6 +82,8 @@ class Shipping:
         """Whether a standby has a later snapshot than this node, whose disk must have been restored."""
         self._tickets = self._version_ticket = 1
         self._began_at, self._created_at = -math.inf, now
+        self._waiting_since: list[float] = []
+        """When the first and the last ticket since the last round began were taken."""
         self._budget = TokenBucket(ROUNDS_PER_S, 2 * ROUNDS_PER_S, now)
 
     def adopt(self, group: FailoverGroup) -> None:
@@ -83,11 +91,12 @@ class Shipping:
         if group.version > self.group.version:
             self.group = group
             self.lanes = {node: self.lanes.get(node) or Lane() for node in group.standbys}
-            self._version_ticket = self.take_ticket()
+            self._version_ticket = self._tickets = self._tickets + 1
 
-    def take_ticket(self) -> int:
+    def take_ticket(self, now: float) -> int:
         """Return a ticket for everything that has been written so far."""
         self._tickets += 1
+        self._waiting_since[1:] = [now]
         return self._tickets
 
     def is_confirmed(self, ticket: int) -> bool:
@@ -113,11 +122,19 @@ class Shipping:
         if not (self.has_new_tickets or self.needs_snapshot):
             return self._began_at + CHECK_S if self.lanes else math.inf
         is_busy = self.latest is not None and not self.is_confirmed(self.latest.tickets)
-        return max(now + self._budget.wait_s(now), self._began_at + OVERLAP_AFTER_S if is_busy else -math.inf)
+        free_at = self._began_at + OVERLAP_AFTER_S if is_busy else -math.inf
+        return max(now + self._budget.wait_s(now), free_at, self._gathered_at())
+
+    def _gathered_at(self) -> float:
+        match self._waiting_since:
+            case [first, last]:
+                return min(first + GATHER_S, last + GATHER_GAP_S)
+            case _:
+                return -math.inf
 
     def begin_round(self, now: float) -> int:
         """Return the last ticket that the round covers. Call it before looking at the data."""
-        self._began_at = now
+        self._began_at, self._waiting_since = now, []
         self._budget.charge(now)
         return self._tickets
 

@@ -28,7 +28,7 @@ ROUNDS = 3
 LOAD_S = 8
 IDLE_PROJECTS = 10
 IDLE_S = 45
-SAMPLES = 300
+SAMPLES = 600
 FILL = """
 import os, sys
 for number in range(int(sys.argv[1])):

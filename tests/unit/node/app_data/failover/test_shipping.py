@@ -6,7 +6,16 @@ import pytest
 
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.messages import Inventory
-from node.app_data.failover.shipping import CHECK_S, HEARTBEAT_S, OVERLAP_AFTER_S, RETRY_MAX_S, Round, Shipping
+from node.app_data.failover.shipping import (
+    CHECK_S,
+    GATHER_GAP_S,
+    GATHER_S,
+    HEARTBEAT_S,
+    OVERLAP_AFTER_S,
+    RETRY_MAX_S,
+    Round,
+    Shipping,
+)
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group, snapshots
 
@@ -38,7 +47,7 @@ def report(shipping, version=VERSION):
 )
 def test_ticket_is_confirmed_when_a_synchronous_standby_has_the_snapshot(node, held, wants_data, is_confirmed):
     shipping = shipping_of(synchronous=("b",))
-    ticket = shipping.take_ticket()
+    ticket = shipping.take_ticket(0.0)
     run_round(shipping, 2)
     assert respond(shipping, node, *held) == wants_data
     assert shipping.is_confirmed(ticket) == is_confirmed
@@ -47,7 +56,7 @@ def test_ticket_is_confirmed_when_a_synchronous_standby_has_the_snapshot(node, h
 def test_round_that_began_before_a_ticket_does_not_confirm_it():
     shipping = shipping_of()
     covered = shipping.begin_round(0.0)
-    ticket = shipping.take_ticket()
+    ticket = shipping.take_ticket(0.0)
     shipping.end_round(Round(covered, SnapshotId(EPOCH, 2), 1000))
     respond(shipping, "b", 2)
     assert not shipping.is_confirmed(ticket)
@@ -59,7 +68,7 @@ def test_unchanged_snapshot_is_offered_again_for_a_new_ticket():
     run_round(shipping, 1)
     respond(shipping, "b", 1)
     assert shipping.next_offer_at("b") == HEARTBEAT_S
-    ticket = shipping.take_ticket()
+    ticket = shipping.take_ticket(0.0)
     run_round(shipping, 1)
     assert not shipping.is_confirmed(ticket)
     assert shipping.next_offer_at("b") <= 0.0
@@ -69,7 +78,7 @@ def test_unchanged_snapshot_is_offered_again_for_a_new_ticket():
 
 def test_asynchronous_owner_confirms_with_its_own_snapshot():
     shipping = shipping_of(synchronous=(), is_asynchronous=True)
-    ticket = shipping.take_ticket()
+    ticket = shipping.take_ticket(0.0)
     assert not shipping.is_confirmed(ticket)
     run_round(shipping, 2)
     assert shipping.is_confirmed(ticket)
@@ -109,10 +118,23 @@ def test_new_tickets_wait_a_moment_for_the_round_that_is_being_sent():
     shipping = shipping_of()
     run_round(shipping, 2)
     assert shipping.next_round_at(0.0) == CHECK_S
-    shipping.take_ticket()
+    shipping.take_ticket(0.0)
     assert shipping.next_round_at(0.0) == OVERLAP_AFTER_S
     respond(shipping, "b", 2)
     assert shipping.next_round_at(0.0) == 0.0
+
+
+def test_round_waits_for_more_tickets_only_while_they_keep_coming():
+    shipping = shipping_of()
+    shipping.take_ticket(10.0)
+    assert shipping.next_round_at(10.0) == 10.0
+    shipping.take_ticket(10.01)
+    assert shipping.next_round_at(10.01) == 10.01 + GATHER_GAP_S
+    shipping.take_ticket(10.0 + GATHER_S)
+    assert shipping.next_round_at(10.0 + GATHER_S) == 10.0 + GATHER_S
+    shipping.begin_round(11.0)
+    shipping.take_ticket(11.0)
+    assert shipping.next_round_at(11.0) == 11.0
 
 
 def test_failing_standby_does_not_follow_and_is_retried_with_a_bounded_pause():
