@@ -26,7 +26,8 @@ from orca.model.ids import NodeId
 from orca.model.volume_view import describe_lost_span
 
 RETRY_S: Final = 1.0
-RECHECK_S: Final = 15.0
+RECHECK_S: Final = 60.0
+"""A copy is also checked at each offer, and the live data at each round."""
 GARBAGE_S: Final = 3.0
 CHANGE_TIMEOUT_S: Final = 3600.0
 OUTDATED: Final = "a standby has later data, so its disk must have been restored"

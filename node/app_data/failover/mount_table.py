@@ -3,12 +3,15 @@
 import ctypes
 import os
 import re
+from collections.abc import Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from orca import safe_paths
 from orca.safe_paths import Directory
 
+_TABLE: Final = Path("/proc/self/mountinfo")
 _MS_BIND: Final = 4096
 _DETACH_WITHOUT_FOLLOWING: Final = 2 | 8
 _libc: Final = ctypes.CDLL(None, use_errno=True)
@@ -23,33 +26,42 @@ class Mount(NamedTuple):
     source: str
 
 
-def read_mounts() -> list[Mount]:
+def read_mounts() -> tuple[Mount, ...]:
     """Return the mounts, the oldest first."""
-    rows = (line.split(b" ") for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
-    return [Mount(row[2].decode(), Path(_text(row[3])), Path(_text(row[4])), _text(row[-2])) for row in rows]
+    return _parse(_TABLE.read_bytes())
+
+
+@lru_cache(maxsize=1)
+def _parse(table: bytes) -> tuple[Mount, ...]:
+    rows = (line.split(b" ") for line in table.splitlines())
+    return tuple(Mount(row[2].decode(), Path(_text(row[3])), Path(_text(row[4])), _text(row[-2])) for row in rows)
 
 
 def _text(field: bytes) -> str:
     return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda escape: bytes([int(escape[1], 8)]), field))
 
 
-def mount_of(path: Path, mounts: list[Mount]) -> Mount:
+def mount_of(path: Path, mounts: Sequence[Mount]) -> Mount:
     """Return the mount that has `path`, which has no links."""
     return max(
         (one for one in reversed(mounts) if path.is_relative_to(one.point)), key=lambda one: len(one.point.parts)
     )
 
 
-def bind_mounts_from(directory: Path) -> list[tuple[Path, Path]]:
+def bind_mounts_from(directory: Path) -> tuple[tuple[Path, Path], ...]:
     """Return the paths in `directory` that are mounted elsewhere, relative to it, each with its mount point."""
-    mounts = read_mounts()
+    return _bind_mounts_in(read_mounts(), directory)
+
+
+@lru_cache(maxsize=32)  # each owner looks regularly, and the table rarely changes
+def _bind_mounts_in(mounts: tuple[Mount, ...], directory: Path) -> tuple[tuple[Path, Path], ...]:
     own = mount_of(directory, mounts)
     root = own.root / directory.relative_to(own.point)
-    return [
+    return tuple(
         (one.root.relative_to(root), one.point)
         for one in mounts
         if one.device == own.device and one.root != root and one.root.is_relative_to(root)
-    ]
+    )
 
 
 def bind(source: Path, target: Path) -> None:
