@@ -150,6 +150,14 @@ class ImageInventory:
             await self.adopt(image, name, before=(image.id,))
             await self._tag(image.id, reference.name)
 
+    async def discard(self, image: LocalImage, name: str) -> None:
+        """Remove an image that was fetched as `name`, unless a container uses it or it has another name."""
+        holds = [hold.tag for hold in holds_in(image.tags)]
+        names = [tag for tag in image.tags if tag not in holds and "@" not in tag]
+        if all(parse_reference(tag).name == parse_reference(name).name for tag in names):
+            for one in (*names, *image.digests, *holds, image.id):
+                await self._remove(one)
+
     @asynccontextmanager
     async def building(self) -> AsyncIterator[str]:
         """Suspend collection, which could remove a build's base image or cache.

@@ -8,6 +8,7 @@ from typing import Any, Final
 from node.runtime.docker.create_request import normalised_image
 from node.runtime.docker.engine_connection import Engine, deadline
 from node.runtime.docker.errors import DockerApiError, as_error
+from node.runtime.docker.image_durability import ImageDurability
 from node.runtime.docker.sdk_threads import SdkPool
 from node.runtime.docker.stream_frames import JsonLines
 from orca.errors import RuntimeFailedError
@@ -20,9 +21,10 @@ LOAD_TIMEOUT_S: Final = 3600.0
 class ImageTransfer:
     """Exports and imports the engine's images."""
 
-    def __init__(self, engine: Engine, calls: SdkPool) -> None:
+    def __init__(self, engine: Engine, calls: SdkPool, durability: ImageDurability) -> None:
         self._engine = engine
         self._calls = calls
+        self._durability = durability
         self._platform = ""
 
     async def platform(self) -> str:
@@ -72,6 +74,7 @@ class ImageTransfer:
                             raise RuntimeFailedError(f"Docker could not load image {image}: {line['error']}")
         except DockerApiError as refusal:
             raise as_error(refusal, f"load image {image}") from refusal
+        await self._durability.sync()
 
 
 def _inspect(image: str, client: Any) -> Any:

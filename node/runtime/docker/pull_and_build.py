@@ -5,7 +5,7 @@ An image that cannot or must not be pulled may still be fetched from another nod
 
 import base64
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from node.runtime.docker.buildkit import BUILD_SILENCE_MAX_S, INSTALL_HINT, buil
 from node.runtime.docker.create_request import normalised_image, split_image
 from node.runtime.docker.engine_connection import Engine, deadline
 from node.runtime.docker.errors import DockerApiError, as_error, image_error
+from node.runtime.docker.image_durability import ImageDurability
 from node.runtime.docker.image_inventory import ImageInventory
 from node.runtime.docker.registry_auth import Login, all_logins, find_login, stored_login
 from node.runtime.docker.response_parser import PullState
@@ -64,6 +65,11 @@ class _PullKey(NamedTuple):
     policy: PullPolicy
     project: ProjectName
 
+    @property
+    def exact(self) -> str:
+        """The image's name with its digest, if it is pinned."""
+        return f"{self.image.partition('@')[0]}@{self.digest}" if self.digest else self.image
+
 
 @dataclass(eq=False)
 class _Pull:
@@ -86,10 +92,11 @@ class _Pull:
 class Images:
     """Pulls and builds images on the engine."""
 
-    def __init__(self, engine: Engine, calls: SdkPool, inventory: ImageInventory) -> None:
+    def __init__(self, engine: Engine, calls: SdkPool, inventory: ImageInventory, durability: ImageDurability) -> None:
         self._engine = engine
         self._calls = calls
         self._inventory = inventory
+        self._durability = durability
         self.progressed = Hook[[]]()
         """Called whenever the engine reports on a pull."""
         self.borrow: FetchFromPeer | None = None
@@ -116,6 +123,10 @@ class Images:
     ) -> None:
         """Fetch the pinned image if needed, or without a pin `image` per `policy`. Raises ImageNotFoundError."""
         image = normalised_image(image)
+        wanted = _PullKey(image, pin.digest, policy, project)
+        if self._durability.was_interrupted(wanted.exact):
+            with suppress(ImageNotFoundError):  # without a source, what this node has may still be intact
+                await self._share(nursery, wanted, pin, progress)
         if pin.digest:
             if found := await self._inventory.find(image, pin):
                 await self._inventory.hold(found)
@@ -131,7 +142,7 @@ class Images:
             except DockerApiError as refusal:
                 if refusal.status != 404:
                     raise as_error(refusal, f"inspect image {image}") from refusal
-        await self._share(nursery, _PullKey(image, pin.digest, policy, project), pin, progress)
+        await self._share(nursery, wanted, pin, progress)
 
     async def pinned_id(self, image: str, pin: ImagePin) -> str:
         """Return the engine's ID of a pinned image. Raises ImageNotFoundError."""
@@ -165,10 +176,10 @@ class Images:
     async def _pull(self, pull: _Pull) -> None:
         try:
             with pull.scope:
-                try:
-                    await self._pull_from_registry(pull)
-                except ImageNotFoundError as error:
-                    await self._fetch_from_peer(pull, error)
+                async with self._durability.fetching(pull.wanted.exact):
+                    await self._obtain(pull)
+                    if self._durability.was_interrupted(pull.wanted.exact):
+                        await self._replace(pull)
                 if pull.pin.digest and (found := await self._inventory.find(pull.wanted.image, pull.pin)):
                     await self._inventory.name(found, pull.wanted.image)
         except OrcaError as error:
@@ -178,11 +189,24 @@ class Images:
             if self._pulls.get(pull.wanted) is pull:
                 del self._pulls[pull.wanted]
 
+    async def _obtain(self, pull: _Pull) -> None:
+        try:
+            await self._pull_from_registry(pull)
+        except ImageNotFoundError as error:
+            await self._fetch_from_peer(pull, error)
+
+    async def _replace(self, pull: _Pull) -> None:
+        """The engine reuses the layers that it has, and deletes them only with a complete image."""
+        image, inventory = pull.wanted.image, self._inventory
+        if found := await (inventory.find(image, pull.pin) if pull.pin.digest else inventory.inspect(image)):
+            await inventory.discard(found, image)
+        await self._obtain(pull)
+
     async def _pull_from_registry(self, pull: _Pull) -> None:
         image, digest, policy, project = pull.wanted
         if pull.pin.is_local or policy is PullPolicy.NEVER:
             raise _pin_missing(image, pull.pin) if digest else _never_pulled(image)
-        exact = f"{image.partition('@')[0]}@{digest}" if digest else image
+        exact = pull.wanted.exact
         await self.pull(exact, await self._stored_logins(exact, project) if self._stored_logins else (), pull.report)
 
     async def _fetch_from_peer(self, pull: _Pull, error: ImageNotFoundError) -> None:
@@ -226,6 +250,7 @@ class Images:
             except DockerApiError as refusal:
                 errors.append(image_error(image, refusal.message, login))
                 continue
+            await self._durability.sync()
             if found := await self._inventory.inspect(parse_reference(image).name):
                 await self._inventory.adopt(found, image, before)
             return
@@ -269,6 +294,7 @@ class Images:
             async with buildkit_build(self._engine.address, tar, request, logins) as lines:
                 yield lines
             self._buildkit_worked = True
+            await self._durability.sync()
             return
         if essential := request.options.essential():
             raise RuntimeFailedError(
@@ -282,6 +308,7 @@ class Images:
             error = as_error(refusal, f"build image {request.tag}")
             error.hint = error.hint or _CLASSIC_HINT
             raise error from refusal
+        await self._durability.sync()
 
     @asynccontextmanager
     async def _classic_build(

@@ -26,6 +26,7 @@ from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, EngineLostError, 
 from node.runtime.docker.exec import open_exec
 from node.runtime.docker.external_stop_detection import ExitHistory
 from node.runtime.docker.hooks import POST_START_S, run_hooks
+from node.runtime.docker.image_durability import ImageDurability
 from node.runtime.docker.image_inventory import ImageInventory
 from node.runtime.docker.image_transfer import ImageTransfer
 from node.runtime.docker.kernel_oom_log import KernelOomLog
@@ -144,8 +145,9 @@ class DockerRuntime:
         self._volumes = Volumes(cluster, self.calls, engine_name)
         self.compose = ComposeProjects(self.calls)
         self.inventory = ImageInventory(self._engine, self.calls, cluster, node)
-        self.images = Images(self._engine, self.calls, self.inventory)
-        self.movable_images = ImageTransfer(self._engine, self.calls)
+        durability = ImageDurability(self.data_root, None if spool_dir is None else spool_dir / "fetching-images")
+        self.images = Images(self._engine, self.calls, self.inventory, durability)
+        self.movable_images = ImageTransfer(self._engine, self.calls, durability)
         self.volume_data = DockerVolumeData(cluster, self._engine, self.calls, engine_name, spool_dir=spool_dir)
         self.sandbox = Sandbox(cluster, node, self._engine, self.calls)
         self.pause_gate = PauseGate()

@@ -4,6 +4,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -49,8 +50,10 @@ class DockerSubject:
         self.project = ProjectName(f"t{tail}")
         self.base_url = base_url
 
-    def make(self, *, limits: DockerLimits | None = None) -> DockerRuntime:
-        return DockerRuntime(self.cluster, self.node, RealClock(), base_url=self.base_url, limits=limits)
+    def make(self, *, limits: DockerLimits | None = None, spool_dir: Path | None = None) -> DockerRuntime:
+        return DockerRuntime(
+            self.cluster, self.node, RealClock(), base_url=self.base_url, limits=limits, spool_dir=spool_dir
+        )
 
     def workload(self, *, source: dict[str, Any] | None = None, **fields: Any) -> Workload:
         """Return a replica of the service `web` with spec fields replaced; `source` replaces image fields."""

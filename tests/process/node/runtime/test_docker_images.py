@@ -1,6 +1,7 @@
 """Image pulls, builds and missing images on a real engine."""
 
 import io
+import shutil
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.runtime.docker import image_durability
 from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.core_api_view import ImageBuild
@@ -41,6 +43,45 @@ async def test_missing_image_is_named_in_the_error(subject: DockerSubject) -> No
         assert refused.value.hint
         with pytest.raises(ImageNotFoundError, match="orca-test-nothing"):
             await runtime.create(never)
+
+
+@pytest.mark.parametrize("has_other_name", [False, True])
+async def test_image_that_was_not_synced_before_a_crash_is_fetched_again(
+    subject: DockerSubject, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_other_name: bool
+) -> None:
+    name, other, archive = f"orca-test-{subject.project}:1", f"mine-{subject.project}:1", tmp_path / "image.tar"
+    docker("import", "--change", f"LABEL t={name}", "-", name, stdin=bytes(1024))
+    docker("save", "--output", str(archive), name)
+    docker("rmi", name)
+    data, crashed, was_present = tmp_path / "data", tmp_path / "crashed", []
+    data.mkdir()
+
+    async def prepare(directory: Path) -> None:
+        async def pieces():
+            yield archive.read_bytes()
+
+        async def borrow(image, _progress) -> None:
+            was_present.append(bool(await runtime.movable_images.find(image)))
+            await runtime.movable_images.load(image, pieces())
+
+        runtime = subject.make(spool_dir=directory)
+        runtime.borrow_images(borrow)
+        async with running(runtime):
+            await runtime.prepare(subject.workload(source={"image": name, "pull": PullPolicy.NEVER}), ignore_progress)
+
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(image_durability, "_sync", lambda _: shutil.copytree(data, crashed))
+            await prepare(data)
+        await prepare(data)
+        assert was_present == [False]
+        if has_other_name:
+            docker("tag", name, other)
+        await prepare(crashed)
+        await prepare(crashed)
+        assert was_present == [False, True, has_other_name]
+    finally:
+        docker("rmi", "-f", docker("images", "-q", name).strip())
 
 
 async def test_build_streams_step_output_and_creates_the_image(subject: DockerSubject, tmp_path: Path) -> None:

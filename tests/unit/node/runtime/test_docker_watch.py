@@ -10,6 +10,7 @@ import trio.testing
 
 from node.runtime.docker.engine_connection import Engine, engine_address
 from node.runtime.docker.event_watch import EngineLostError, EngineWatch
+from node.runtime.docker.image_durability import ImageDurability
 from node.runtime.docker.pull_and_build import Images
 from node.runtime.docker.response_parser import EngineEvent, ListedContainer
 from node.runtime.docker.sdk_threads import SdkPool
@@ -197,7 +198,7 @@ async def test_pull_survives_a_missed_ping_and_the_next_attempt_joins_it(autojum
     monkeypatch.setattr(Images, "_pull_from_registry", pull_slowly)
     async with trio.open_nursery() as nursery:
         calls = SdkPool("unix:///memory", 1)
-        images = Images(MemoryEngine(nursery), calls, None)
+        images = Images(MemoryEngine(nursery), calls, None, ImageDurability(None, None))
         prepare = partial(images.prepare, nursery, "app:1", ImagePin(), PullPolicy.ALWAYS, "shop", lambda _: None)
 
         async def miss_a_ping():
