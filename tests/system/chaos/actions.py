@@ -176,7 +176,12 @@ class Operator:
 
     def crash(self, service, _):
         for host in self._cluster.live:
-            for container in host.container_ids(service.id):
+            try:
+                containers = host.container_ids(service.id)
+            except OSError:  # a fault has stopped or frozen the engine
+                self._history.note(f"  the engine on {host.name} does not respond")
+                continue
+            for container in containers:
                 self._docker(host, "kill", container)
 
     def drain(self, service, step):
