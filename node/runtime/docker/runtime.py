@@ -22,7 +22,7 @@ from node.runtime.docker.container_state_record import Record
 from node.runtime.docker.create_request import create_body, endpoints_of, instance_filter, networks_of
 from node.runtime.docker.engine_connection import Engine, deadline, engine_address
 from node.runtime.docker.errors import DockerApiError, as_error
-from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, EngineLostError, EngineWatch
+from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, SLOW_PING_TIMEOUT_S, EngineLostError, EngineWatch
 from node.runtime.docker.exec import open_exec
 from node.runtime.docker.external_stop_detection import ExitHistory
 from node.runtime.docker.hooks import POST_START_S, run_hooks
@@ -516,6 +516,10 @@ class DockerRuntime:
         record.is_ending, record.fresh_until = False, -math.inf
         self._oom_log.forget(record.container)
         await self._vacate_addresses(record)
+        # An engine that shuts down stops its containers and refuses new connections, but still serves the SDK's open
+        # ones. A start would then be cut off at any point, or hold up the shutdown.
+        async with self.calls.interruptible():
+            await self._watch.ping(SLOW_PING_TIMEOUT_S)
         await self.calls.change("start", record.allocation, lambda client: client.start(record.container))
 
     async def _vacate_addresses(self, starting: Record) -> None:
