@@ -92,6 +92,10 @@ _PULL_HINTS: Final = (
 )
 """Hints by the message of a failed pull, most specific first. `{}` stands for the registry."""
 _NETWORK_GONE: Final = re.compile(r"network \S+ (not found|is ambiguous)", re.IGNORECASE)
+_LEFTOVER_TASK: Final = re.compile(
+    r"task \w{64}:? already exists|container with (id exists|given ID already exists)|id already in use"
+    r"|/moby/\w{64}: file exists"
+)
 
 
 class DockerApiError(Exception):
@@ -117,6 +121,10 @@ class DockerApiError(Exception):
     def is_missing_network(self) -> bool:
         """Return whether one of the container's networks is missing or has an ambiguous name."""
         return _NETWORK_GONE.search(self.message) is not None
+
+    def has_leftover_task(self) -> bool:
+        """Return whether an earlier start was cut off, after which this container can never start again."""
+        return _LEFTOVER_TASK.search(self.message) is not None
 
     def is_network_in_use(self) -> bool:
         """Return whether a network cannot be removed because a container is attached."""

@@ -30,6 +30,7 @@ from node.runtime.docker.image_durability import ImageDurability
 from node.runtime.docker.image_inventory import ImageInventory
 from node.runtime.docker.image_transfer import ImageTransfer
 from node.runtime.docker.kernel_oom_log import KernelOomLog
+from node.runtime.docker.leftover_processes import kill_leftover_processes
 from node.runtime.docker.listening_sockets import read_listeners
 from node.runtime.docker.log_files import DockerLogFiles, readable_log_files
 from node.runtime.docker.logs import read_lines
@@ -535,8 +536,10 @@ class DockerRuntime:
         await self._cluster_network.withdraw(lambda: [one.allocation for one, _ in known if one.addresses is _VACANT])
 
     async def _repair(self, record: Record, refusal: DockerApiError) -> Record:
-        """Fix a missing init, resolv.conf or network before retrying a start; re-raise `refusal` for other causes."""
-        if self._resolv_conf.caused(record.allocation, refusal):
+        """Fix a leftover task, or a missing init, resolv.conf or network; re-raise `refusal` for other causes."""
+        if refusal.has_leftover_task() and not await kill_leftover_processes(record.container):
+            raise refusal  # a new container would share its volumes with them
+        if refusal.has_leftover_task() or self._resolv_conf.caused(record.allocation, refusal):
             await self.remove(record.allocation)
             if record.workload is None:
                 raise refusal  # the next attempt creates it again

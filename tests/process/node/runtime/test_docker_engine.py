@@ -17,9 +17,11 @@ import trio
 import trio.testing
 
 from node.runtime.docker import DockerRuntime
+from node.runtime.docker.errors import DockerApiError
 from node.runtime.docker.event_watch import PING_TIMEOUT_S
+from node.runtime.docker.leftover_processes import kill_leftover_processes
 from node.runtime.interface import InstanceExited, InstanceState, RuntimeStateChanged
-from orca.errors import InvalidConfigError, RuntimeUnavailableError
+from orca.errors import InvalidConfigError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.ids import ClusterId, NodeId
 from orca.model.spec import PortSpec
 from tests.process.node.runtime.docker_subject import DockerSubject, RealClock
@@ -303,6 +305,40 @@ async def test_listing_is_accurate_after_an_engine_restart(directory: Path) -> N
                 await trio.to_thread.run_sync(_kill_all, url)
                 await recorder.wait_for(InstanceExited, workload.allocation)
                 await runtime.remove(workload.allocation)
+
+
+@pytest.mark.docker
+@needs_own_engine
+async def test_start_neither_races_a_shutdown_nor_sticks_to_a_leftover_task(directory: Path, monkeypatch) -> None:
+    with own_engine(directory) as engine:
+        url = f"unix://{engine.socket}"
+        ensure_image(host=url)
+        subject = DockerSubject(url)
+        workload, runtime = subject.shell("sleep 1000"), subject.make()
+        async with running(runtime) as recorder:
+            await launch(runtime, workload)
+            first = docker("ps", "--quiet", "--no-trunc", host=url).strip()
+            assert await kill_leftover_processes(first)
+            await recorder.wait_for(InstanceExited, workload.allocation)
+
+            closed = engine.socket.rename(directory / "closed.sock")
+            with pytest.raises(RuntimeUnavailableError):
+                await runtime.start(workload.allocation)
+            closed.rename(engine.socket)
+            await _wait_until(recorder, is_available=True)
+            assert not docker("ps", "--quiet", host=url).strip()
+
+            async def refuse(_record) -> None:
+                raise DockerApiError(500, f"task {first}: already exists")
+
+            with monkeypatch.context() as patch:
+                patch.setattr(runtime, "_start", refuse)
+                with pytest.raises(RuntimeFailedError, match="already exists"):
+                    await runtime.start(workload.allocation)
+            await launch(runtime, workload)
+            (second,) = docker("ps", "--all", "--quiet", "--no-trunc", host=url).split()
+            assert second != first
+            await runtime.remove(workload.allocation)
 
 
 @pytest.mark.docker
