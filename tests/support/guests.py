@@ -81,9 +81,13 @@ class Guest:
                 (*enter_network, *DIE_WITH_PARENT, *command), stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
+    @property
+    def has_power(self):
+        return self._qemu.poll() is None
+
     def run(self, *command, stdin=b""):
         """Run a command and return how it ended. SSH exits with code 255 if the guest does not respond."""
-        assert self._qemu.poll() is None, f"QEMU exited:\n{self.console_tail()}"
+        assert self.has_power, f"QEMU exited:\n{self.console_tail()}"
         done = subprocess.run(
             (*self._ssh, f"root@{self.address}", shlex.join(command)),
             input=stdin,
@@ -128,6 +132,7 @@ class Guest:
         self.wait_for_boot(boot_id)
 
     def stop(self):
+        """Cut the power. What the guest's kernel has not written to its disk is lost."""
         self._disconnect()
         self._qemu.kill()
         self._qemu.wait()

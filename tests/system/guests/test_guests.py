@@ -4,6 +4,7 @@ The tests are ordered steps on one pair of guests: each needs the state that the
 """
 
 import json
+import time
 
 import pytest
 
@@ -17,6 +18,28 @@ MIB = 1 << 20
 PAYLOAD_BYTES = 256 * 1024
 RECORD = "written before the reboot"
 PORTS = {"web": 8080, "store": 8081}
+NOTES = f"""
+name: notes
+x-orca: {{ failover: true }}
+services:
+  web:
+    image: {BUSYBOX_IMAGE}
+    pull_policy: never
+    command: [httpd, -f, -p, "80", -h, /www]
+    expose: ["80"]
+    volumes: ["files:/files", "./notes.cgi:/www/cgi-bin/notes:ro"]
+    x-orca: {{ domain: notes.test }}
+volumes: {{ files: {{}} }}
+"""
+NOTES_CGI = """#!/bin/sh -e
+if [ "$REQUEST_METHOD" = POST ]; then
+    echo "cached-$QUERY_STRING" >"/files/cached-$QUERY_STRING"
+    echo "direct-$QUERY_STRING" | dd of="/files/direct-$QUERY_STRING" bs=4096 conv=sync oflag=direct
+fi
+busybox printf 'Content-Type: text/plain\\r\\n\\r\\n'
+cat /files/* | busybox tr -d '\\000'
+"""
+"""A POST writes one file through the page cache and one with O_DIRECT, and syncs neither. A response has all files."""
 
 
 @pytest.fixture(scope="module")
@@ -30,7 +53,7 @@ def _journals_after_failure(guests, request):
     failures = request.session.testsfailed
     yield
     if request.session.testsfailed > failures:
-        for guest in guests:
+        for guest in (one for one in guests if one.has_power):
             print(guest.run("journalctl", "-u", "orca", "-u", "docker", "-n", "100"))  # noqa: T201
 
 
@@ -229,3 +252,36 @@ def test_tunnel_carries_traffic_after_reboot(guests):
 def test_journals_contain_no_traceback(guests):
     for guest in guests:
         assert "Traceback" not in guest.shell("journalctl -u orca")
+
+
+def request_notes(guest, *options, query=""):
+    url = f"http://127.0.0.1/cgi-bin/notes?{query}"
+    return guest.run("curl", "-sS", "--fail-with-body", "-m", "60", "-H", "Host: notes.test", *options, url)
+
+
+def test_standby_takes_over_with_every_acknowledged_file(guests):
+    """The first guest is the only voter, so the second must be the owner. It stays without power."""
+    first, second = guests
+    first.write("/root/compose.yaml", NOTES)
+    first.write("/root/notes.cgi", NOTES_CGI)
+    first.shell("chmod +x /root/notes.cgi")
+    first.orca("cordon", first.name).good()
+    first.orca("deploy", "/root/compose.yaml").good()
+    first.orca("uncordon", first.name).good()
+
+    def ownership():
+        (view,) = api(first, "services")["failover"]
+        return view["state"], view["owner_name"]
+
+    until(lambda: ownership() == ("protected", second.name), "the standby follows", TIMEOUT_S)
+    for number in range(3):
+        request_notes(first, "-X", "POST", query=number).good()
+
+    second.stop()
+
+    cut_at = time.monotonic()
+    page = until(lambda: (done := request_notes(first)).code == 0 and done, "the standby serves", TIMEOUT_S)
+    print(f"served again after {time.monotonic() - cut_at:.0f} s on Linux {first.shell('uname -r')}")  # noqa: T201
+    assert page.out.split() == [f"{kind}-{number}" for kind in ("cached", "direct") for number in range(3)]
+    assert ownership()[1] == first.name
+    assert "Traceback" not in first.shell("journalctl -u orca")
