@@ -302,6 +302,26 @@ def test_failover_projects_switch_over_in_a_drain(cluster, sites, docs):
         cluster.orca("undrain", host.name)
 
 
+def test_failover_after_a_release_and_a_shutdown_runs_that_release(cluster, sites, docs):
+    """The release brings a migration, a built image and a pulled one to hosts that did not deploy it."""
+
+    def update(site):
+        for release in (3, 4):  # Django's database already has the migration of release 3
+            site.prepare(release)
+        site.shell("orca deploy").good()
+
+    with visited(sites):
+        for_each(sites, update)
+        ownerships(sites)
+        host = wait_for_protection(docs)
+        host.shut_down()
+        takeover = failover_view(docs)["takeover"]
+        assert (takeover["source"], takeover["is_planned"]) == (host.name, True)
+        docs.check(4)
+        cluster.power_on(host)
+        for_each(sites, lambda site: site.check(4))
+
+
 def test_failover_projects_stay_when_the_owners_daemon_restarts(cluster, sites, docs):
     before, containers = ownerships(sites), cluster.container_starts()
     with visited(sites):
