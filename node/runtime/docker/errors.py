@@ -96,6 +96,9 @@ _LEFTOVER_TASK: Final = re.compile(
     r"task \w{64}:? already exists|container with (id exists|given ID already exists)|id already in use"
     r"|/moby/\w{64}: file exists"
 )
+_LOST_LAYERS: Final = re.compile(
+    r"readlink \S+/overlay2(/l)?: invalid argument|RWLayer of container \w+ is unexpectedly nil"
+)
 
 
 class DockerApiError(Exception):
@@ -125,6 +128,10 @@ class DockerApiError(Exception):
     def has_leftover_task(self) -> bool:
         """Return whether an earlier start was cut off, after which this container can never start again."""
         return _LEFTOVER_TASK.search(self.message) is not None
+
+    def has_lost_layers(self) -> bool:
+        """Return whether a power cut has emptied the container's list of layers. Older engines do not sync it."""
+        return _LOST_LAYERS.search(self.message) is not None
 
     def is_network_in_use(self) -> bool:
         """Return whether a network cannot be removed because a container is attached."""

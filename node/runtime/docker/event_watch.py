@@ -64,20 +64,29 @@ class EngineWatch:
         return version
 
     async def list_containers(self) -> tuple[ListedContainer, ...]:
-        """Return all matching containers, in any state."""
+        """Return all matching containers, in any state. Remove those that can be neither inspected nor run."""
         filters = msgspec.json.encode({"label": self._labels}).decode()
         target = self._engine.target("/containers/json", {"all": "1", "filters": filters})
         listed = read_listing(await self._engine.get_json(target, timeout_s=SYNC_TIMEOUT_S))
-        return tuple([one if one.is_running else await self._inspected(one) for one in listed])
+        return tuple(filter(None, [one if one.is_running else await self._inspected(one) for one in listed]))
 
-    async def _inspected(self, entry: ListedContainer) -> ListedContainer:
+    async def _inspected(self, entry: ListedContainer) -> ListedContainer | None:
         """The list may show a running container as stopped; see `running_containers`."""
         target = self._engine.target(f"/containers/{entry.container}/json")
         try:
             reply = await self._engine.get_json(target, timeout_s=SYNC_TIMEOUT_S)
-        except DockerApiError:  # it was removed after it was listed
-            return entry
+        except DockerApiError as refusal:  # usually, it was removed after it was listed
+            return None if refusal.has_lost_layers() and await self._remove(entry) else entry
         return msgspec.structs.replace(entry, is_running=bool(reply["State"].get("Running")))
+
+    async def _remove(self, entry: ListedContainer) -> bool:
+        """The engine keeps the container's volumes, and refuses if it runs."""
+        target = self._engine.target(f"/containers/{entry.container}")
+        try:
+            async with self._engine.exchange("DELETE", target, head_timeout_s=SYNC_TIMEOUT_S):
+                return True
+        except DockerApiError:
+            return False
 
     async def follow(
         self, synced: Callable[[tuple[ListedContainer, ...]], None], handle: Callable[[EngineEvent], Awaitable[None]]

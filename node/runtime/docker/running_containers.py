@@ -4,9 +4,9 @@ Docker updates its container list only after it has saved a container's state. O
 is therefore listed as created or exited for as long as it runs. An inspection always has the true state.
 """
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from node.runtime.docker.errors import DockerApiError
 from node.runtime.network_attachment_types import PublishedPort
 
 if TYPE_CHECKING:
@@ -15,15 +15,21 @@ if TYPE_CHECKING:
 
 def running_with_mounts(client: "docker.APIClient", filters: dict[str, Any] | None = None) -> list[dict[str, Any]]:
     """Return the list entries of the running or paused containers that have mounts. Blocks."""
+    listed = (one for one in client.containers(all=True, filters=filters) if one.get("Mounts"))
+    return [one for one in listed if one["State"] in {"running", "paused"} or _is_running(client, one["Id"])]
+
+
+def _is_running(client: "docker.APIClient", container: str) -> bool:
     import docker.errors
 
-    found = []
-    for one in client.containers(all=True, filters=filters):
-        if one.get("Mounts"):
-            with suppress(docker.errors.NotFound):
-                if one["State"] in {"running", "paused"} or client.inspect_container(one["Id"])["State"]["Running"]:
-                    found.append(one)
-    return found
+    try:
+        return bool(client.inspect_container(container)["State"]["Running"])
+    except docker.errors.NotFound:
+        return False
+    except docker.errors.APIError as error:
+        if DockerApiError(error.status_code or 500, str(error.explanation)).has_lost_layers():
+            return False
+        raise
 
 
 def published_ports(client: "docker.APIClient") -> list[PublishedPort]:

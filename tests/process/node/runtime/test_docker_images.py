@@ -1,6 +1,7 @@
 """Image pulls, builds and missing images on a real engine."""
 
 import io
+import os
 import shutil
 from collections.abc import Iterator
 from functools import partial
@@ -15,7 +16,7 @@ from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.core_api_view import ImageBuild
 from orca.model.spec import PullPolicy
 from tests.process.node.runtime.docker_subject import DockerSubject, docker_subject
-from tests.support.contracts.runtime import PATIENCE_S, ignore_progress, running
+from tests.support.contracts.runtime import PATIENCE_S, ignore_progress, launch, running
 from tests.support.images import busybox_tar, docker, ensure_image, why_no_docker
 
 pytestmark = [
@@ -82,6 +83,23 @@ async def test_image_that_was_not_synced_before_a_crash_is_fetched_again(
         assert was_present == [False, True, has_other_name]
     finally:
         docker("rmi", "-f", docker("images", "-q", name).strip())
+
+
+async def test_container_whose_layer_list_was_lost_in_a_power_cut_is_replaced(subject: DockerSubject) -> None:
+    if docker("info", "--format", "{{.Driver}}").strip() != "overlay2" or os.geteuid() != 0:
+        pytest.skip("needs root and the overlay2 driver")
+    runtime, workload = subject.make(), subject.serving()
+    listing = ("ps", "--all", "--quiet", "--filter", f"label=orca.allocation={workload.allocation}")
+    async with running(runtime):
+        await runtime.create(workload)
+        (broken,) = docker(*listing).split()
+        upper = docker("inspect", "--format", "{{.GraphDriver.Data.UpperDir}}", broken).strip()
+    Path(upper).with_name("lower").write_bytes(b"")
+    restarted = subject.make()
+    async with running(restarted):
+        await launch(restarted, workload)
+        (replacement,) = docker(*listing).split()
+        assert replacement != broken
 
 
 async def test_build_streams_step_output_and_creates_the_image(subject: DockerSubject, tmp_path: Path) -> None:
