@@ -160,7 +160,10 @@ async def uncordon_command(session: Session, name: str) -> None:
 @subcommand(
     "undrain",
     _NODE,
-    more="Existing replicas do not move back; new replicas are placed as usual.",
+    more=(
+        "Stateless services that are unevenly spread, and services whose home is this node, move replicas back by "
+        "themselves, unless they set `placement.rebalance = false`. Volumes do not move back."
+    ),
     examples=["orca undrain n2"],
 )
 async def undrain_command(session: Session, name: str) -> None:

@@ -12,11 +12,12 @@ from orca.cli.parser_and_dispatch import Session, option, subcommand
         is_flag=True,
         help="Also rebalance whenever a node joins or returns, at most every five minutes.",
     ),
-    option("--never", "is_never", is_flag=True, help="Turn rebalancing off, including any in progress."),
+    option("--never", "is_never", is_flag=True, help="End --always, and any rebalancing that this command began."),
     more=(
         "Replicas move a few at a time, start-first, and never during a rollout. Singletons, jobs and replicas with "
         "a local volume or host port do not move. Without --always, rebalancing stops once no move improves the "
-        "spread."
+        "spread. Even with --never, each service spreads out again when a node joins or returns, unless it sets "
+        "`placement.rebalance = false`."
     ),
     examples=["orca rebalance --dry-run"],
 )

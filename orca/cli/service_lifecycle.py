@@ -107,7 +107,9 @@ async def stop_command(session: Session, names: Sequence[str], is_detached: bool
 @subcommand(
     "start",
     names_argument(),
-    option("--accept-empty", is_flag=True, help="Discard lost volumes and start without their data."),
+    option(
+        "--accept-empty", is_flag=True, help="Stop waiting for lost data and start with what is there; deletes nothing."
+    ),
     *wait_options(),
     examples=["orca start web"],
 )

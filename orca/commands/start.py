@@ -19,7 +19,7 @@ async def start_services(
     timeout_s: float | None = None,
     accept_empty: bool = False,
 ) -> ChangeOutcome:
-    """Start the named services and wait until they are healthy. `accept_empty` discards lost volumes.
+    """Start the named services and wait until they are healthy. `accept_empty` stops waiting for lost data.
 
     All names are resolved before the first change. Raises NotFoundError, AmbiguousNameError or API errors.
     """
