@@ -249,6 +249,7 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         ]:
             for line in wrap(clean(one.headline), console.width):
                 console.line(line, _STYLES[one.severity.value].removesuffix(" bold"))
+        _show_manual([one for one in reply.alerts if one.resolved_at_ms is None], console)
         console.line("run `orca alerts show ALERT` for evidence and possible causes", "dim")
     if reply.looked_from_ms is not None:
         console.line(f"alerts resolved before {clock_text(reply.looked_from_ms)} may be missing", "dim")
@@ -350,9 +351,18 @@ def explain(alert: "AlertView", console: "Console") -> None:
             console.line(f"  > {clean(quote)}")
     console.line("possible causes:", "dim")
     _show_causes(alert.causes, console)
+    _show_manual([alert], console)
     _show_earlier(alert, console)
     for line in _status_lines(alert):
         console.line(clean(line), "cyan")
+
+
+def _show_manual(alerts: "Sequence[AlertView]", console: "Console") -> None:
+    """Print each troubleshooting section that covers one of `alerts`."""
+    from orca.cli.troubleshooting import troubleshooting_link
+
+    for link in dict.fromkeys(troubleshooting_link(one.rule) for one in alerts):
+        console.line(f"manual: {link}", "dim")
 
 
 def _show_earlier(alert: "AlertView", console: "Console") -> None:

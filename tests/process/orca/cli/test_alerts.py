@@ -40,6 +40,9 @@ async def test_alert_is_listed_shown_explained_acknowledged_and_resolved(node: s
     assert await told(node, "ls") == await told(node)
     shown = await told(node, "show", "web")
     assert "possible causes:" in shown
+    link = "manual: orca/docs/troubleshooting.md#a-replica-crashes-or-is-unhealthy\n"
+    assert link in shown
+    assert link in await told(node)
     assert await told(node, "web") == shown, "a name alone shows it"
     explained = await told(node, "explain", LOOP)
     assert explained.startswith(shown)
