@@ -317,9 +317,10 @@ def test_failover_after_a_release_and_a_shutdown_runs_that_release(cluster, site
         host.shut_down()
         takeover = failover_view(docs)["takeover"]
         assert (takeover["source"], takeover["is_planned"]) == (host.name, True)
-        docs.check(4)
+        docs.visitors.wait_for_writes()
         cluster.power_on(host)
-        for_each(sites, lambda site: site.check(4))
+        ownerships(sites)
+    assert for_each(sites, lambda site: site.releases()) == [{4}] * len(sites)
 
 
 def test_failover_projects_stay_when_the_owners_daemon_restarts(cluster, sites, docs):
