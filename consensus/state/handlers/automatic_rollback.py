@@ -63,7 +63,7 @@ def _endangers_data(state: ClusterState, target: RevisionRecord) -> bool:
     return bool(conflict or pooled_database_conflict(state, target.spec))
 
 
-def _with_present_failover(record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
+def with_present_failover(record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
     """Keep `failover`, or one service would silently differ from its project. It cannot be combined with `standby`."""
     if target.spec.failover == record.spec.failover or target.spec.standby is not None:
         return target
@@ -74,7 +74,7 @@ def _return_to(
     state: ClusterState, record: ServiceRecord, target: RevisionRecord, reason: str, at_ms: WallMs, *, is_stopped: bool
 ) -> ServiceChange:
     number, cause = SpecRevision(record.current.revision + 1), f"automatic rollback to {target.revision}"
-    new = replace(_with_present_failover(record, target), revision=number, at_ms=at_ms, cause=cause, actor="", note="")
+    new = replace(with_present_failover(record, target), revision=number, at_ms=at_ms, cause=cause, actor="", note="")
     change = add_revision(state, new, is_promoted=True, is_stopped=is_stopped)
     restore_versions(state, record.current, new)
     after = state.services[record.id]

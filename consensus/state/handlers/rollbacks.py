@@ -8,7 +8,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import RollbackService, SpecEntry
 from consensus.state.commands.base import Change
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.handlers.automatic_rollback import roll_back_followers
+from consensus.state.handlers.automatic_rollback import roll_back_followers, with_present_failover
 from consensus.state.handlers.deploy_jobs import end_jobs
 from consensus.state.handlers.deploy_order import set_marks, subjects_of
 from consensus.state.handlers.quotas import check_quotas
@@ -32,9 +32,16 @@ def roll_back_service(
     state: ClusterState, at: StateRevision, record: ServiceRecord, command: RollbackService
 ) -> HandlerResult:
     """Redeploy an earlier revision of `record`. An automatic remediation takes its followers along."""
-    wanted = _kept_revision(record, command.to)
-    if wanted.revision == record.current.revision:
+    kept = _kept_revision(record, command.to)
+    if kept.revision == record.current.revision:
         raise CommandRejected("conflict", f"{display_name(record.id)} is already at revision {command.to}")
+    wanted = with_present_failover(record, kept)
+    if wanted.spec == record.spec != kept.spec and pins_of(state, wanted) == pins_of(state, record.current):
+        raise CommandRejected(
+            "conflict",
+            f"revision {command.to} of {display_name(record.id)} differs only in `failover`, which a rollback keeps; "
+            "choose an earlier revision with --to, or change the setting in the file and deploy",
+        )
     _check_restorable(state, [wanted])
     check_quotas(state, {record.id: as_scaled(record, wanted.spec)})
     set_marks(state, at, subjects_of([record.spec]), "rollback", command)

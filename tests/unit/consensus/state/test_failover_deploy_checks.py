@@ -1,8 +1,9 @@
-"""Deploys and rollbacks that a project with `failover` refuses."""
+"""Deploys and rollbacks of a project with `failover`."""
 
 import pytest
 from msgspec.structs import replace
 
+from consensus.state.commands import RollbackService
 from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.failover_deploy_checks import failover_conflict
 from consensus.state.failover_records import FailoverGroup
@@ -14,7 +15,7 @@ from orca.model.postgres import PostgresSpec, Priority
 from orca.model.route_rules import RouteRules
 from orca.model.spec import MountSpec, RouteSpec
 from tests.support.consensus.desired_state import make_spec
-from tests.support.consensus.state.command_builders import refused
+from tests.support.consensus.state.command_builders import done, refused
 from tests.unit.consensus.scheduler.test_releases import Project
 
 STRICT, LENIENT = FailoverSpec(), FailoverSpec(prefer=Priority.AVAILABILITY)
@@ -69,6 +70,16 @@ def test_project_rollback_does_not_take_failover_away():
     project.deploy(make_spec(failover=STRICT))
     release = project.state.releases["default"].number
     assert "its failover" in refused(project, "conflict", RollbackProject, project="default", release=release)
+
+
+@pytest.mark.parametrize(("earlier", "present"), [(None, STRICT), (STRICT, None), (LENIENT, STRICT)])
+def test_service_rollback_keeps_the_failover_setting(earlier, present):
+    project = Project.running(make_spec(failover=earlier))
+    project.deploy(make_spec(failover=present))
+    assert "differs only in `failover`" in refused(project, "conflict", RollbackService, service="default/web", to=1)
+    project.deploy(make_spec(image="web:2", failover=present))
+    done(project, RollbackService, service="default/web", to=1)
+    assert project.record().spec == make_spec(failover=present)
 
 
 def test_automatic_rollback_keeps_failover():
