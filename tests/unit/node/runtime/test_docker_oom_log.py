@@ -1,6 +1,7 @@
 """OOM kills that the engine misses are found in the kernel log."""
 
 import errno
+from contextlib import nullcontext
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -45,7 +46,8 @@ def runtime(kmsg, tmp_path):
         "State": {"Status": "exited", "ExitCode": 137, "OOMKilled": False},
     }
     made._inspect = made._engine.get_json = AsyncMock(return_value=inspected)
-    made.calls = Mock(change=AsyncMock())
+    made.calls = Mock(change=AsyncMock(), interruptible=nullcontext)
+    made._watch.ping = AsyncMock()
     made._nursery = Mock()
     made._oom_log = KernelOomLog(kmsg)
     made._add(ALLOCATION, CONTAINER, (), {})
