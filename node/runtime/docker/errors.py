@@ -96,9 +96,7 @@ _LEFTOVER_TASK: Final = re.compile(
     r"task \w{64}:? already exists|container with (id exists|given ID already exists)|id already in use"
     r"|/moby/\w{64}: file exists"
 )
-_LOST_LAYERS: Final = re.compile(
-    r"readlink \S+/overlay2(/l)?: invalid argument|RWLayer of container \w+ is unexpectedly nil"
-)
+_LOST_LAYERS: Final = re.compile(r"readlink \S+/overlay2(/l)?: invalid argument")
 
 
 class DockerApiError(Exception):

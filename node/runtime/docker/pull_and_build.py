@@ -250,9 +250,9 @@ class Images:
             except DockerApiError as refusal:
                 errors.append(image_error(image, refusal.message, login))
                 continue
-            await self._durability.sync()
             if found := await self._inventory.inspect(parse_reference(image).name):
                 await self._inventory.adopt(found, image, before)
+            await self._durability.sync()
             return
         raise errors[0]
 
