@@ -262,11 +262,11 @@ def request_notes(guest, *options, query=""):
 def test_standby_takes_over_with_every_acknowledged_file(guests):
     """The first guest is the only voter, so the second must be the owner. It stays without power."""
     first, second = guests
-    first.write("/root/compose.yaml", NOTES)
-    first.write("/root/notes.cgi", NOTES_CGI)
-    first.shell("chmod +x /root/notes.cgi")
+    first.write("compose.yaml", NOTES)
+    first.write("notes.cgi", NOTES_CGI)
+    first.shell("chmod +x notes.cgi")
     first.orca("cordon", first.name).good()
-    first.orca("deploy", "/root/compose.yaml").good()
+    first.orca("deploy", "compose.yaml").good()
     first.orca("uncordon", first.name).good()
 
     def ownership():
