@@ -194,6 +194,7 @@ RULES: Final = (
                 warn=2.5,
                 clear=1.0,
                 error=10.0,
+                becomes_warning=True,
                 text="{duration} p95 latency in the last minute, on its worst route",
             ),
             # A service that hangs has no latencies to measure.

@@ -37,6 +37,8 @@ class ThresholdRule(msgspec.Struct, frozen=True, kw_only=True):
     error_hold_s: float | None = None
     ends_with_error: bool = False
     """It recovers when the value is no longer an error, and may then fire again as a warning."""
+    becomes_warning: bool = False
+    """An error becomes a warning after `calm_s` short of `error`, so that the service is no longer called degraded."""
     is_sparse: bool = False
     """A subject without a sample has the value 0."""
     text: str = ""

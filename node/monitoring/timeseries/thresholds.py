@@ -16,7 +16,7 @@ GONE_S: Final = 60.0
 
 
 class Exceeded(msgspec.Struct, frozen=True, kw_only=True):
-    """A metric crossed a threshold, or escalated to an error."""
+    """A metric crossed a threshold, or its severity changed."""
 
     figure: str
     subject: str
@@ -43,12 +43,13 @@ class OpenCase(msgspec.Struct, frozen=True, kw_only=True):
 class _Case:
     """A subject that is, or recently was, beyond its threshold."""
 
-    __slots__ = ("bad_since", "calm_since", "error_since", "level", "seen_at")
+    __slots__ = ("bad_since", "calm_since", "eased_since", "error_since", "level", "seen_at")
 
     def __init__(self, now: Instant) -> None:
         self.bad_since: Instant | None = None
         self.error_since: Instant | None = None
         self.calm_since: Instant | None = None
+        self.eased_since: Instant | None = None
         self.level: Severity | None = None
         self.seen_at = now
 
@@ -120,8 +121,10 @@ def _evaluate(
     case.bad_since = _since(case.bad_since, now, holds=height >= sign * rule.warn)
     is_error = rule.error is not None and height >= sign * rule.error
     case.error_since = _since(case.error_since, now, holds=is_error)
-    has_eased = rule.ends_with_error and case.level is Severity.ERROR and not is_error
-    case.calm_since = _since(case.calm_since, now, holds=has_eased or height < sign * rule.clear)
+    has_eased = case.level is Severity.ERROR and not is_error
+    case.eased_since = _since(case.eased_since, now, holds=has_eased)
+    is_calm = (rule.ends_with_error and has_eased) or height < sign * rule.clear
+    case.calm_since = _since(case.calm_since, now, holds=is_calm)
     reached: Severity | None = None
     if case.bad_since is not None and now - case.bad_since >= rule.hold_s:
         reached = rule.severity
@@ -134,6 +137,9 @@ def _evaluate(
     if case.level is not None and case.calm_since is not None and now - case.calm_since >= rule.calm_s:
         case.level = case.bad_since = None
         return [Recovered(figure=rule.figure, subject=subject, value=value)]
+    if rule.becomes_warning and case.eased_since is not None and now - case.eased_since >= rule.calm_s:
+        case.level = Severity.WARNING
+        return [Exceeded(figure=rule.figure, subject=subject, value=value, severity=Severity.WARNING)]
     return []
 
 

@@ -109,6 +109,11 @@ def changes_of(figure, values):
     return [(at, getattr(one, "severity", None)) for at, changes in enumerate(steps) for one in changes]
 
 
+def test_service_that_was_very_slow_and_is_now_only_slow_has_a_warning():
+    latencies_s = [12.0] * 100 + [1.2] * 100 + [12.0] * 100 + [0.2] * 100
+    assert changes_of("latency_p95_s", latencies_s) == [(60, ERROR), (160, WARNING), (260, ERROR), (360, None)]
+
+
 @pytest.mark.parametrize(("statuses", "fired"), [((500,) * 5, [(3, Severity.ERROR)]), ((500,) * 9 + (200,), [])])
 def test_service_that_returns_only_errors_fires_within_seconds(statuses, fired):
     streaks, traffic = FailureStreaks(lambda one: one.answers[5]), ServiceTraffic()
