@@ -1,20 +1,23 @@
 """Pools and snapshots on real btrfs, without a cluster."""
 
+import filecmp
+import itertools
 import mmap
 import os
+import random
 import subprocess
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 import trio
-import trio.testing
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import CopyStore
-from node.app_data.failover.messages import read_offer
+from node.app_data.failover.messages import Inventory, read_offer
 from node.app_data.failover.mount_table import read_mounts, unbind
 from node.app_data.failover.pool import PoolLocation
 from node.app_data.failover.pool_space import MIB
@@ -56,26 +59,32 @@ def device(directory):
 
 
 class Pair:
-    """An owner and its standby, connected in memory."""
+    """An owner and its standby, connected in memory. `others` are further standbys, and `stalled` read no data."""
 
-    def __init__(self, nursery, owner, standby):
-        self.owner, self.standby, self._nursery = owner, standby, nursery
-        self.receiver = Receiver(standby, lambda: None)
+    def __init__(self, nursery, owner, standby, *others):
+        self.owner, self.standby, self.others, self._nursery = owner, standby, others, nursery
+        self.stalled = set()
+        self._receivers = {store.record.node: Receiver(store, lambda: None) for store in (standby, *others)}
+        self.receiver = self._receivers["standby"]
         self.sender = Sender(owner, SimpleNamespace(connect=self._connect), SystemClock(), Wakeup())
         nursery.start_soon(self.sender.run)
 
     @asynccontextmanager
-    async def _connect(self, _node, _purpose):
-        ours, theirs = trio.testing.memory_stream_pair()
-        self._nursery.start_soon(self._serve, theirs)
+    async def _connect(self, node, _purpose):
+        ours, theirs = map(trio.SocketStream, trio.socket.socketpair())
+        self._nursery.start_soon(self._serve, node, theirs)
         async with ours:
             yield FrameStream(ours)
 
-    async def _serve(self, connection):
+    async def _serve(self, node, connection):
         async with connection:
             stream = ChunkStream(FrameStream(connection), "owner", WAIT_S)
             try:
-                await self.receiver.serve(read_offer(await stream.receive(), "owner"), stream)
+                offer, receiver = read_offer(await stream.receive(), "owner"), self._receivers[node]
+                if node in self.stalled:
+                    await stream.send(msgspec.msgpack.encode(Inventory(snapshots=())))
+                    await trio.sleep_forever()
+                await receiver.serve(offer, stream)
             except OrcaError as error:
                 self.refusal = error.message
 
@@ -89,18 +98,18 @@ class Pair:
 
 
 @asynccontextmanager
-async def shipping_pair(directory, setting="", verify_every_s=3600):
+async def shipping_pair(directory, setting="", verify_every_s=3600, others=()):
     group = FailoverGroup(
         id="g",
         project="shop",
         settings=FailoverSpec(verify_every_s=verify_every_s),
-        members=("owner", "standby"),
+        members=("owner", "standby", *others),
         owner="owner",
         synchronous=("standby",),
         is_asynchronous=False,
     )
     stores = []
-    for node, where in (("owner", ""), ("standby", setting)):
+    for node, where in (("owner", ""), ("standby", setting), *((node, "") for node in others)):
         pool = await PoolLocation(directory / node, where, SMALL).open()
         record = CopyRecord(node=node, group=group, has_live=node == "owner")
         stores.append(CopyStore(pool, SetAsideArea(pool.root, SystemIds()), record))
@@ -179,6 +188,55 @@ async def test_confirmed_writes_are_on_the_standby_although_nobody_synced_them(d
         )
     assert (directory / "standby/pool.img").exists() == (kind == "file")
     assert not (host / "pool.img").exists()
+
+
+def write_fragmented_file(path):
+    """Write a file as a database does, so that its extents end in the middle of the pages that are read ahead."""
+    with path.open("wb", buffering=0) as file:
+        file.write(os.urandom(2 * MIB))
+        for _ in range(120):
+            os.fsync(file.fileno())
+            os.pwrite(file.fileno(), os.urandom(4096 * random.randint(1, 4)), 4096 * random.randrange(500))
+
+
+async def test_two_standbys_get_the_same_data_as_the_owner(directory):
+    """On kernels with large folios, two senders of one snapshot get zeros for some of its pages."""
+    async with shipping_pair(directory, others=("second",)) as pair:
+        shipping, stores = pair.sender.shipping, (pair.standby, *pair.others)
+        files = [pair.owner.pool.root / f"file-{number}" for number in range(8)]
+        for file in files:
+            write_fragmented_file(file)
+        for _ in range(8):
+            run("cp", "--reflink=always", *files, pair.owner.live)
+            ticket = shipping.take_ticket(trio.current_time())
+            await pair.sender.wait_until(
+                lambda own=ticket: all(shipping.has_reached(own, one) for one in shipping.lanes)
+            )
+            for store, file in itertools.product(stores, files):
+                assert filecmp.cmp(file, store.path_of(store.record.newest) / file.name, shallow=False)
+            for file in pair.owner.live.iterdir():
+                file.unlink()
+            await pair.confirm()
+            for store in (pair.owner, *stores):
+                await store.collect_garbage()
+
+
+async def test_standby_that_stalls_in_a_snapshot_does_not_keep_it_from_the_other(directory):
+    async with shipping_pair(directory, others=("second",)) as pair:
+        await pair.confirm()
+        lanes = pair.sender.shipping.lanes
+        await until(lambda: lanes["second"].acknowledged is not None and lanes["second"].sending is None)
+        pair.stalled.add("second")
+        lanes["standby"].retry_at = float("inf")  # so that the stalled one is first
+        content = os.urandom(16 * MIB)
+        (pair.owner.live / "file").write_bytes(content)
+        ticket = pair.sender.shipping.take_ticket(trio.current_time())
+        await pair.sender.wait_until(lambda: True)  # which starts the round
+        await until(lambda: lanes["second"].requested)
+        lanes["standby"].retry_at = 0
+        await pair.sender.wait_until(lambda: pair.sender.shipping.is_confirmed(ticket))
+        assert ((pair.copy / "file").read_bytes(), lanes["standby"].failures) == (content, 0)
+        assert pair.standby.record.newest > lanes["second"].sending.snapshot
 
 
 async def test_reads_take_no_snapshot(directory):

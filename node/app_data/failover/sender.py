@@ -1,8 +1,12 @@
-"""Take the owner's snapshots and send them to its standbys, as `shipping` decides."""
+"""Take the owner's snapshots and send them to its standbys, as `shipping` decides.
+
+A snapshot has one reader at a time. `btrfs send` drops what it has sent from the page cache, and on kernels with large
+folios it zeroes those pages first. A second sender then sends the zeros as data, and neither program reports an error.
+"""
 
 import subprocess
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 
@@ -32,6 +36,8 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 STALL_TIMEOUT_S: Final = 600.0
 """A standby may have gigabytes to sync. One that is dead or hung is noticed by the mesh, or by its own node."""
 RETRY_S: Final = 1.0
+TURN_S: Final = 1.0
+"""How long a standby waits for a snapshot that is being read, before it gets a new one instead."""
 COMPARISON_RETRY_S: Final = 60.0
 WHOLE_AFTER_FAILURES: Final = 3
 """After so many increments that a standby could not apply, it gets the whole snapshot."""
@@ -50,6 +56,7 @@ class Sender:
         self._is_settled = False
         self._lanes: dict[NodeId, StoppableTask] = {}
         self._rejections: dict[NodeId, int] = {}
+        self._being_read: set[SnapshotId] = set()
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -135,10 +142,13 @@ class Sender:
                 if not await self._wants_data(stream):
                     return
                 first_response.deadline = float("inf")
+                if not await self._wait_for_turn(offer.snapshot):
+                    return
                 is_incremental = self._rejections.get(node, 0) < WHOLE_AFTER_FAILURES
                 parent = common_parent(self._store.record.snapshots, lane.holdings) if is_incremental else None
                 try:
-                    await self._send(stream, lane, offer.snapshot, parent)
+                    with self._reading(offer.snapshot):
+                        await self._send(stream, lane, offer.snapshot, parent)
                     if await self._wants_data(stream):
                         raise ConflictError("it did not store the snapshot")
                 except ConflictError:
@@ -147,6 +157,30 @@ class Sender:
                 self._rejections.pop(node, None)
                 return
         raise NodeUnreachableError("it does not respond")
+
+    async def _wait_for_turn(self, snapshot: SnapshotId) -> bool:
+        """Return true once nothing reads `snapshot`, or false once there is a later one to offer instead."""
+
+        def is_free() -> bool:
+            return snapshot not in self._being_read
+
+        if not is_free():
+            with trio.move_on_after(TURN_S):
+                await self.wait_until(is_free)
+        if not is_free():
+            self.shipping.supersede(snapshot)
+            await self.wait_until(lambda: is_free() or not self.shipping.is_latest(snapshot))
+        return is_free()
+
+    @contextmanager
+    def _reading(self, snapshot: SnapshotId) -> Generator[None, None, None]:
+        assert snapshot not in self._being_read, "a second reader may get zeros instead of the data"
+        self._being_read.add(snapshot)
+        try:
+            yield
+        finally:
+            self._being_read.remove(snapshot)
+            self._progress.notify()
 
     async def _wants_data(self, stream: ChunkStream) -> bool:
         inventory = read_inventory(await stream.receive(), stream.peer)
@@ -188,8 +222,10 @@ class Sender:
     async def _compare(self, node: NodeId, lane: Lane, offer: Offer) -> None:
         async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
             await frames.send((msgspec.msgpack.encode(offer),))
+            await self.wait_until(lambda: offer.snapshot not in self._being_read)
             try:
-                digest = await self._store.digest(offer.snapshot)
+                with self._reading(offer.snapshot):
+                    digest = await self._store.digest(offer.snapshot)
             except UnreadableCopyError as error:
                 damage = error.message
                 await self._store.update(lambda record: replace(record, damage=damage))

@@ -146,6 +146,14 @@ class Shipping:
             for lane in self.lanes.values():
                 lane.lacks_since_ms = lane.lacks_since_ms or (previous or ended).data_at_ms
 
+    def is_latest(self, snapshot: SnapshotId) -> bool:
+        """Return whether the latest round has ended with `snapshot`."""
+        return self.latest is not None and self.latest.snapshot == snapshot
+
+    def supersede(self, snapshot: SnapshotId) -> None:
+        """Make sure that there will be a later snapshot than this one, even if nothing changes."""
+        self.needs_snapshot = self.needs_snapshot or self.is_latest(snapshot)
+
     def next_offer_at(self, node: NodeId) -> float:
         """Return when the latest round should be offered to `node`."""
         lane, latest = self.lanes[node], self.latest
@@ -187,12 +195,11 @@ class Shipping:
             self.on_failure(node, "it has later data than the owner", now)
         elif offered.snapshot not in inventory.snapshots:
             # The damaged snapshot stays until another is complete, and two must not have the same identity.
-            self.needs_snapshot = self.latest is not None and self.latest.snapshot == offered.snapshot
+            self.supersede(offered.snapshot)
             self.on_failure(node, "its copy is damaged, and is being replaced", now)
         else:
-            is_current = self.latest is not None and self.latest.snapshot == offered.snapshot
             lane.acknowledged, lane.sending, lane.failures, lane.failure = offered, None, 0, ""
-            lane.lacks_since_ms = None if is_current else offered.data_at_ms
+            lane.lacks_since_ms = None if self.is_latest(offered.snapshot) else offered.data_at_ms
         return False
 
     def on_failure(self, node: NodeId, reason: str, now: float) -> None:

@@ -1,10 +1,13 @@
 """Observe the projects that fail over, and break their hosts and pools."""
 
 import contextlib
+import json
 import os
+import sys
 import threading
 import time
 
+from node.app_data.failover import content_digest
 from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
 
@@ -52,6 +55,29 @@ def wait_for_protection(site):
     except AssertionError as error:
         error.add_note(str(failover_view(site)))
         raise
+
+
+def digests_of_one_snapshot(site):
+    """Return each host's digest of a snapshot that all have, or None if it was deleted before it could be read."""
+    hosts = site.cluster.hosts
+    copies = {host: f"{host.pool_file.with_name('mnt')}/{site.name}-*" for host in hosts}
+    records = [host.run("sh", "-c", f"cat {copy}/copy.json") for host, copy in copies.items()]
+    if any(record.code for record in records):
+        return None
+    common = set.intersection(*(set(map(tuple, json.loads(record.out).get("snapshots", ()))) for record in records))
+    if not common:
+        return None
+    epoch, number = max(common)
+    kept = {host: str(host.pool_file.with_name("mnt") / "compared") for host in hosts}
+    try:
+        for host, copy in copies.items():
+            if host.run("sh", "-c", f"btrfs subvolume snapshot -r {copy}/snapshots/{epoch}-{number} {kept[host]}").code:
+                return None
+        digest = (sys.executable, "-I", "-S", content_digest.__file__)
+        return {host.name: host.run(*digest, kept[host]).good().out for host in hosts}
+    finally:
+        for host in hosts:
+            host.run("btrfs", "subvolume", "delete", "--commit-after", kept[host])
 
 
 def wait_for_alert(cluster, host, words):

@@ -202,6 +202,9 @@ class Run:
         hosts = self._cluster.hosts
         self._wait(lambda: self._uploads.is_accepted_through(hosts), f"{PRESS} accepts uploads on every host")
         self._uploads.check()
+        digests = self._wait(self._uploads.digests, f"every host has the same snapshot of {PRESS}")
+        if len(set(digests.values())) > 1:
+            self._history.violate(f"damaged copy: the hosts have different contents in one snapshot: {digests}")
 
     def _streaming_primary(self):
         """Return the one primary, once Postgres itself says that both standbys stream and can confirm commits."""

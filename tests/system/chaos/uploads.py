@@ -1,6 +1,6 @@
 """WordPress and MariaDB with `failover`. A write is an upload, which adds rows and a file that is never synced."""
 
-from tests.support.apps.failover import failover_view, protected_owner, set_failover
+from tests.support.apps.failover import digests_of_one_snapshot, failover_view, protected_owner, set_failover
 from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import Blog
 from tests.system.chaos.workload import PRESS
@@ -45,6 +45,9 @@ class Uploads:
 
     def is_accepted_through(self, hosts):
         return all(map(self._site.visitors.write_once, hosts))
+
+    def digests(self):
+        return digests_of_one_snapshot(self._site)
 
     def check(self):
         expected = set(self._site.visitors.acknowledged)
