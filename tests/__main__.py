@@ -45,7 +45,9 @@ NIGHTLY = {
 }
 """The variables from which tests read their length, with the values that `--nightly` gives them."""
 LONG_TEST_S = 4 * 3600
-"""The limit for one nightly or guest test. That of all others is in pyproject.toml."""
+"""The limit for one nightly or guest test."""
+SYSTEM_TEST_S = 600
+"""Long enough for a cluster to boot and for a wait to fail with its reason. The usual limit is in pyproject.toml."""
 SLOWEST = 8
 FAILURES_SHOWN = 5
 NOTHING_SELECTED = 5
@@ -124,6 +126,8 @@ def pytest_command(tier, options):
         command += ["-n", str(tier.workers), "--dist", "loadfile", "--no-loadscope-reorder"]
     if options.nightly or tier is GUESTS:
         command += ["-o", f"faulthandler_timeout={LONG_TEST_S}"]
+    elif tier.paths == "tests/system":
+        command += ["-o", f"faulthandler_timeout={SYSTEM_TEST_S}"]
     if options.expression:
         command += ["-k", options.expression]
     return [*command, *options.extra]

@@ -38,10 +38,10 @@ def read_counts(report):
 
 
 def failure_reasons(report):
-    """Return one line for each failed test: its name, the line that raised, and the start of the message."""
+    """Return one line for each failed test or fixture: its name, the line that raised, and the start of the message."""
     reasons = []
     for case in ET.parse(report).iter("testcase") if report.exists() else ():
-        for failure in case.iter("failure"):
+        for failure in (*case.iter("failure"), *case.iter("error")):
             places = re.findall(r"^(\S+\.py:\d+):", failure.text or "", re.MULTILINE)
             message = " ".join(failure.get("message", "").split())[:MESSAGE_LENGTH]
             reasons.append(f"{case.get('name')} at {', '.join(places[:PLACES])}: {message}")

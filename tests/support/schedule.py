@@ -27,7 +27,6 @@ LONGEST_FIRST = (
     "tests/system/test_tutorial.py",
     "tests/system/test_reference_apps.py",
     "tests/system/test_upgrade.py",
-    "tests/system/chaos/test_chaos.py",
     "tests/system/network/",
     "tests/system/test_singletons.py",
     "tests/system/test_guestbook.py",

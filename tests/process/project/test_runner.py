@@ -42,7 +42,8 @@ def test_skipped_tests_are_listed_and_every_outcome_is_counted(tmp_path):
     assert "\n  test_one.py::test_it\n" in done.stdout
     assert read_counts(tmp_path / "report.xml") == Counts(passed=1, failed=1, errors=1, skipped=2)
     assert [name for name, _ in slowest_files(tmp_path / "report.xml", 5)] == ["test_one"]
-    (reason,) = failure_reasons(tmp_path / "report.xml")
+    reason, setup_reason = failure_reasons(tmp_path / "report.xml")
+    assert "failed on setup" in setup_reason
     assert re.fullmatch(r"test_fails at \S*test_one.py:11: assert False", reason)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.system.chaos.run import Run, chaos_cluster
 
-pytestmark = pytest.mark.steps
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # beside another cluster, WordPress is rightly called slow
 SEED = 1116
 EPISODES = int(os.environ.get("ORCA_CHAOS_EPISODES", "6"))
 

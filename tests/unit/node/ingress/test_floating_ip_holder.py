@@ -45,7 +45,7 @@ class Surroundings:
 
 
 @pytest.fixture
-async def world(monkeypatch, nursery, autojump_clock):
+async def world(monkeypatch, nursery):
     world = Surroundings()
     monkeypatch.setattr(holder_module, "boot_clock", trio.current_time)
     monkeypatch.setattr(holder_module, "interface_addresses", world)
@@ -71,13 +71,13 @@ async def world(monkeypatch, nursery, autojump_clock):
     return world
 
 
-async def test_outranked_holder_releases_the_address_at_once(world):
+async def test_outranked_holder_releases_the_address_at_once(world, autojump_clock):
     world.best = ["b"]
     await trio.sleep(0.3)
     assert (world.has_address, world.holder_name) == (False, "")
 
 
-async def test_outranked_holder_keeps_the_address_until_there_is_a_quorum(world):
+async def test_outranked_holder_keeps_the_address_until_there_is_a_quorum(world, autojump_clock):
     """Nodes that have just died outrank a holder that cannot reach their replicas, until gossip notices."""
     world.best, world.has_quorum = ["b"], False
     await trio.sleep(60)
