@@ -6,6 +6,7 @@ local.
 """
 
 from collections.abc import Callable
+from typing import Final
 
 from consensus.scheduler.observed_state import ObservedState
 from orca.model.allocation import AllocationStatus
@@ -14,6 +15,9 @@ from orca.model.node import NodeFacts
 from orca.model.replication import serves_as_owner
 from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
+
+LOST_TOGETHER_MS: Final = 30_000
+"""Gossip gives up on the nodes behind a partition one at a time, within this period."""
 
 
 class ObservedTable:
@@ -94,6 +98,8 @@ class ObservedTable:
         if before is None or (before.runtimes, before.accepts_work) != (facts.runtimes, facts.accepts_work):
             self._stable_since[facts.id] = self._wall()
             self._track_outages(facts.id, {one.kind for one in facts.runtimes if not one.is_available})
+        if facts.id in self._departed and len(self._nodes) <= len(self._departed):
+            self._restart_absences(self._departed[facts.id])
         self._nodes[facts.id] = facts
         self._departed.pop(facts.id, None)
         self._host_responses.pop(facts.id, None)
@@ -113,6 +119,15 @@ class ObservedTable:
     def host_responded(self, node: NodeId) -> None:
         """Record that the host of a departed node is still running."""
         self._host_responses[node] = self._wall()
+
+    def _restart_absences(self, lost_at_ms: WallMs) -> None:
+        """Count the absence of the nodes that were lost at about `lost_at_ms` from now.
+
+        This node lacked a majority, so it may have been the one that was cut off, while they kept working.
+        """
+        for node, departed_at_ms in self._departed.items():
+            if abs(departed_at_ms - lost_at_ms) <= LOST_TOGETHER_MS:
+                self._departed[node] = self._wall()
 
     def _track_outages(self, node: NodeId, down: set[RuntimeKind]) -> None:
         for kind in RuntimeKind:

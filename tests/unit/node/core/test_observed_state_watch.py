@@ -1,5 +1,6 @@
 """Observed state: the latest status from a replica's own node wins, and waiters are notified."""
 
+import pytest
 import trio
 import trio.testing
 
@@ -54,6 +55,30 @@ def test_only_new_information_counts_as_a_change() -> None:
     table.drop_status(A)
     table.drop_status(A)
     assert table.changes == 3
+
+
+@pytest.mark.parametrize(
+    ("names", "lost_at_s", "since_s"),
+    [
+        ("abc", {"b": 100, "c": 102}, {"c": 200}),
+        ("abcde", {"b": 100, "c": 102, "d": 104}, {"c": 200, "d": 200}),
+        ("abcde", {"b": 100, "c": 102}, {"c": 102}),
+        ("abc", {"c": 10, "b": 100}, {"c": 10}),
+    ],
+    ids=["alone", "in a minority", "in the majority", "lost earlier"],
+)
+def test_time_that_a_node_was_cut_off_does_not_count_against_its_peers(names, lost_at_s, since_s):
+    """As the next leader it would replace them at once, and date their failure to when they were still working."""
+    now_s = 0
+    table = WatchedObservedTable(lambda: WallMs(now_s * 1000))
+    for name in names:
+        table.put_node(make_node(name))
+    for name in lost_at_s:
+        now_s = lost_at_s[name]
+        table.drop_node(make_node(name).id)
+    now_s = 200
+    table.put_node(make_node("b"))
+    assert table.departed == {make_node(name).id: at_s * 1000 for name, at_s in since_s.items()}
 
 
 async def test_every_waiter_gets_the_update(autojump_clock: trio.testing.MockClock) -> None:
