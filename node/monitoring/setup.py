@@ -34,6 +34,7 @@ from node.monitoring.timeseries.queries import SeriesQueries
 from node.monitoring.timeseries.reader import SeriesReader
 from node.monitoring.timeseries.recorder import MetricsCollector
 from node.monitoring.timeseries.store import SeriesStore
+from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.network.denied_destinations import destination_findings
 from node.network.setup import Network
 from node.proxy.server import ProxyServer
@@ -84,10 +85,12 @@ class Monitoring:
             NodeMetrics(host, cluster, monitored.backup_metrics, context.record, clock, context.observed.nodes),
             LocalReplicaSource(identity.node, replica, monitored.measure_replicas),
             monitored.proxy,
+            traffic=TrafficContext(cluster.membership.tell_traffic, lambda: replica.state),
             peer_offset_s=PeerClocks(cluster.peers, clock).offset_s,
             own_rules=lambda: replica.state.own_rules,
             faults=FaultMetrics(cluster, context.observed, monitored.network, clock).sample,
         )
+        cluster.peer_facts.on_traffic.subscribe(self._recorder.update_peer)
         self.series = SeriesQueries(
             identity.name, SeriesReader(self._recorder.recorder, store), cluster.peers, cluster.reader
         )

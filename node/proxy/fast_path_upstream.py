@@ -5,6 +5,7 @@ import socket
 from typing import Final, Protocol, TypeAlias
 
 import msgspec
+import trio
 
 from node.proxy.access_control import Admission
 from node.proxy.access_log_format import CLIENT_LEFT, AccessRecord
@@ -201,7 +202,7 @@ class FastExchange:
         waited_s = now - self._since
         if self._state is _WAITING:
             if waited_s > (self._route_timeout_s() or self._tools.limits.response_timeout_s) - EXPIRE_INTERVAL_S:
-                self._hand_over(waited_s)  # the slow path waits out the rest precisely
+                self._hand_over()  # the slow path waits out the rest precisely
         elif self._state is _RELAYING and waited_s > max(self._tools.limits.stall_timeout_s, self._route_timeout_s()):
             self._abort_response()
 
@@ -443,7 +444,7 @@ class FastExchange:
             self._tools.traffic.pool.discard(self._wire)
         self._client.on_complete(is_last=self._is_last)
 
-    def _hand_over(self, waited_s: float = 0.0) -> None:
+    def _hand_over(self) -> None:
         """Hand the request to the slow path, which waits for the response."""
         visit, self.visit = self.visit, None
         self._end()
@@ -459,7 +460,7 @@ class FastExchange:
             request_id=self._request.request_id,
             visit=visit,
             unsent=self._unsent,
-            waited_s=waited_s,
+            waited_s=trio.current_time() - self._begun,
         )
         self._client.on_handover(handover)
 
@@ -477,6 +478,7 @@ class FastExchange:
         if not self._status:
             waited_s = self._tools.reactor.now - self._begun
             self._tools.traffic.metrics.unanswered(self._route.service, self._route.name, waited_s)
+            self._tools.traffic.metrics.abandoned(self._route.service, self._route.name, waited_s)
         self._end()
         if (log := self._tools.traffic.access_log) is not None:
             log.add(self._access_record())

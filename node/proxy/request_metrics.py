@@ -7,10 +7,20 @@ from typing import Final
 
 import msgspec
 
+from node.core.traffic_report import LATENCY_BOUNDS_S
 from orca.model.ids import ServiceId
 
 BOUNDS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+"""The buckets of the Prometheus histogram, which are too wide for percentiles."""
 STALLED_S: Final = 2.5
+_BUCKET_MIDDLES_S: Final = tuple(
+    (low + high) / 2 for low, high in zip((0.0, *BOUNDS_S), (*BOUNDS_S, 2 * BOUNDS_S[-1]), strict=True)
+)
+
+
+def latency_of(slot: int) -> float:
+    """Return the seconds that stand for a slot, which are within 5% of every latency in it."""
+    return LATENCY_BOUNDS_S[min(slot, len(LATENCY_BOUNDS_S) - 1)] / 1.05
 
 
 class ServiceTraffic(msgspec.Struct, kw_only=True):
@@ -27,15 +37,32 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
     stalled: int = 0
     """Attempts that ended without a response after `STALLED_S`, usually because the client gave up."""
     routes: dict[str, "ServiceTraffic"] = {}
+    latencies: dict[int, int] = {}
+    """Requests by slot of `LATENCY_BOUNDS_S`, including those whose client gave up. Only routes have them."""
 
-    def add(self, status: int, seconds: float) -> None:
-        """Count one response."""
-        self.answers[status // 100] += 1
-        self.buckets[bisect_left(BOUNDS_S, seconds)] += 1
-        self.seconds += seconds
+    def __post_init__(self) -> None:
+        """Estimate `latencies` in the report of a worker from an older release, which has only buckets."""
+        for route in self.routes.values():
+            if not route.latencies:
+                counts = (route.buckets[0] + route.responses - sum(route.buckets), *route.buckets[1:])
+                slots = (bisect_left(LATENCY_BOUNDS_S, one) for one in _BUCKET_MIDDLES_S)
+                route.latencies = {slot: count for slot, count in zip(slots, counts, strict=True) if count}
+
+    @property
+    def responses(self) -> int:
+        """The responses of the replicas and of the proxy."""
+        return sum(self.answers) + self.failed
+
+    @property
+    def errors(self) -> int:
+        """The 5xx responses of the replicas and of the proxy."""
+        return self.answers[5] + self.failed
 
     def plus(self, other: "ServiceTraffic") -> "ServiceTraffic":
         """Return the sum as a new, independent object."""
+        latencies = self.latencies | other.latencies
+        for slot in self.latencies.keys() & other.latencies.keys():
+            latencies[slot] += self.latencies[slot]
         return ServiceTraffic(
             answers=list(map(operator.add, self.answers, other.answers)),
             buckets=list(map(operator.add, self.buckets, other.buckets)),
@@ -46,6 +73,7 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
                 name: self.routes.get(name, NO_TRAFFIC).plus(other.routes.get(name, NO_TRAFFIC))
                 for name in self.routes | other.routes
             },
+            latencies=latencies,
         )
 
 
@@ -58,20 +86,29 @@ class RequestMetrics:
     def __init__(self) -> None:
         self._services: dict[ServiceId, ServiceTraffic] = {}
 
-    def add(self, service: ServiceId, route: str, status: int, seconds: float) -> None:
-        """Count a response whose head arrived after `seconds`."""
-        for one in self._of(service, route):
-            one.add(status, seconds)
-
-    def fail(self, service: ServiceId, route: str) -> None:
-        """Count an error response that the proxy generated for `service`."""
-        for one in self._of(service, route):
-            one.failed += 1
+    def add(self, service: ServiceId, route: str, status: int | None, seconds: float) -> None:
+        """Count a response whose head was ready after `seconds`. Without `status`, it is an error from the proxy."""
+        both, bucket = self._of(service, route), bisect_left(BOUNDS_S, seconds)
+        for one in both:
+            if status is None:
+                one.failed += 1
+            else:
+                one.answers[status // 100] += 1
+            one.buckets[bucket] += 1
+            one.seconds += seconds
+        latencies, slot = both[1].latencies, bisect_left(LATENCY_BOUNDS_S, seconds)
+        latencies[slot] = latencies.get(slot, 0) + 1
 
     def unanswered(self, service: ServiceId, route: str, seconds: float) -> None:
         """Note an attempt that ended after `seconds` without a response."""
         for one in self._of(service, route) if seconds >= STALLED_S else ():
             one.stalled += 1
+
+    def abandoned(self, service: ServiceId, route: str, seconds: float) -> None:
+        """Note a client that left without a response. A long wait counts, or a service that hangs would look fast."""
+        if seconds >= STALLED_S:
+            latencies, slot = self._of(service, route)[1].latencies, bisect_left(LATENCY_BOUNDS_S, seconds)
+            latencies[slot] = latencies.get(slot, 0) + 1
 
     def _of(self, service: ServiceId, route: str) -> tuple[ServiceTraffic, ServiceTraffic]:
         whole = self._services.get(service) or self._services.setdefault(service, ServiceTraffic())

@@ -385,12 +385,12 @@ class ProxyState:
         self.counters.requests += 1
         self.counters.responses[status // 100] += 1
         if status >= 500:
-            self.record_proxy_error(route)
+            self.record_proxy_error(route, 0.0)
 
-    def record_proxy_error(self, route: Route | None) -> None:
-        """Count an error response that the proxy generated because the service gave none."""
+    def record_proxy_error(self, route: Route | None, seconds: float) -> None:
+        """Count an error response that the proxy generated after `seconds`, because the service gave none."""
         if route is not None:
-            self.metrics.fail(route.service, route.name)
+            self.metrics.add(route.service, route.name, None, seconds)
 
     @property
     def relays(self) -> Relays:

@@ -72,7 +72,7 @@ class ClientConnection:
         judge = h11.Connection(h11.SERVER, max_incomplete_event_size=self._limits.head_bytes_max)
         if not await self._has_more():
             return True
-        since = self._traffic.clock.now()
+        since: float = self._traffic.clock.now()
         try:
             head = await self._read_head(judge)
         except RejectedRequestError as error:
@@ -90,6 +90,7 @@ class ClientConnection:
         self._traffic.counters.requests += 1
         begun = self._handover
         request_id = begun.request_id if begun else sane_request_id(head) or self._traffic.fresh_request_id()
+        since -= begun.waited_s if begun else 0.0
         exchange = Exchange(self._traffic, self._wire, judge, head, peer=self._peer, request_id=request_id)
         exchange.handover, exchange.drawn = begun, self._drawn
         if self._traffic.tracer is not None:
@@ -101,7 +102,7 @@ class ClientConnection:
             exchange.release()
             if exchange.span is not None:
                 self._end_span(exchange.span, exchange, head, since)
-            self._log_access(head, request_id, since - (begun.waited_s if begun else 0.0))
+            self._log_access(head, request_id, since)
         self._exchange = None
         return may_continue
 
@@ -113,15 +114,19 @@ class ClientConnection:
             if exchange.has_responded:
                 raise UpstreamLostError(f"request failed after the response started: {error.reason}") from error
             if error.status >= 500:
-                self._traffic.record_proxy_error(exchange.route)
+                self._traffic.record_proxy_error(exchange.route, exchange.waited_s)
             return await self._reject(judge, error, head, request_id)
         except UpstreamLostError as error:
             if exchange.has_responded:
                 raise
             status = 504 if error.is_timeout else 502
-            self._traffic.record_proxy_error(exchange.route)
+            self._traffic.record_proxy_error(exchange.route, exchange.waited_s)
             page = RejectedRequestError(status, may_keep_alive=exchange.is_request_read)
             return await self._reject(judge, page, head, request_id)
+        except ClientGoneError:
+            if exchange.route is not None and not exchange.has_responded:
+                self._traffic.metrics.abandoned(exchange.service, exchange.route.name, exchange.waited_s)
+            raise
 
     def _end_span(self, span: ActiveSpan, exchange: Exchange, head: RequestHead, since: float) -> None:
         assert self._traffic.tracer is not None, "a span requires a tracer"

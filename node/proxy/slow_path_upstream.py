@@ -104,6 +104,11 @@ class Exchange:
         """Whether the request body has been fully read."""
         return self._body.is_over
 
+    @property
+    def waited_s(self) -> float:
+        """How long the client has waited, including any time on the fast path."""
+        return self._traffic.clock.now() - self._since
+
     async def run(self) -> bool:
         """Try targets until one responds, and return whether the client connection can be reused.
 
@@ -170,7 +175,7 @@ class Exchange:
 
     def _count_if_unanswered(self, route: Route) -> None:
         if not self.has_responded:
-            self._traffic.metrics.unanswered(route.service, route.name, self._traffic.clock.now() - self._since)
+            self._traffic.metrics.unanswered(route.service, route.name, self.waited_s)
 
     async def _admit(self, route: Route) -> None:
         """Apply the route's redirects and access control; a retry is not checked again.
@@ -538,7 +543,7 @@ class Exchange:
         self.has_responded = True
         self.status = answer.status
         assert self.route is not None, "response without a route"
-        self._traffic.record_response(self.route, self.copy, answer.status, self._traffic.clock.now() - self._since)
+        self._traffic.record_response(self.route, self.copy, answer.status, self.waited_s)
         return fields
 
     def _apply_response_policy(self, care: RoutePolicy, answer: ResponseHead, fields: list[Field]) -> list[Field]:

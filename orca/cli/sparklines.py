@@ -83,7 +83,7 @@ def _columns(kind: "SeriesKind") -> tuple[tuple[str, str, Callable[[float], str]
             ("MEMORY", "memory_bytes", lambda value: format_bytes(int(value))),
         ),
         "services": (
-            ("REQ/S", "answers_per_s", lambda value: f"{value:.1f}"),
+            ("REQ/S", "answers_per_s", lambda value: f"{value:.2f}" if 0 < value < 1 else f"{value:.1f}"),
             ("ERRORS", "error_share", share),
             ("P95", "latency_p95_s", lambda value: f"{value * 1000:.0f}ms"),
         ),

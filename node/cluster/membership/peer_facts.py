@@ -8,6 +8,7 @@ import msgspec
 from gossip.facts import FactLearned, FactWritten
 from node.core.callback_hooks import Hook
 from node.core.observed_state import ObservedTable
+from node.core.traffic_report import TrafficReport
 from orca.errors import UNREADABLE
 from orca.model.allocation import TERMINAL_PHASES, AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -16,9 +17,11 @@ from orca.model.node import NodeFacts
 NODE_KEY: Final = "node"
 STATUS_PREFIX: Final = "status/"
 RATES_KEY: Final = "rates"
+TRAFFIC_KEY: Final = "traffic"
 BLOCKED_KEY: Final = "blocked"
 BLOCKED_BYTES_MAX: Final = 48 * 1024
 _blocked_decoder: Final = msgspec.msgpack.Decoder(dict[str, list[ServiceId]])
+_traffic_decoder: Final = msgspec.msgpack.Decoder(TrafficReport)
 _node_decoder: msgspec.msgpack.Decoder[NodeFacts] = msgspec.msgpack.Decoder(NodeFacts)
 _rates_decoder: msgspec.msgpack.Decoder[dict[int, int]] = msgspec.msgpack.Decoder(dict[int, int])
 _status_decoder: msgspec.msgpack.Decoder[AllocationStatus] = msgspec.msgpack.Decoder(AllocationStatus)
@@ -38,6 +41,8 @@ class PeerFacts:
         """Called when the observed state changed."""
         self.on_rates = Hook[[NodeId, dict[int, int]]]()
         """Called with a node's request rates on rate-limited routes; empty if it is idle or gone."""
+        self.on_traffic = Hook[[NodeId, TrafficReport]]()
+        """Called with a node's recent responses of services in trouble; empty if it has none or is gone."""
         self.on_unreadable = Hook[[FactLearned, str]]()
         """Called with a fact that cannot be decoded, and the reason."""
 
@@ -56,6 +61,10 @@ class PeerFacts:
             elif fact.key == RATES_KEY:
                 self.on_rates(NodeId(fact.writer), {} if fact.value is None else _rates_decoder.decode(fact.value))
                 return
+            elif fact.key == TRAFFIC_KEY:
+                report = TrafficReport() if fact.value is None else _traffic_decoder.decode(fact.value)
+                self.on_traffic(NodeId(fact.writer), report)
+                return
             self.changed()
         except UNREADABLE as error:
             self.unreadable += 1
@@ -65,6 +74,7 @@ class PeerFacts:
         """Forget a node that has left or failed."""
         self._observed.drop_node(NodeId(node))
         self.on_rates(NodeId(node), {})
+        self.on_traffic(NodeId(node), TrafficReport())
         self.changed()
 
     def _learn_node(self, fact: FactLearned) -> None:

@@ -46,6 +46,7 @@ from node.cluster.membership.peer_facts import (
     BLOCKED_KEY,
     NODE_KEY,
     RATES_KEY,
+    TRAFFIC_KEY,
     PeerFacts,
     encode_blocked,
     fact_of,
@@ -57,6 +58,7 @@ from node.cluster.membership.tags import CLUSTER_TAG, is_sidecar, mesh_of, node_
 from node.cluster.membership.views import key_report, removed_view, silent_view
 from node.core.cut_off import may_be_cut_off
 from node.core.event_identity import Record
+from node.core.traffic_report import TrafficReport, encode_traffic
 from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.store.lmdb_environment import Environment
@@ -330,6 +332,13 @@ class Membership:
             self._publish(RATES_KEY, msgspec.msgpack.encode(rates))
         else:
             self._withdraw(RATES_KEY)
+
+    def tell_traffic(self, report: TrafficReport) -> None:
+        """Publish this node's recent responses of services in trouble, or withdraw them if empty."""
+        if report.services:
+            self._publish(TRAFFIC_KEY, encode_traffic(report))
+        else:
+            self._withdraw(TRAFFIC_KEY)
 
     def tell_blocked(self, blocked: dict[ServiceId, str]) -> None:
         """Publish why services wait according to this leader, or withdraw it if empty."""

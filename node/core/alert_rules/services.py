@@ -13,6 +13,24 @@ STALL_STREAK: Final = "stall_streak"
 SERVICE_BLOCKED: Final = "blocked_replicas"
 OOM_KILL: Final = "oom_kill"
 """The `figure` of the event about a killed process whose replica lives on."""
+ERROR_SHARE: Final = ThresholdRule(
+    figure="error_share",
+    warn=0.05,
+    clear=0.02,
+    error=0.25,
+    hold_s=20.0,
+    outlasts_silence=True,
+    text="{percent} of responses were 5xx errors recently, on its worst route",
+)
+LATENCY_P95: Final = ThresholdRule(
+    figure="latency_p95_s",
+    warn=2.5,
+    clear=1.0,
+    error=10.0,
+    becomes_warning=True,
+    outlasts_silence=True,
+    text="{duration} p95 latency recently, on its worst route",
+)
 _K = EventKind
 _FIXED: Final = GONE | {_K.ROLLOUT_COMPLETED}
 
@@ -156,14 +174,7 @@ RULES: Final = (
         rule=AlertRule.ERROR_SURGE,
         subject=SubjectKind.SERVICE,
         thresholds=(
-            ThresholdRule(
-                figure="error_share",
-                warn=0.05,
-                clear=0.02,
-                error=0.25,
-                hold_s=20.0,
-                text="{percent} of responses were 5xx errors in the last minute, on its worst route",
-            ),
+            ERROR_SHARE,
             # A total failure needs no minute of statistics. It stays long enough for the share to take over.
             ThresholdRule(
                 figure=ERROR_STREAK,
@@ -172,6 +183,7 @@ RULES: Final = (
                 hold_s=3.0,
                 calm_s=30.0,
                 severity=Severity.ERROR,
+                outlasts_silence=True,
                 text="{number} responses in a row were 5xx errors",
             ),
         ),
@@ -189,15 +201,8 @@ RULES: Final = (
         rule=AlertRule.SLOW_ANSWERS,
         subject=SubjectKind.SERVICE,
         thresholds=(
-            ThresholdRule(
-                figure="latency_p95_s",
-                warn=2.5,
-                clear=1.0,
-                error=10.0,
-                becomes_warning=True,
-                text="{duration} p95 latency in the last minute, on its worst route",
-            ),
-            # A service that hangs has no latencies to measure.
+            LATENCY_P95,
+            # A service that hangs needs no minute of statistics either.
             ThresholdRule(
                 figure=STALL_STREAK,
                 warn=5.0,
@@ -205,6 +210,7 @@ RULES: Final = (
                 hold_s=10.0,
                 calm_s=10.0,
                 severity=Severity.ERROR,
+                outlasts_silence=True,
                 text="{number} requests in a row got no response",
             ),
         ),

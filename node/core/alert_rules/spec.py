@@ -41,6 +41,8 @@ class ThresholdRule(msgspec.Struct, frozen=True, kw_only=True):
     """An error becomes a warning after `calm_s` short of `error`, so that the service is no longer called degraded."""
     is_sparse: bool = False
     """A subject without a sample has the value 0."""
+    outlasts_silence: bool = False
+    """It is a metric of requests. Without samples it does not recover, but an error becomes a warning."""
     text: str = ""
     """The event's message, with the value as `{percent}`, `{number}` or `{duration}`."""
 

@@ -170,7 +170,7 @@ def _proxy(snapshot: Snapshot) -> Iterator[Metric]:
         yield _counter(f"orca_proxy_{name}" if name != "connections" else "orca_proxy_connections_made", text, count)
     answers = CounterMetricFamily(
         "orca_service_answers",
-        "Responses proxied by this node, by service, route and status class.",
+        "Responses sent by this node, including the proxy's own 5xx, by service, route and status class.",
         labels=["service", "route", "code"],
     )
     seconds = HistogramMetricFamily(
@@ -178,7 +178,7 @@ def _proxy(snapshot: Snapshot) -> Iterator[Metric]:
     )
     routes = {(service, name): one for service, whole in snapshot.traffic.items() for name, one in whole.routes.items()}
     for labels, traffic in sorted(routes.items()):
-        for number, count in enumerate(traffic.answers):
+        for number, count in enumerate((*traffic.answers[:5], traffic.errors)):
             if count:
                 answers.add_metric([*labels, f"{number}xx"], count)
         below, sums = 0, []

@@ -11,7 +11,10 @@ are repeated; its CPU usage is the mean since the previous poll.
 **Thresholds.** `thresholds.py` has a rule for each monitored metric: the value and duration at which it fires, and
 those at which it recovers. Both become events (`figure.exceeded`, then `figure.settled`), so any node can derive alerts
 from them as from other events. Active breaches survive a restart. A metric that has not been measured for `GONE_S`
-counts as recovered.
+counts as recovered, except for error rates and latencies, which only successful requests can show to have recovered.
+
+**Traffic.** `traffic_windows.py` measures a route over a window that fits its traffic, and `request_rates.py` pools the
+requests of all nodes where one has too few.
 
 **Clocks.** Every minute the node compares its clock with one peer's, and takes the median of the recent offsets. If
 there are only two nodes, either may be wrong, so both report the skew.

@@ -4,7 +4,8 @@ from collections.abc import Mapping
 
 from node.core.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import Subject, read_subject
-from node.monitoring.timeseries.thresholds import Exceeded, Recovered, ThresholdMonitor
+from node.monitoring.timeseries.thresholds import UNCONFIRMED, Exceeded, Recovered, ThresholdMonitor
+from node.monitoring.timeseries.traffic_windows import MEASURES
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX, OwnRule, format_metric
 from orca.model.ids import split_service_id
 
@@ -54,6 +55,8 @@ class CustomRules:
         """Return the event message, such as `web.1: cpu_milli is 950m, threshold 900m (rule web-busy): scale it`."""
         name, what = change.figure.removeprefix(CUSTOM_RULE_PREFIX), subject.name or self._node
         rule = self._rules.get(name)
+        if rule is not None and change.value is None and isinstance(change, Exceeded):
+            return f"{what}: the breach of {rule.metric} is {UNCONFIRMED} (rule {name})"
         if rule is None or change.value is None:
             return f"{what}: no longer monitored (rule {name})"
         value, limit = format_metric(rule.metric, change.value), format_metric(rule.metric, rule.limit)
@@ -83,4 +86,5 @@ def threshold_rule(rule: OwnRule) -> ThresholdRule:
         calm_s=rule.calm_s,
         is_low=rule.is_low,
         severity=rule.severity,
+        outlasts_silence=any(one.rule.figure == rule.metric for one in MEASURES),
     )

@@ -7,12 +7,20 @@ import structlog
 import trio
 
 from node.core.alert_rules.services import ERROR_STREAK, STALL_STREAK
+from node.core.traffic_report import TrafficReport
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
-from node.monitoring.timeseries.request_rates import STEP_S, FailureStreaks, TrafficMetrics
+from node.monitoring.timeseries.request_rates import (
+    STEP_S,
+    FailureStreaks,
+    RequestRates,
+    TrafficFigures,
+    TrafficMetrics,
+)
 from node.monitoring.timeseries.series_names import NODE, read_subject, replica_subject, service_subject
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.thresholds import Exceeded, ThresholdMonitor, threshold_message
+from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.proxy.request_metrics import ServiceTraffic
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
@@ -87,6 +95,7 @@ class MetricsCollector:
         copies: ReplicaSource,
         proxy: Proxy,
         *,
+        traffic: TrafficContext,
         peer_offset_s: Callable[[], Awaitable[tuple[NodeId, float] | None]],
         own_rules: Callable[[], Mapping[str, OwnRule]] = dict,
         faults: Callable[[], dict[str, dict[str, float]]] = dict,
@@ -100,16 +109,19 @@ class MetricsCollector:
         self._proxy = proxy
         self._peer_offset_s = peer_offset_s
         self.recorder = Recorder()
-        self._watch = ThresholdMonitor()
+        self._watch = ThresholdMonitor(is_dismissed=traffic.is_dismissed)
         self._custom_rules = own_rules
         self._own = CustomRules(name)
+        self._context = traffic
+        self._rates = RequestRates()
         self._traffic = TrafficMetrics()
         self._streaks = {
-            ERROR_STREAK: FailureStreaks(lambda one: one.answers[5]),
-            STALL_STREAK: FailureStreaks(lambda one: one.stalled),
+            ERROR_STREAK: FailureStreaks(lambda one: one.answers[5], traffic.is_running),
+            STALL_STREAK: FailureStreaks(lambda one: one.stalled, traffic.is_running),
         }
         self._faults = faults
-        self._shares: dict[ServiceId, tuple[float, float]] = {}
+        self._figures = TrafficFigures()
+        self._ticks = 0
         self._slow: Mapping[str, float] = {}
         self._used: dict[AllocationId, StatsView] = {}
         self._offsets: dict[NodeId, float] = {}
@@ -126,13 +138,13 @@ class MetricsCollector:
             nursery.start_soon(self._poll_peers)
             await self._sample_loop(nursery)
 
+    def update_peer(self, node: NodeId, report: TrafficReport) -> None:
+        """Take the traffic that another node reports."""
+        self._traffic.update_peer(node, report, round(self._clock.now()))
+
     async def _sample_loop(self, nursery: trio.Nursery) -> None:
-        turn = 0
         while True:
             await trio.sleep(1.0 - self._clock.wall() / 1000 % 1.0)
-            if turn % STEP_S == 0:
-                self._shares = self._traffic.shares(self._proxy.services())
-            turn += 1
             over, has_changed = self.tick()
             if has_changed:
                 nursery.start_soon(self._store_breaches)
@@ -141,11 +153,24 @@ class MetricsCollector:
 
     def tick(self) -> tuple[Minute | None, bool]:
         """Sample this second. Return the minute that it completes, and whether a threshold event was recorded."""
-        values, watched = self._values()
+        traffic = self._proxy.services()
+        if self._ticks % STEP_S == 0:
+            self._measure_traffic(traffic)
+        self._ticks += 1
+        values, watched = self._values(traffic)
         over = self.recorder.record(self._clock.wall() // 1000, values)
         return over, self._check_thresholds(watched, self._clock.now())
 
-    def _values(self) -> tuple[dict[str, float], dict[str, dict[str, float]]]:
+    def _measure_traffic(self, traffic: Mapping[ServiceId, ServiceTraffic]) -> None:
+        now_s = round(self._clock.now())
+        alerted = [service for one in self._watch.awaiting_requests if (service := read_subject(one).service)]
+        self._figures = self._traffic.step(traffic, now_s, alerted, self._context.is_running)
+        if (report := self._traffic.report(now_s)) is not None:
+            self._context.publish(report)
+
+    def _values(
+        self, traffic: Mapping[ServiceId, ServiceTraffic]
+    ) -> tuple[dict[str, float], dict[str, dict[str, float]]]:
         own = {**self._source.quick(), **self._slow}
         if self._offsets:
             own["clock_offset_s"] = abs(_median(self._offsets.values()))
@@ -162,26 +187,24 @@ class MetricsCollector:
             if one.memory_bytes_max:
                 memory[subject] = one.memory_bytes / one.memory_bytes_max
         answers = watched.setdefault("answers_per_s", {})
-        traffic = self._proxy.services()
-        for service, rate in self._traffic.rates(traffic).items():
+        for service, rate in self._rates.step(traffic, self._clock.now()).items():
             subject = service_subject(service)
             values[f"answers_per_s {subject}"] = answers[subject] = rate
-        errors, latency = watched.setdefault("error_share", {}), watched.setdefault("latency_p95_s", {})
-        for service, (share, bound_s) in self._shares.items():
-            subject = service_subject(service)
-            errors[subject] = values[f"error_share {subject}"] = share
-            latency[subject] = values[f"latency_p95_s {subject}"] = bound_s
+        for figure, shown in self._figures.shown.items():
+            values |= {f"{figure} {service_subject(service)}": value for service, value in shown.items()}
+            watched[figure] = _by_subject(self._figures.verdicts[figure])
         values |= {f"in_use {service_subject(service)}": 1.0 for service in self._proxy.take_active_services()}
         queues = watched["queue_share"] = {}
         for service, share in self._proxy.queues().items():
             queues[service_subject(service)] = share
         for figure, streaks in self._streaks.items():
-            watched[figure] = {service_subject(service): count for service, count in streaks.step(traffic).items()}
+            watched[figure] = _by_subject(dict.fromkeys(self._figures.responding, 0) | streaks.step(traffic))
         return values, watched | self._faults()
 
     def _check_thresholds(self, watched: Mapping[str, Mapping[str, float]], now: Instant) -> bool:
         changes = self._own.adopt(self._custom_rules(), self._watch)
-        changes += self._watch.step({**watched, **self._own.values(watched)}, now)
+        custom = self._own.values({**watched, **{key: _by_subject(one) for key, one in self._figures.custom.items()}})
+        changes += self._watch.step({**watched, **custom}, now, self._clock.wall())
         for change in changes:
             subject = read_subject(change.subject)
             is_worse = isinstance(change, Exceeded)
@@ -248,6 +271,10 @@ class MetricsCollector:
                 self._offsets[found[0]] = found[1]
                 while len(self._offsets) > PEERS_KEPT:
                     del self._offsets[next(iter(self._offsets))]
+
+
+def _by_subject(values: Mapping[ServiceId, float]) -> dict[str, float]:
+    return {service_subject(service): value for service, value in values.items()}
 
 
 def _median(values: Iterable[float]) -> float:

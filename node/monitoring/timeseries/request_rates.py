@@ -1,99 +1,247 @@
-"""Derive request rates, error rates and latency percentiles from the proxy's counters. No I/O."""
+"""Derive request rates, error rates and latency percentiles from the counters of the cluster's proxies. No I/O.
 
-from collections import deque
-from collections.abc import Callable, Mapping
-from typing import Final
+A node that is busy on a route measures it alone, which also reveals a fault between that node and the replicas.
+Otherwise it adds the requests that other nodes report. It asks for those only after a bad request of its own, or while
+it has an alert open, so a healthy cluster exchanges nothing.
+"""
 
-from node.proxy.request_metrics import BOUNDS_S, ServiceTraffic
-from orca.model.ids import ServiceId
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Final, TypeAlias
 
-WINDOW_S: Final = 60
+from msgspec.structs import replace
+
+from node.core.traffic_report import ServiceReport, TrafficReport, TrafficStep
+from node.monitoring.timeseries.traffic_windows import (
+    BAD_MIN,
+    MEASURES,
+    REQUESTS_MIN,
+    WINDOW_S,
+    WINDOW_S_MAX,
+    Measure,
+    Steps,
+    is_busy,
+    read,
+    requests_in,
+    window_of,
+)
+from node.proxy.request_metrics import NO_TRAFFIC, ServiceTraffic
+from orca.model.ids import NodeId, ServiceId
+
 STEP_S: Final = 5
-"""Error rates and percentiles cover the last `WINDOW_S` and advance by this step."""
-RESPONSES_MIN: Final = 20
-"""The fewest responses in the window that give a meaningful rate or percentile."""
-_STEPS: Final = WINDOW_S // STEP_S
-_PERCENTILE: Final = 0.95
+"""Error rates and percentiles advance by this step."""
+RECENT_S: Final = 120
+"""How long a service is measured after a request: long enough to bridge the gaps at one request a minute."""
+REPORT_AGAIN_S: Final = 30
+"""A node that has just started takes a report for new, so an unchanged one is sent again after this time."""
 
-Counts = tuple[int, int, tuple[int, ...]]
-"""Total responses, 5xx responses, and the latency histogram."""
+_Routes: TypeAlias = Mapping[str, Steps]
+_Values: TypeAlias = dict[str, dict[ServiceId, float]]
+
+
+def _no_values() -> _Values:
+    return {one.rule.figure: {} for one in MEASURES}
+
+
+@dataclass(frozen=True)
+class TrafficFigures:
+    """Values by metric and service, each of the worst route, so that many images do not hide a failing checkout."""
+
+    shown: _Values = field(default_factory=_no_values)
+    """For the time series."""
+    custom: _Values = field(default_factory=_no_values)
+    """For custom rules, which need a full window to fire."""
+    verdicts: _Values = field(default_factory=_no_values)
+    """For the built-in rules."""
+    responding: set[ServiceId] = field(default_factory=set)
+    """The services with an open alert whose latest requests succeeded, on any node."""
+
+
+class RequestRates:
+    """The responses per second of each service with traffic."""
+
+    def __init__(self) -> None:
+        self._totals: dict[ServiceId, int] = {}
+        self._at_s: float | None = None
+
+    def step(self, now: Mapping[ServiceId, ServiceTraffic], now_s: float) -> dict[ServiceId, float]:
+        """Return the rates since the previous call, which is a second ago unless the node was stalled."""
+        before, self._totals = self._totals, {service: one.responses for service, one in now.items()}
+        before_s, self._at_s = self._at_s, now_s
+        if before_s is None:
+            return {}
+        elapsed_s = max(1, round(now_s - before_s))
+        counts = ((service, total - before.get(service, 0)) for service, total in self._totals.items())
+        return {service: count / elapsed_s for service, count in counts if count >= 0}
+
+
+class _History:
+    """The steps of one service on this node."""
+
+    def __init__(self) -> None:
+        self.routes: dict[str, list[TrafficStep]] = {}
+        self.newest_s = self.bad_s = -WINDOW_S_MAX
+        self._counted = NO_TRAFFIC
+
+    def add(self, traffic: ServiceTraffic, now_s: int, *, is_kept: bool) -> None:
+        """Add what has happened since the previous call, or without `is_kept`, forget everything up to now."""
+        if traffic != self._counted:
+            for name, route in traffic.routes.items():
+                step = _difference(route, self._counted.routes.get(name, NO_TRAFFIC), now_s)
+                if step.latencies:
+                    self.routes[name] = window_of([*self.routes.get(name, ()), step], now_s)
+                    self.newest_s = now_s
+                    if any(one.bad(step) for one in MEASURES):
+                        self.bad_s = now_s
+            self.routes = {name: steps for name, steps in self.routes.items() if name in traffic.routes}
+            self._counted = traffic.plus(NO_TRAFFIC)
+        if not is_kept:
+            self.routes, self.newest_s, self.bad_s = {}, -WINDOW_S_MAX, -WINDOW_S_MAX
+
+    def needs_peers(self, now_s: int) -> bool:
+        """Return whether a bad request was recent, and a route has too few requests to measure it here alone."""
+        return now_s - self.bad_s < RECENT_S and not all(is_busy(one, now_s) for one in self.routes.values())
+
+
+def _difference(now: ServiceTraffic, before: ServiceTraffic, at_s: int) -> TrafficStep:
+    if now.errors < before.errors or now.responses < before.responses:
+        before = NO_TRAFFIC  # the route was removed and added again
+    counts = ((slot, count - before.latencies.get(slot, 0)) for slot, count in now.latencies.items())
+    latencies = {slot: count for slot, count in counts if count > 0}
+    return TrafficStep(at_s, now.responses - before.responses, now.errors - before.errors, latencies)
 
 
 class TrafficMetrics:
-    """Per-second request rates and per-minute error rates and latencies of each service with traffic."""
+    """One node's view of the error rates and latencies. Times are seconds of its monotonic clock."""
 
     def __init__(self) -> None:
-        self._last: dict[ServiceId, int] = {}
-        self._steps: deque[dict[tuple[ServiceId, str], Counts]] = deque(maxlen=_STEPS)
+        self._own: dict[ServiceId, _History] = {}
+        self._peers: dict[NodeId, dict[ServiceId, ServiceReport]] = {}
+        self._asking: set[ServiceId] = set()
+        self._reported = TrafficReport()
 
-    def rates(self, now: Mapping[ServiceId, ServiceTraffic]) -> dict[ServiceId, float]:
-        """Return the responses since the previous second, for the services that were known then."""
-        found = {}
-        last: dict[ServiceId, int] = {}
-        for service, traffic in now.items():
-            total = last[service] = sum(traffic.answers) + traffic.failed
-            before = self._last.get(service)
-            if before is not None and total >= before:
-                found[service] = float(total - before)
-        self._last = last
-        return found
-
-    def shares(self, now: Mapping[ServiceId, ServiceTraffic]) -> dict[ServiceId, tuple[float, float]]:
-        """Return the error rate and p95 latency bound over the window. Call it every `STEP_S`.
-
-        Both are those of the service's worst route, so that a failing checkout is not hidden by many image requests.
-        """
-        counts = {
-            (service, route): _counts(one)
-            for service, whole in now.items()
-            for route, one in (("", whole), *whole.routes.items())
+    def update_peer(self, node: NodeId, report: TrafficReport, now_s: int) -> None:
+        """Store the report of `node`; an empty report removes the node."""
+        self._peers[node] = {
+            service: replace(one, routes=_shifted(one.routes, now_s - report.at_s))
+            for service, one in report.services.items()
         }
-        oldest = self._steps[0] if self._steps else {}
-        self._steps.append(counts)
-        found: dict[ServiceId, tuple[float, float]] = {}
-        for (service, route), (answers, errors, buckets) in counts.items():
-            before = oldest.get((service, route))
-            if before is None or answers < before[0]:
-                before = (0, 0, (0,) * len(buckets)) if len(self._steps) > 1 else (answers, errors, buckets)
-            total = answers - before[0]
-            if total >= RESPONSES_MIN:
-                taken = [late - early for late, early in zip(buckets, before[2], strict=True)]
-                share, bound_s = found.get(service, (0.0, 0.0))
-                found[service] = (
-                    max(share, (errors - before[1]) / total),
-                    max(bound_s, _percentile(taken, sum(taken))),
-                )
-        return found
+        if not report.services:
+            del self._peers[node]
+
+    def step(
+        self,
+        now: Mapping[ServiceId, ServiceTraffic],
+        now_s: int,
+        alerted: Collection[ServiceId],
+        is_running: Callable[[ServiceId], bool],
+    ) -> TrafficFigures:
+        """Take the proxy's counters, every `STEP_S`. This node has an alert open or pending for `alerted`."""
+        self._own = {service: self._own.get(service) or _History() for service in now}
+        for service, history in self._own.items():
+            history.add(now[service], now_s, is_kept=is_running(service))
+        alerted = {service for service in alerted if is_running(service)}
+        recent = {service: one for service, one in self._own.items() if now_s - one.newest_s < RECENT_S}
+        self._asking = alerted | {service for service, one in recent.items() if one.needs_peers(now_s)}
+        figures = TrafficFigures()
+        for service in sorted(alerted | recent.keys()):
+            whole, *routes = self._windows(service, now_s)
+            if not whole:
+                continue
+            is_alerted = service in alerted
+            if is_alerted and not whole[-1].errors and whole[-1].responses >= requests_in(whole[-1:]):
+                figures.responding.add(service)
+            for measure in MEASURES:
+                name = measure.rule.figure
+                shown, custom, verdict = _worst(measure, whole, routes, now_s, is_alerted=is_alerted)
+                if shown is not None and service in recent:
+                    figures.shown[name][service] = shown
+                if custom is not None:
+                    figures.custom[name][service] = custom
+                if verdict is not None and (is_alerted or now_s - recent[service].bad_s < RECENT_S):
+                    figures.verdicts[name][service] = verdict
+        return figures
+
+    def _windows(self, service: ServiceId, now_s: int) -> list[Steps]:
+        """Return the window of the whole service, and then those of its routes if it has several."""
+        own = self._routes(service)
+        peers = [one[service].routes for one in self._peers.values() if service in one]
+        names = sorted(set(chain(own, *peers)))
+
+        def window(chosen: Iterable[str]) -> Steps:
+            steps = [step for name in chosen for step in own.get(name, ())]
+            if not is_busy(steps, now_s):
+                steps += [step for routes in peers for name in chosen for step in routes.get(name, ())]
+            return window_of(steps, now_s)
+
+        return [window(names), *filter(None, (window([name]) for name in names if len(names) > 1))]
+
+    def _routes(self, service: ServiceId) -> _Routes:
+        return self._own[service].routes if service in self._own else {}
+
+    def report(self, now_s: int) -> TrafficReport | None:
+        """Return what to tell the other nodes after a `step`, or None if they have it already."""
+        asked = {service for one in self._peers.values() for service, told in one.items() if told.is_asking}
+        services = {}
+        for service in sorted(asked | self._asking):
+            windows = ((name, tuple(window_of(steps, now_s))) for name, steps in self._routes(service).items())
+            routes = {name: steps for name, steps in windows if steps}
+            if routes or service in self._asking:
+                services[service] = ServiceReport(service in self._asking, routes)
+        is_due = now_s - self._reported.at_s >= REPORT_AGAIN_S and any(one.routes for one in services.values())
+        if services == self._reported.services and not is_due:
+            return None
+        self._reported = TrafficReport(at_s=now_s, services=services)
+        return self._reported
 
 
-def _counts(traffic: ServiceTraffic) -> Counts:
-    total = sum(traffic.answers) + traffic.failed
-    return total, traffic.answers[5] + traffic.failed, tuple(traffic.buckets)
+def _shifted(routes: _Routes, by_s: int) -> dict[str, tuple[TrafficStep, ...]]:
+    return {name: tuple(replace(one, at_s=one.at_s + by_s) for one in steps) for name, steps in routes.items()}
 
 
-def _percentile(buckets: list[int], total: int) -> float:
-    seen = 0
-    for bound_s, count in zip(BOUNDS_S, buckets, strict=False):
-        seen += count
-        if seen >= total * _PERCENTILE:
-            return bound_s
-    return 2 * BOUNDS_S[-1]
+def _worst(
+    measure: Measure, whole: Steps, routes: Iterable[Steps], now_s: int, *, is_alerted: bool
+) -> tuple[float | None, float | None, float | None]:
+    """Return the value to show, the value for custom rules and the verdict. A route counts once it has evidence."""
+    readings = [(whole, read(measure, whole, now_s))]
+    for steps in routes:
+        reading = read(measure, steps, now_s)
+        if reading.bad >= BAD_MIN or reading.requests >= REQUESTS_MIN:
+            readings.append((steps, reading))
+    current = [one for steps, one in readings if now_s - steps[-1].at_s < RECENT_S]
+    verdict = max((one.verdict for _, one in readings if one.verdict is not None), default=None)
+    is_undecided = any(one.verdict is None and (steps is whole or one.bad >= BAD_MIN) for steps, one in readings)
+    return (
+        max((one.value for one in current), default=None),
+        max((one.value for one in current if is_alerted or one.requests >= REQUESTS_MIN), default=None),
+        None if is_undecided and (verdict or 0.0) < measure.rule.warn else verdict,
+    )
 
 
 class FailureStreaks:
-    """Counts each service's consecutive `failures`. A streak ends with a response below 500, or an idle minute."""
+    """Counts each service's consecutive `failures`. A streak ends with a response below 500.
 
-    def __init__(self, failures: Callable[[ServiceTraffic], int]) -> None:
+    After an idle minute or a stop it is unknown, and the next failure starts a new one.
+    """
+
+    def __init__(self, failures: Callable[[ServiceTraffic], int], is_running: Callable[[ServiceId], bool]) -> None:
+        self._is_running = is_running
         self._failures = failures
-        self._last: dict[ServiceId, tuple[int, int, int, int]] = {}
+        self._last: dict[ServiceId, tuple[int, int, int | None, int]] = {}
 
     def step(self, now: Mapping[ServiceId, ServiceTraffic]) -> dict[ServiceId, int]:
-        """Return the current streaks. Call it every second."""
+        """Return the known streaks. Call it every second."""
         before, self._last = self._last, {}
         for service, traffic in now.items():
             others, errors = sum(traffic.answers[:5]), self._failures(traffic)
-            had_others, had_errors, streak, idle_s = before.get(service, (0, 0, 0, 0))
+            had_others, had_errors, streak, idle_s = before.get(service, (0, 0, None, 0))
             idle_s = idle_s + 1 if errors == had_errors else 0
-            is_over = others != had_others or errors < had_errors or idle_s >= WINDOW_S
-            self._last[service] = (others, errors, 0 if is_over else streak + errors - had_errors, idle_s)
-        return {service: streak for service, (_, _, streak, _) in self._last.items()}
+            if others != had_others or errors < had_errors:
+                streak = 0
+            elif errors > had_errors:
+                streak = (streak or 0) + errors - had_errors
+            elif streak and (idle_s >= WINDOW_S or not self._is_running(service)):
+                streak = None
+            self._last[service] = (others, errors, streak, idle_s)
+        return {service: streak for service, (_, _, streak, _) in self._last.items() if streak is not None}

@@ -1,6 +1,6 @@
 """Detect when a metric crosses a threshold and when it recovers. No I/O."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -12,15 +12,16 @@ from orca.model.event import Severity
 from orca.model.units import Instant, format_duration
 
 GONE_S: Final = 60.0
-"""A metric without samples for this long counts as recovered: its replica is gone, or its service has no traffic."""
+"""A metric without samples for this long counts as recovered, unless its rule `outlasts_silence`."""
+UNCONFIRMED: Final = "no longer seen, but too few requests have succeeded to confirm a recovery"
 
 
 class Exceeded(msgspec.Struct, frozen=True, kw_only=True):
-    """A metric crossed a threshold, or its severity changed."""
+    """A metric crossed a threshold, or its severity changed. `value` is None if a silence made it a warning."""
 
     figure: str
     subject: str
-    value: float
+    value: float | None
     severity: Severity
 
 
@@ -38,12 +39,13 @@ class OpenCase(msgspec.Struct, frozen=True, kw_only=True):
     figure: str
     subject: str
     severity: Severity
+    raised_ms: int = 0
 
 
 class _Case:
     """A subject that is, or recently was, beyond its threshold."""
 
-    __slots__ = ("bad_since", "calm_since", "eased_since", "error_since", "level", "seen_at")
+    __slots__ = ("bad_since", "calm_since", "eased_since", "error_since", "level", "raised_ms", "seen_at")
 
     def __init__(self, now: Instant) -> None:
         self.bad_since: Instant | None = None
@@ -51,13 +53,23 @@ class _Case:
         self.calm_since: Instant | None = None
         self.eased_since: Instant | None = None
         self.level: Severity | None = None
+        self.raised_ms = 0
         self.seen_at = now
 
 
 class ThresholdMonitor:
-    """Evaluates all threshold rules. A healthy subject costs one comparison."""
+    """Evaluates all threshold rules. A healthy subject costs one comparison.
 
-    def __init__(self, rules: tuple[ThresholdRule, ...] = THRESHOLD_RULES) -> None:
+    `is_dismissed` takes the metric, subject and `raised_ms` of a breach that outlasts silence, and returns whether its
+    alert has ended in another way. The breach then ends too, because a change of severity would reopen the alert.
+    """
+
+    def __init__(
+        self,
+        rules: tuple[ThresholdRule, ...] = THRESHOLD_RULES,
+        is_dismissed: Callable[[str, str, int], bool] = lambda _figure, _subject, _raised_ms: False,
+    ) -> None:
+        self._is_dismissed = is_dismissed
         self._rules = {one.figure: one for one in rules}
         self._cases: dict[str, dict[str, _Case]] = {one.figure: {} for one in rules}
 
@@ -79,20 +91,27 @@ class ThresholdMonitor:
         for one in cases:
             if one.figure in self._cases:
                 case = self._cases[one.figure][one.subject] = _Case(now)
-                case.level = one.severity
+                case.level, case.raised_ms = one.severity, one.raised_ms
 
     @property
     def open(self) -> tuple[OpenCase, ...]:
         """The active breaches."""
         return tuple(
-            OpenCase(figure=figure, subject=subject, severity=case.level)
+            OpenCase(figure=figure, subject=subject, severity=case.level, raised_ms=case.raised_ms)
             for figure, cases in self._cases.items()
             for subject, case in cases.items()
             if case.level is not None
         )
 
-    def step(self, figures: Mapping[str, Mapping[str, float]], now: Instant) -> list[Exceeded | Recovered]:
-        """Evaluate the current values, given by metric and subject."""
+    @property
+    def awaiting_requests(self) -> set[str]:
+        """The subjects with an active or pending breach that outlasts silence."""
+        return {one for figure, rule in self._rules.items() if rule.outlasts_silence for one in self._cases[figure]}
+
+    def step(
+        self, figures: Mapping[str, Mapping[str, float]], now: Instant, at_ms: int = 0
+    ) -> list[Exceeded | Recovered]:
+        """Evaluate the current values, given by metric and subject. `at_ms` is the wall time."""
         changes: list[Exceeded | Recovered] = []
         for figure, rule in self._rules.items():
             values, cases = figures.get(figure, {}), self._cases[figure]
@@ -108,9 +127,39 @@ class ThresholdMonitor:
                 if case is None:
                     case = cases[subject] = _Case(now)
                 case.seen_at = now
-                changes += _evaluate(rule, case, subject, value, sign, now)
+                was_error = case.level is Severity.ERROR
+                for change in _evaluate(rule, case, subject, value, sign, now):
+                    if was_error and case.level is Severity.WARNING and self._has_ended(rule, subject, case):
+                        del cases[subject]
+                        changes.append(Recovered(figure=figure, subject=subject, value=value))
+                    else:
+                        case.raised_ms = at_ms
+                        changes.append(change)
             if cases:
-                changes += _forget(rule, cases, now)
+                changes += self._forget(rule, cases, now)
+        return changes
+
+    def _has_ended(self, rule: ThresholdRule, subject: str, case: _Case) -> bool:
+        return rule.outlasts_silence and self._is_dismissed(rule.figure, subject, case.raised_ms)
+
+    def _forget(self, rule: ThresholdRule, cases: dict[str, _Case], now: Instant) -> list[Exceeded | Recovered]:
+        """Drop healthy cases, and end or lower those that are no longer measured."""
+        changes: list[Exceeded | Recovered] = []
+        for subject, case in list(cases.items()):
+            is_gone = now - case.seen_at >= GONE_S
+            if case.level is None:
+                if is_gone or case.bad_since is None:
+                    del cases[subject]
+            elif (is_gone and not rule.outlasts_silence) or (
+                case.seen_at < now and self._has_ended(rule, subject, case)
+            ):
+                del cases[subject]
+                changes.append(Recovered(figure=rule.figure, subject=subject, value=None))
+            elif is_gone:
+                case.bad_since = case.error_since = case.calm_since = None
+                if case.level is Severity.ERROR:
+                    case.level = Severity.WARNING
+                    changes.append(Exceeded(figure=rule.figure, subject=subject, value=None, severity=case.level))
         return changes
 
 
@@ -149,19 +198,6 @@ def _since(before: Instant | None, now: Instant, *, holds: bool) -> Instant | No
     return now if before is None else before
 
 
-def _forget(rule: ThresholdRule, cases: dict[str, _Case], now: Instant) -> list[Exceeded | Recovered]:
-    """Drop healthy cases, and recover those that are no longer measured."""
-    changes: list[Exceeded | Recovered] = []
-    for subject, case in list(cases.items()):
-        if now - case.seen_at >= GONE_S:
-            del cases[subject]
-            if case.level is not None:
-                changes.append(Recovered(figure=rule.figure, subject=subject, value=None))
-        elif case.level is None and case.bad_since is None:
-            del cases[subject]
-    return changes
-
-
 _TEXTS: Final = {one.figure: one.text for one in THRESHOLD_RULES}
 
 
@@ -169,6 +205,8 @@ def threshold_message(change: Exceeded | Recovered, subject: Subject, node: str)
     """Return a message such as `web.1: 94% of its memory limit in use`. The reader adds the reporting node."""
     name = subject.name or node
     if change.value is None:
+        if isinstance(change, Exceeded):
+            return f"{name}: a high {change.figure} is {UNCONFIRMED}"
         return f"{name}: {change.figure} is no longer measured"
     again = " (recovered)" if isinstance(change, Recovered) else ""
     text = _TEXTS[change.figure].format(

@@ -118,7 +118,7 @@ def _services(news: Snapshot, width: int, *, shows_traffic: bool) -> PaneTable:
         if has_use:
             cells += [_metric(news, one.id, "cpu_milli", lambda value: f"{value / 1000:.2f}", 5)]
             cells += [_sparkline(news, one.id, "cpu_milli", 100), _metric(news, one.id, "memory_bytes", _bytes, 7)]
-        cells += [_metric(news, one.id, "answers_per_s", lambda value: f"{value:.0f}", 5)]
+        cells += [_metric(news, one.id, "answers_per_s", _rate, 5)]
         cells += [_sparkline(news, one.id, "answers_per_s", 10)]
         if has_traffic:
             errors = newest(news.trends.get((one.id, "error_share"), ()))
@@ -140,6 +140,10 @@ def _sparkline(news: Snapshot, subject: str, figure: str, top_min: float) -> Cel
     trend = news.trends.get((subject, figure), (None,) * POINTS)
     pairs = [[value for value in trend[at : at + 2] if value is not None] for at in range(0, POINTS, 2)]
     return Cell(bars([max(pair, default=None) for pair in pairs], top_min), "cyan")
+
+
+def _rate(value: float) -> str:
+    return f"{value:.1f}" if 0 < value < 10 else f"{value:.0f}"
 
 
 def _bytes(value: float) -> str:

@@ -2,10 +2,23 @@
 
 from tests.process.daemon import short_timers
 from tests.process.node.alerts.notifications.receiver import Receiver, receiving
+from tests.support.http_client import fetch
 from tests.support.local_cluster import Cluster, running_cluster
+from tests.support.service_files import module
 from tests.support.waiting import until
 
 PATIENCE_S = 90.0
+CHECKOUT_WAT = """(module
+  (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (data (i32.const 0) "\\24\\00\\00\\00\\01\\00\\00\\00\\1c\\00\\00\\00\\1f\\00\\00\\00")
+  (data (i32.const 28) "status: 200\\ncontent-type: a/b\\n\\n")
+  (func (export "_start")
+    (drop (call $read (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 16)))
+    (drop (call $write (i32.const 1) (i32.const 8) (i32.const 1) (i32.const 16)))))
+"""
+"""Takes the first digit of its status from the request body."""
 
 
 def wait_notified(receiver: Receiver, title: str) -> None:
@@ -26,8 +39,28 @@ def revive(cluster: Cluster, receiver: Receiver, name: str) -> None:
     until(is_recorded, "no notification is pending", PATIENCE_S)
 
 
+def check_errors_spread_over_all_nodes_raise_an_alert(cluster: Cluster) -> None:
+    """No node sees enough requests, or enough errors in a row, to raise the alert alone."""
+    first = cluster.wait_settled()
+    first.file("shop.wat", CHECKOUT_WAT)
+    first.cli("deploy", first.file("shop.toml", module("shop", path="shop.wat"))).good()
+
+    def status(node, digit: bytes) -> int:
+        return fetch(node.ingress, "POST", "/shop", body=digit, headers={"host": "localhost"}).status
+
+    for node in cluster.nodes:
+        until(lambda node=node: status(node, b"2") == 200, "the node has the route", PATIENCE_S)
+    statuses = [status(node, digit) for node in cluster.nodes for digit in (b"5", b"2") * 4]
+    assert statuses == [500, 200] * 12
+    until(lambda: first.get("/v1/services/default/shop").json()["service"].get("degraded"), "it degrades", PATIENCE_S)
+    assert "of responses were 5xx errors" in first.cli("alerts", "show", "error-surge:default/shop").good().out
+    first.cli("rm", "shop", "--yes").good()
+    until(lambda: "error-surge" not in first.cli("alerts").out, "the alert ends with its service", PATIENCE_S)
+
+
 def test_each_change_is_notified_once_across_leader_changes() -> None:
     with receiving() as receiver, running_cluster(3, program=short_timers.PROGRAM) as cluster:
+        check_errors_spread_over_all_nodes_raise_an_alert(cluster)
         leader = cluster.wait_settled()
         follower = next(one for one in cluster.nodes if one is not leader)
         follower.cli("alerts", "notify", "add", "ops", receiver.address).good()

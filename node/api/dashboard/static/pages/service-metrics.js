@@ -24,10 +24,10 @@ export const MetricsTab = component(["service", "spec"], (props) => {
     // Each node measures its own proxy. Rates add up, but percentiles do not, so those stay separate.
     const perNode = (figure) => linesOf(seriesOf(reply, figure), (one) => `via ${one.node_name}`);
     const total = linesOf(seriesOf(reply, "answers_per_s"), () => "All nodes");
-    const hint = "Needs at least 20 requests a minute through one node.";
+    const hint = "No requests went through the ingress proxy.";
     return el(
       "div.columns.three",
-      chart("Requests", total, rangeOf(reply), UNITS.rate, "No requests went through the ingress proxy."),
+      chart("Requests", total, rangeOf(reply), UNITS.rate, hint),
       chart("Latency (p95)", perNode("latency_p95_s"), rangeOf(reply), UNITS.latency, hint),
       chart("Errors (5xx)", perNode("error_share"), rangeOf(reply), UNITS.share, hint),
     );

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -10,7 +11,8 @@ import trio.testing
 from node.alerts.event_retention import RetainedEvents
 from node.monitoring.timeseries.recorder import POLLS_PER_S, MetricsCollector
 from node.monitoring.timeseries.store import SeriesStore
-from node.proxy.request_metrics import ServiceTraffic
+from node.monitoring.timeseries.traffic_context import TrafficContext
+from node.proxy.request_metrics import RequestMetrics, ServiceTraffic
 from node.store.data_directory import DataDirectory
 from node.store.event_log import EventLog
 from node.store.lmdb_environment import Environment
@@ -32,7 +34,7 @@ class World:
         self.at_s = 0.0
         self.own_figures: dict[str, float] = {"node_cpu_share": 0.5, "node_memory_share": 0.4}
         self.memory: dict[str, float] = {}
-        self.traffic: dict[ServiceId, ServiceTraffic] = {}
+        self.traffic = RequestMetrics()
         self.waiting: dict[ServiceId, float] = {}
         self.asked: list[int] = []
         self.offset_s: float | None = None
@@ -51,7 +53,7 @@ class World:
         return {"disk_free_share": 0.5}
 
     def services(self) -> Mapping[ServiceId, ServiceTraffic]:
-        return self.traffic
+        return self.traffic.all()
 
     def queues(self) -> Mapping[ServiceId, float]:
         return self.waiting
@@ -112,6 +114,7 @@ def make(world: World, environment: Environment) -> tuple[MetricsCollector, Note
         world,
         world,
         world,
+        traffic=TrafficContext(lambda _report: None, lambda: SimpleNamespace(services={})),
         peer_offset_s=world.peer,
         own_rules=lambda: world.rules,
     )
@@ -134,10 +137,9 @@ async def test_all_metrics_are_recorded_every_second(world: World, environment: 
     figures, _ = make(world, environment)
     world.memory["aaa"] = 0.5
     figures._used = {one.allocation: one for one in await world.measure(world.own())}
-    world.traffic[WEB] = ServiceTraffic()
     tick(world, figures)
     for _ in range(7):
-        world.traffic[WEB].add(200, 0.001)
+        world.traffic.add(WEB, "*/", 200, 0.001)
     tick(world, figures)
     assert series(figures, "node_cpu_share node") == 0.5
     assert series(figures, "memory_bytes copy default/web 0 aaa") == 500.0
@@ -172,21 +174,6 @@ async def test_threshold_breach_and_recovery_are_replica_events(world: World, en
     assert raised.message == "web.1: 95% of its memory limit in use"
     assert settled.kind is EventKind.FIGURE_SETTLED
     assert settled.message == "web.1: 50% of its memory limit in use (recovered)"
-
-
-async def test_errors_of_a_service_are_an_event_of_the_service(world: World, environment: Environment) -> None:
-    figures, events = make(world, environment)
-    traffic = world.traffic[WEB] = ServiceTraffic()
-    for second in range(60):
-        for _ in range(4):
-            traffic.add(500 if second % 2 else 200, 0.001)
-        if second % 5 == 0:
-            figures._shares = figures._traffic.shares(world.services())
-        tick(world, figures)
-    (raised,) = events.told
-    assert (raised.figure, raised.severity, raised.service, raised.allocation) == (
-        "error_share", Severity.ERROR, WEB, None
-    )  # fmt: skip
 
 
 async def until(holds: Callable[[], bool]) -> None:

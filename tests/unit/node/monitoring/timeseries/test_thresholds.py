@@ -13,7 +13,7 @@ from node.monitoring.timeseries.series_names import (
     split_series,
 )
 from node.monitoring.timeseries.thresholds import GONE_S, Exceeded, Recovered, ThresholdMonitor, threshold_message
-from node.proxy.request_metrics import ServiceTraffic
+from node.proxy.request_metrics import RequestMetrics
 from orca.model.event import Severity
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant
@@ -116,12 +116,12 @@ def test_service_that_was_very_slow_and_is_now_only_slow_has_a_warning():
 
 @pytest.mark.parametrize(("statuses", "fired"), [((500,) * 5, [(3, Severity.ERROR)]), ((500,) * 9 + (200,), [])])
 def test_service_that_returns_only_errors_fires_within_seconds(statuses, fired):
-    streaks, traffic = FailureStreaks(lambda one: one.answers[5]), ServiceTraffic()
+    streaks, traffic = FailureStreaks(lambda one: one.answers[5], lambda _: True), RequestMetrics()
 
     def second():
         for one in statuses:
-            traffic.add(one, 0.01)
-        return streaks.step({"web": traffic})["web"]
+            traffic.add("web", "*/", one, 0.01)
+        return streaks.step(traffic.all())["web"]
 
     assert changes_of("error_streak", (second() for _ in range(10))) == fired
 
