@@ -7,6 +7,7 @@ replicas, listening sockets, limits, recent changes, and the same for the servic
 2. `replica_causes.py` reads what Orca itself saw: start errors, OOM kills, failed health checks and sockets.
 3. `log_analysis.py` picks the decisive line in the `log_window.py`, and matches it against `cause_catalog.py`.
 4. `dependency_causes.py` decides whether another service is at fault, and `root_cause.py` follows such links.
+   `attribution.py` decides whether a line concerns this service and time, or is only a guess.
 5. `incident_grouping.py` and `host_incidents.py` merge the alerts of one incident into one.
 6. `summary_parts.py` and `timeline.py` describe it.
 

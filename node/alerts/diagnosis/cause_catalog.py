@@ -196,9 +196,9 @@ CATALOG: Final = (
         command="orca ps",
         strong=("too many connections", "too many clients", "max number of clients", "too many requests",
                 "remaining connection slots", "rate limit*", "connection pool", "status 429", "error 429",
-                "max_connections", "quota exceeded", "throttl*", "worker_connections are not enough",
+                "quota exceeded", "throttl*", "worker_connections are not enough",
                 "queuepool limit", "returned 429"),
-        weak=("connection slots", "exhausted"),
+        weak=("connection slots", "exhausted", "max_connections"),
     ),
     OutputCause(
         kind=CauseKind.OPEN_FILES_LIMIT,

@@ -1,13 +1,14 @@
 """Gather the observations of services and their dependencies, and cache those that need other nodes."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import msgspec
 import trio
 
+from node.alerts.diagnosis.busy_hosts import BusyHosts, ReadSeries
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.host_causes import stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
@@ -21,10 +22,17 @@ from node.alerts.diagnosis.log_analysis import (
     is_same_message,
 )
 from node.alerts.diagnosis.log_window import SLOW_MS, SURGE_MS, onset_ms, window_start_ms
-from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation, failing_revision, open_failures
+from node.alerts.diagnosis.observations import (
+    STARVED_RULES,
+    TRAFFIC_RULES,
+    Observation,
+    failing_revision,
+    open_failures,
+)
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery, StatsQuery
+from node.core.redaction import quotable
 from node.core.service_references import dependencies_of, hosts_in
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
@@ -60,6 +68,15 @@ class _Remote(msgspec.Struct, frozen=True, kw_only=True):
     stats: tuple[StatsView, ...] = ()
     file_hosts: tuple[str, ...] = ()
     logged_ms: int = 0
+    log_problem: str = ""
+
+
+@dataclass
+class _Log:
+    """The lines of one replica. `problem` says why more may exist, until the read has ended."""
+
+    lines: list[LogRecord] = field(default_factory=list)
+    problem: str = f"there was no response within {READ_S:g}s"
 
 
 @dataclass
@@ -81,12 +98,18 @@ class Collector:
     """Reads with full viewer rights; callers must have checked access to the project."""
 
     def __init__(
-        self, services: ServiceReads, cluster: ClusterReader, replicas: ClusterReplicas, read_files: ReadFiles
+        self,
+        services: ServiceReads,
+        cluster: ClusterReader,
+        replicas: ClusterReplicas,
+        read_files: ReadFiles,
+        read_series: ReadSeries | None = None,
     ) -> None:
         self._services = services
         self.cluster = cluster
         self._replicas = replicas
         self._read_files = read_files
+        self._busy_hosts = None if read_series is None else BusyHosts(partial(read_series, INTERNAL_VIEWER), CACHE_S)
         self._cache: dict[ServiceId, _Remote] = {}
 
     async def observe(
@@ -102,13 +125,24 @@ class Collector:
         self._cache = {service: one for service, one in self._cache.items() if now - one.at < KEEP_S}
         round_ = _Round(frozenset(wanted), alerts, events, now_ms, now + READ_S, {}, projects, self.cluster.liveness())
         level = sorted(wanted, key=lambda one: self._cache[one].at if one in self._cache else now - KEEP_S)
+        firing = (one for one in alerts.values() if one.resolved_at_ms is None)
+        async with trio.open_nursery() as nursery:
+            hosts = self._busy_hosts if any(one.rule in STARVED_RULES for one in firing) else None
+            if hosts is not None:
+                nursery.start_soon(hosts.refresh, round_.deadline)
+            await self._observe_levels(level, round_)
+        return {
+            service: seen if hosts is None else msgspec.structs.replace(seen, busy_hosts=hosts.of(seen.view))
+            for service, seen in round_.observed.items()
+        }
+
+    async def _observe_levels(self, level: Sequence[ServiceId], round_: _Round) -> None:
         for _ in range(DEPTH_MAX):
             async with trio.open_nursery() as nursery:
                 for service in level:
                     await nursery.start(self._observe, service, round_)
             used = (one for seen in round_.observed.values() for one in seen.dependencies)
             level = [one for one in dict.fromkeys(used) if one not in round_.observed]
-        return round_.observed
 
     async def stranded(self, faults: Sequence[HostFault]) -> Stranded:
         """Return the services that the faults with an alert keep from running. Reads nothing from other nodes."""
@@ -142,7 +176,7 @@ class Collector:
         task_status.started()
         if is_due:
             remote = self._cache[service] = await self._read(seen, key, remote, round_)
-        remote = remote or _Remote(key=key, at=0.0)
+        remote = remote or _Remote(key=key, at=0.0, log_problem="too many services are failing at once")
         errors = [one.text for one in remote.lines[:2] if one.weight >= SUSPECT_WEIGHT]
         foreign = self.cluster.neighbours(seen.spec) if remote.at else ()
         visible = (one for one in foreign if not round_.projects or one.project in round_.projects)
@@ -153,6 +187,7 @@ class Collector:
             seen,
             lines=remote.lines,
             logged_ms=remote.logged_ms,
+            log_problem=remote.log_problem,
             stats=remote.stats,
             dependencies=used if job in {None, *used} else (job, *used),
         )
@@ -197,7 +232,7 @@ class Collector:
 
     async def _read(self, seen: Observation, key: object, before: _Remote | None, round_: _Round) -> _Remote:
         """Read logs, stats and files. Whatever cannot be read in time keeps its earlier value."""
-        logs: dict[AllocationId, list[LogRecord]] = {}
+        logs: dict[AllocationId, _Log] = {}
         stats: list[StatsView] = []
         files: list[str] = []
         replicas = _replicas_to_read(seen)
@@ -209,38 +244,49 @@ class Collector:
         with trio.move_on_at(round_.deadline):
             async with trio.open_nursery() as nursery:
                 for replica in replicas:
-                    nursery.start_soon(self._read_log, seen, replica, until_ms, logs.setdefault(replica, []))
+                    nursery.start_soon(self._read_log, seen, replica, until_ms, logs.setdefault(replica, _Log()))
                     nursery.start_soon(self._read_stats, seen, replica, stats)
                 nursery.start_soon(read_files)
         # In a thread: each line is searched for several hundred phrases.
-        lines, logged_ms = await trio.to_thread.run_sync(_best_lines, seen, logs)
+        lines, logged_ms = await trio.to_thread.run_sync(_best_lines, seen, {it: logs[it].lines for it in logs})
         before = before or _Remote(key=key, at=0.0)
         return _Remote(
             key=key,
             at=trio.current_time(),
             lines=before.lines if seen.rule is not None and _adds_nothing(lines, before.lines) else lines,
             logged_ms=max(logged_ms, before.logged_ms),
+            log_problem="" if seen.rule is not None and before.lines else _log_problem(seen, logs.values()),
             stats=tuple(stats) or before.stats,
             file_hosts=await trio.to_thread.run_sync(hosts_in, files) if files else before.file_hosts,
         )
 
-    async def _read_log(self, seen: Observation, replica: AllocationId, until_ms: int, lines: list[LogRecord]) -> None:
+    async def _read_log(self, seen: Observation, replica: AllocationId, until_ms: int, log: _Log) -> None:
         since_ms = None if seen.failures else max(0, seen.since_ms - BEFORE_MS)
         query = LogsQuery(service=seen.view.id, allocation=replica, tail=LINES_MAX, since_ms=since_ms, redacted=True)
 
-        async def read(**changes: object) -> None:
-            with suppress(OrcaError):  # the replica is gone, or its node is
+        async def read(**changes: object) -> str:
+            """Add the lines, and return why some are missing."""
+            problem = ""
+            try:
                 async with self._replicas.logs(INTERNAL_VIEWER, msgspec.structs.replace(query, **changes)) as records:
                     async for one in records:
-                        if one.stream != "orca" and one.at_ms <= until_ms:
-                            lines.append(one)
+                        if one.stream == "orca":
+                            problem = one.text.partition(": ")[2] or one.text
+                        elif one.at_ms <= until_ms:
+                            log.lines.append(one)
+            except NotFoundError:
+                return ""  # the replica is gone, and the archive has its lines
+            except OrcaError as error:
+                return error.message
+            return problem
 
-        await read()
-        start_ms = window_start_ms(seen, replica)
+        problem = await read()
+        lines, start_ms = log.lines, window_start_ms(seen, replica)
         if seen.failures and not lines:
-            await read(previous=True)
+            await read(previous=True)  # its notices are about any node, so they say nothing about this replica
         elif not seen.failures and len(lines) >= LINES_MAX and lines[0].at_ms >= start_ms:
             await read(until_ms=max(0, start_ms - 1))  # what was normal for a busy replica
+        log.problem = problem
 
     async def _read_stats(self, seen: Observation, replica: AllocationId, stats: list[StatsView]) -> None:
         # Measuring takes up to a second, and matters only against these limits.
@@ -264,6 +310,13 @@ def _replicas_to_read(seen: Observation) -> list[AllocationId]:
     reachable = (one for one in seen.view.allocations if one.silent_ms is None and not one.is_unknown)
     running = [one.id for one in sorted(reachable, key=lambda one: -one.revision)]
     return list(dict.fromkeys(failed or running))[:REPLICAS_MAX]
+
+
+def _log_problem(seen: Observation, logs: Collection[_Log]) -> str:
+    """Return why the log of a replica could not be read, or an empty string."""
+    if not logs and any(one.silent_ms is not None or one.is_unknown for one in seen.view.allocations):
+        return "its node is unreachable"
+    return next((quotable(one.problem) for one in logs if one.problem and not one.lines), "")
 
 
 def _adds_nothing(lines: Sequence[Line], before: Sequence[Line]) -> bool:

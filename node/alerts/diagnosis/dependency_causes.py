@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.alerts.diagnosis.attribution import OF_CLIENT, is_only_client
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
 from node.alerts.diagnosis.evidence import (
     changed_ms,
@@ -35,8 +36,8 @@ _OF_SERVER: Final = re.compile(
 )
 """What a client reports about the state of its server."""
 _NO_RESPONSE: Final = re.compile(r"(?i)socket|i/o timeout|read ?time|upstream|connecting")
-_OF_CLIENT: Final = frozenset({_K.AUTHENTICATION, _K.SCHEMA_MISMATCH, _K.CONNECTION_LIMIT, _K.INVALID_CONFIG})
-"""Faults of a client that a running database logs."""
+_OF_ALL_CLIENTS: Final = SERVER_FAULTS | {_K.OPEN_FILES_LIMIT, _K.PROCESS_LIMIT, _K.CPU_LIMIT}
+"""Faults of a running server that none of its clients escapes."""
 _OF_CONTRACT: Final = frozenset({_K.AUTHENTICATION, _K.CERTIFICATE, _K.SCHEMA_MISMATCH, _K.APPLICATION_ERROR, _K.OTHER})
 """Errors that a client gets when its server changes."""
 
@@ -145,7 +146,7 @@ class DependencyCheck:
             is_named = any(service_named(one.host, [used.spec]) for one in addresses_in(line))
             is_passed_on = not self._logs.is_error or is_named or _SERVER_ERROR.search(line)
             if is_passed_on and log_causes(used.name, used.lines).is_error and not used.is_shielded:
-                return self._caused_by(used, self._diagnosis_of(used))
+                return self._logged_by(used, self._diagnosis_of(used))
         return None
 
     def _recovered(self, candidates: Sequence[Observation]) -> Diagnosis | None:
@@ -211,13 +212,26 @@ class DependencyCheck:
             found = self._diagnosis_of(used)
             if found.causes and found.is_clear:
                 is_own = (
-                    found.root == used.view.id and found.causes[0].kind in _OF_CLIENT and not is_exception(found.line)
+                    found.root == used.view.id and found.causes[0].kind in OF_CLIENT and not is_exception(found.line)
                 )
                 if not is_own or server_limit(found.line):
-                    return self._caused_by(used, found)
+                    return self._logged_by(used, found)
                 if found.line and not self._logs.is_clear and used.view.project == self._seen.view.project:
                     return self._client_error(used)
         return None
+
+    def _logged_by(self, used: Observation, found: Diagnosis) -> Diagnosis:
+        """Blame a dependency that runs. An error in its log may be that of any request, so alone it is a guess."""
+        line, logs = self._logs.line, self._logs
+        is_reported = logs.is_error and (
+            logs.kind in CONNECTION_ERRORS
+            or _SERVER_ERROR.search(line)
+            or is_server_of(line, used.spec)
+            or any(service_named(one.host, [used.spec]) for one in addresses_in(line))
+        )
+        is_general = server_limit(found.line) or any(one.kind in _OF_ALL_CLIENTS for one in found.causes[:1])
+        is_guess = found.line and found.root == used.view.id and not (is_reported or is_general or used.rule)
+        return self._caused_by(used, replace(found, is_clear=False) if is_guess else found)
 
     def _wrong_port(self, used: Observation, port: int | None) -> Diagnosis | None:
         causes = [] if port is None else listener_causes(used, port)
@@ -280,11 +294,12 @@ class DependencyCheck:
         return self._caused_by(used, replace(found, line=self._logs.line, by=RankedBy.WORDS))
 
     def _client_error(self, used: Observation) -> Diagnosis:
-        """Blame the service for what only its database reports."""
+        """Blame the service for what only its database reports. That is a guess unless the line names it."""
         logs = log_causes(self._seen.name, used.lines)
         own = own_diagnosis(self._seen, logs.causes[:1])
         evidence = (evidence_of(used, logs.line, None)[0], dependency_evidence(self._seen, used), *own.evidence)
-        return replace(own, evidence=evidence, line=logs.line, by=RankedBy.WORDS)
+        is_clear = is_only_client(logs.line, self._seen, used, self._project.specs)
+        return replace(own, evidence=evidence, line=logs.line, by=RankedBy.WORDS, is_clear=is_clear)
 
     def _down(self, used: Observation, state: str, command: str) -> Diagnosis:
         because = f"{self._seen.name} uses it"

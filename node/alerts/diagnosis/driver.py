@@ -21,7 +21,7 @@ from node.alerts.diagnosis.incident_grouping import (
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.diagnosis.result import Diagnosis, Project, with_safe_rollback
 from node.alerts.diagnosis.root_cause import diagnose
-from node.alerts.diagnosis.summary_parts import alert_brief, service_brief
+from node.alerts.diagnosis.summary_parts import alert_brief, service_brief, unread_note
 from node.alerts.diagnosis.timeline import timeline_of
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.service_interfaces import ServiceReads
@@ -119,7 +119,8 @@ class Diagnoser:
             return DiagnosisReply(observation=at)
         if seen.view.rollout.is_way_back and not seen.failures:
             return DiagnosisReply(observation=at)  # it is down only while it goes back with another service
-        summary = AlertSummary(text=service_brief(service, None, found, ()).template, by=SummaryAuthor.TEMPLATE)
+        text = service_brief(service, None, found, ()).template + unread_note(found)
+        summary = AlertSummary(text=text, by=SummaryAuthor.TEMPLATE)
         return DiagnosisReply(
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
@@ -164,8 +165,9 @@ class Diagnoser:
         for service in (one for one in services if one in observed):
             name = split_service_id(service)[0]
             if name not in projects:
-                names = tuple(one.name for one in self._services.project_specs(name))
-                projects[name] = Project(observed=observed, names=names, removed=removed, faults=faults)
+                specs = tuple(self._services.project_specs(name))
+                names = tuple(one.name for one in specs)
+                projects[name] = Project(observed=observed, names=names, specs=specs, removed=removed, faults=faults)
             diagnoses[service] = diagnose(service, projects[name])
             await trio.lowlevel.checkpoint()
         return _Findings({one.id: one for one in situation.alerts}, events, faults, observed, diagnoses)
@@ -176,9 +178,10 @@ def _completed(alert: AlertView, diagnosis: Diagnosis | None, found: _Findings) 
     blamed = None if diagnosis is None else diagnosis.fault
     faults = [one for one in found.faults if one is blamed or one.alert in (alert.id, *alert.stands_for)]
     seen = None if alert.service is None or diagnosis is None else found.observed[alert.service]
+    text = alert_brief(alert, diagnosis).template + unread_note(diagnosis)
     return replace(
         alert,
-        summary=AlertSummary(text=alert_brief(alert, diagnosis).template, by=SummaryAuthor.TEMPLATE),
+        summary=AlertSummary(text=text, by=SummaryAuthor.TEMPLATE),
         timeline=timeline_of(alert, found.alerts, faults, found.observed, found.events),
         output=() if seen is None else tuple(one.text for one in seen.lines),
         ranking=None if diagnosis is None else CauseRanking(by=diagnosis.by),

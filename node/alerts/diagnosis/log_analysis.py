@@ -2,8 +2,9 @@
 
 Structured records are read as plain lines. A line scores by how severe it looks, whether it matches `cause_catalog.py`,
 and how late it is. Stack frames, access logs, warnings and a supervisor's reports of a failure score low, so an unknown
-exception outranks a known warning. So does a line that was common before the failure. A line that addresses its reader
-is dropped: a client can put such text into a log, and no program reports an error that way.
+exception outranks a known warning. So does a line that was common before the failure, and a remark after which the
+program announced that it was ready. A line that addresses its reader is dropped: a client can put such text into a log,
+and no program reports an error that way.
 """
 
 import functools
@@ -73,7 +74,13 @@ NEW_WARNING_WEIGHT: Final = 0.6
 _REPEATS_MIN: Final = 3
 """A warning that begins with the failure and keeps recurring may be all that a program says about it."""
 _TOLERATED: Final = re.compile(
-    r"(?i)\b(?:ignor(?:ed|ing)|continuing|non-?fatal|optional|falling back|skipp(?:ed|ing)|harmless|recovered)\b"
+    r"(?i)\b(?:ignor(?:ed|ing)|continuing|non-?fatal|optional|falling back|skipp(?:ed|ing)|harmless|recovered|"
+    r"normally)\b"
+)
+_TOLERATED_WEIGHT: Final = 0.4
+_READY: Final = re.compile(
+    r"(?i)\bready(?: for | to (?:accept|handle|serve) |\W*$)|\blistening (?:at|on)\b|\bnormal operations?\b|"
+    r"\bstart-?up complete"
 )
 _GAVE_UP: Final = re.compile(r"(?i)\bg[ai]v(?:e|ing) up\b|\bafter \d+ (?:attempts|retries|tries)\b")
 _SPECIFIC: Final = frozenset(
@@ -113,12 +120,15 @@ def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None
     age, gave_up = 1.0, False
     newest = [plain_line(one)[:READ_CHARACTERS_MAX] for one in list(texts)[-LINES_MAX:]]
     repeats = Counter(_NUMBERS.sub("0", one) for one in newest)
+    ready = max((number for number, text in enumerate(newest) if _announces_readiness(text)), default=-1)
     for number, text in reversed(list(enumerate(newest))):
         key = _NUMBERS.sub("0", text)
         if key in found or _INSTRUCTION.search(text) or not (quote := quotable(text)):
             continue
         weight = _weight(text)
-        if gave_up and weight == _LEVEL_WEIGHTS["warning"]:
+        if number <= ready and _is_remark(text, weight):
+            weight = min(weight, _TOLERATED_WEIGHT)
+        elif gave_up and weight == _LEVEL_WEIGHTS["warning"]:
             weight = 1.0  # the last attempt, which was only logged as a warning
         elif weight == _LEVEL_WEIGHTS["warning"] and earlier is not None and key not in background:
             weight = NEW_WARNING_WEIGHT if repeats[key] >= _REPEATS_MIN else weight
@@ -151,6 +161,17 @@ def is_exception(line: str) -> bool:
     return _EXCEPTION.match(line) is not None
 
 
+def _announces_readiness(text: str) -> bool:
+    return _READY.search(text) is not None and _weight(text) in {SUSPECT_WEIGHT, _LEVEL_WEIGHTS["info"]}
+
+
+def _is_remark(text: str, weight: float) -> bool:
+    """Return whether a line neither is marked as an error, nor complains of a known one. Those may end a run."""
+    if weight <= SUSPECT_WEIGHT:
+        return True
+    return weight <= ERROR_WEIGHT and not any(one.is_strong for one in _matches(text))
+
+
 def _is_dictionary_lookup(text: str, before: Sequence[str]) -> bool:
     """Return whether `text` is a KeyError whose stack trace shows that it is not about the environment."""
     frames = [one for one in before if _FRAME.search(one)]
@@ -173,7 +194,7 @@ def _weight(text: str) -> float:
     if _EXCEPTION.match(text):
         return 1.3
     if _TOLERATED.search(text):
-        return 0.4
+        return _TOLERATED_WEIGHT
     if (level := _LEVEL.search(text, 0, _LEVEL_WITHIN)) is not None:
         return _LEVEL_WEIGHTS[str(level.lastgroup)]
     if _FAILURE.search(text):

@@ -22,7 +22,9 @@ TRAFFIC_RULES: Final = frozenset(
     {AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL, AlertRule.MEMORY_PRESSURE}
 )
 """Rules about replicas that are running, for which earlier exits explain nothing."""
-
+SLOW_RULES: Final = frozenset({AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL})
+STARVED_RULES: Final = SLOW_RULES | {AlertRule.ERROR_SURGE, AlertRule.UNHEALTHY, AlertRule.ROLLOUT_FAILED}
+"""Symptoms that a lack of CPU time can cause."""
 
 QUIET_AFTER_MS: Final = 20_000
 """Requests and retries may still fail this long after their cause has ended."""
@@ -45,7 +47,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     `failures` are oldest first and `lines` best first. `dependencies` are the services that it may use. A
     dependency without an alert has the `since_ms` and `onset_ms` of its user. `nodes` have its replicas or data, and
     `reporters` raised its alert. `logged_ms` is the last time that it logged its best line. `rollback_scope` is what
-    to roll back in its place, or empty if no rollback helps.
+    to roll back in its place, or empty if no rollback helps. `log_problem` says why its logs could not be read.
+    `busy_hosts` names those of its nodes whose CPU is saturated.
     """
 
     view: ServiceView
@@ -64,6 +67,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     logged_ms: int = 0
     now_ms: int = 0
     rollback_scope: str | None = None
+    log_problem: str = ""
+    busy_hosts: tuple[str, ...] = ()
 
     def is_quiet_since(self, at_ms: int) -> bool:
         """Return whether its alert may be only the remainder of a cause that ended at `at_ms`."""

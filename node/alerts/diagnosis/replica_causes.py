@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from typing import Final
 
-from node.alerts.diagnosis.observations import Observation
+from node.alerts.diagnosis.observations import STARVED_RULES, Observation
 from node.alerts.possible_causes import exit_code_causes, start_error_causes
 from node.core.alert_rules.services import OOM_KILL
 from node.core.event_identity import is_out_of_memory
@@ -90,9 +90,8 @@ def limit_causes(seen: Observation) -> list[PossibleCause]:
         found.append(
             PossibleCause(cause=cause, because="it was measured", command=command, kind=CauseKind.PROCESS_LIMIT)
         )
-    is_slow = seen.rule in {AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL, AlertRule.UNHEALTHY, AlertRule.ROLLOUT_FAILED}
     if (
-        (is_slow or seen.rule is None)
+        (seen.rule is None or seen.rule in STARVED_RULES)
         and limits.cpu_milli
         and any(one.cpu_milli >= limits.cpu_milli * _NEAR for one in seen.stats)
     ):

@@ -17,6 +17,7 @@ from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
 from orca.model.alert import CauseKind, Evidence, PossibleCause, RankedBy
 from orca.model.ids import ServiceId, ServiceName
+from orca.model.spec import ServiceSpec
 
 _K = CauseKind
 CONNECTION_ERRORS: Final = frozenset({_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.TIMEOUT})
@@ -32,10 +33,11 @@ _OF_SETTINGS: Final = CONNECTION_ERRORS | {
 
 
 class Project(msgspec.Struct, frozen=True, kw_only=True):
-    """The observed services, the names of all in the project, those that were removed, and the faults of hosts."""
+    """The observed services, the names and specs of all in the project, removed ones, and the faults of hosts."""
 
     observed: Mapping[ServiceId, Observation]
     names: tuple[ServiceName, ...] = ()
+    specs: tuple[ServiceSpec, ...] = ()
     removed: frozenset[ServiceId] = frozenset()
     faults: tuple[HostFault, ...] = ()
 
@@ -45,7 +47,8 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
 
     `line` is the log line behind the first cause, and `start_error` the runtime's message if the program never ran.
     `is_clear` is false if that cause is only a guess. With `fault`, the root service is itself the victim of a host.
-    `advice` replaces the usual one for the cause, and `is_recovering` means that the cause has ended.
+    `advice` replaces the usual one for the cause, and `is_recovering` means that the cause has ended. `unread` names
+    the services whose logs could not be read.
     """
 
     root: ServiceId
@@ -59,6 +62,7 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     fault: HostFault | None = None
     advice: str = ""
     is_recovering: bool = False
+    unread: tuple[str, ...] = ()
 
 
 def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogCauses | None = None) -> Diagnosis:

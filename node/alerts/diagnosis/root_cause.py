@@ -1,9 +1,11 @@
 """Diagnose a service, following failing dependencies to the service or host in which the incident started. No I/O."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
+from node.alerts.diagnosis.attribution import as_seen_by, is_tied
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
 from node.alerts.diagnosis.dependency_causes import DependencyCheck
 from node.alerts.diagnosis.evidence import (
@@ -11,7 +13,8 @@ from node.alerts.diagnosis.evidence import (
 )
 from node.alerts.diagnosis.host_causes import disturbing_fault, exhausted_host, stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
-from node.alerts.diagnosis.observations import Observation
+from node.alerts.diagnosis.log_analysis import Line
+from node.alerts.diagnosis.observations import SLOW_RULES, STARVED_RULES, Observation
 from node.alerts.diagnosis.replica_causes import (
     check_causes,
     exit_causes,
@@ -23,23 +26,57 @@ from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project, 
 from node.alerts.diagnosis.server_limits import server_limit
 from node.alerts.possible_causes import usual_causes
 from node.core.redaction import quotable
-from orca.model.alert import AlertRule, CauseKind, EvidenceKind, PossibleCause
+from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.ids import ServiceId
 
 CHAIN_MAX: Final = 6
 _K = CauseKind
+_Done = dict[tuple[ServiceId, tuple[Line, ...]], Diagnosis]
+"""The diagnosis of each service, for the lines of its log that concern a client."""
 
 
 def diagnose(service: ServiceId, project: Project) -> Diagnosis:
     """Diagnose an observed service."""
-    return _diagnose(service, project, (), {})
-
-
-def _diagnose(
-    service: ServiceId, project: Project, path: tuple[ServiceId, ...], done: dict[ServiceId, Diagnosis]
-) -> Diagnosis:
-    """`path` led to `service` and cannot be blamed in turn. `done` ensures that each service is examined once."""
     seen = project.observed[service]
+    found = _diagnose(as_seen_by(seen, seen, project.specs), project, (), {})
+    if found.fault is not None:
+        return found
+    # Readers of this alert may have no access to other projects.
+    used = (project.observed[one] for one in seen.dependencies if one in project.observed)
+    involved = [seen, *(one for one in used if one.view.project == seen.view.project)]
+    return _with_unread_logs(_with_busy_host(found, seen, involved), involved)
+
+
+def _with_busy_host(found: Diagnosis, seen: Observation, involved: Sequence[Observation]) -> Diagnosis:
+    """Add a host whose CPU is saturated. It remains a guess, because a service may wait for something else."""
+    busy = next((one for one in involved if one.busy_hosts), None)
+    if busy is None or seen.rule not in STARVED_RULES or seen.has_exited:
+        return found
+    host = busy.busy_hosts[0]
+    text = f"{busy.name} runs on node {host}, whose CPU was saturated in the last minute"
+    found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.LIMIT, text=text)))
+    cause = PossibleCause(
+        cause=f"the CPU of node {host} is saturated",
+        because="it was measured",
+        command="orca stats --since 1h --nodes",
+        kind=_K.CPU_LIMIT,
+    )
+    if found.causes and (found.is_clear or found.root != seen.view.id or seen.rule not in SLOW_RULES):
+        return found if found.is_clear else replace(found, causes=(*found.causes, cause))
+    advice = f"Find what keeps {host} busy, or move services away"
+    return replace(found, causes=(cause, *found.causes), line="", advice=advice, is_clear=False)
+
+
+def _with_unread_logs(found: Diagnosis, involved: Sequence[Observation]) -> Diagnosis:
+    unread = [one for one in involved if one.log_problem]
+    texts = (f"the logs of {one.name} could not be read: {one.log_problem}" for one in unread)
+    evidence = (*found.evidence, *(Evidence(kind=EvidenceKind.RUNTIME, text=text) for text in texts))
+    return replace(found, evidence=evidence, unread=tuple(one.name for one in unread))
+
+
+def _diagnose(seen: Observation, project: Project, path: tuple[ServiceId, ...], done: _Done) -> Diagnosis:
+    """`path` led to `seen` and cannot be blamed in turn. `done` ensures that each service is examined once."""
+    service = seen.view.id
     if seen.rule is AlertRule.VOLUME_LOST:
         return Diagnosis(root=service, causes=tuple(usual_causes(seen.rule, seen.name)), advice="Restore its data")
     if (fault := stranding_fault(seen, project.faults)) is not None:
@@ -69,9 +106,7 @@ def _of_host(found: Diagnosis, fault: HostFault) -> Diagnosis:
     )
 
 
-def _diagnose_service(
-    seen: Observation, project: Project, path: tuple[ServiceId, ...], done: dict[ServiceId, Diagnosis]
-) -> Diagnosis:
+def _diagnose_service(seen: Observation, project: Project, path: tuple[ServiceId, ...], done: _Done) -> Diagnosis:
     if seen.rule is AlertRule.SERVICE_BLOCKED:
         because = quotable(seen.view.blocked) or "the scheduler found none"
         return own_diagnosis(
@@ -86,10 +121,12 @@ def _diagnose_service(
     if logs.kind in {None, _K.APPLICATION_ERROR, _K.INVALID_CONFIG} and (setting := setting_causes(seen, logs.line)):
         return own_diagnosis(seen, setting, logs)
     blamed = _blame_dependency(seen, logs, project, (*path, seen.view.id), done)
-    if blamed is not None:
-        return blamed
     limits, exits = limit_causes(seen), exit_causes(seen)
-    if logs.is_clear and not (limits and logs.kind in {_K.TIMEOUT, _K.LOCKED}):
+    if seen.rule is AlertRule.ERROR_SURGE and logs.is_error and logs.kind is not _K.TIMEOUT:
+        limits = [one for one in limits if one.kind is not _K.CPU_LIMIT]  # throttling causes no other errors
+    if blamed is not None and (blamed.is_clear or not limits):
+        return blamed
+    if logs.is_clear and is_tied(seen, logs.kind) and not (limits and logs.kind in {_K.TIMEOUT, _K.LOCKED}):
         return own_diagnosis(seen, [*logs.causes, *limits], logs)
     specific = [*limits, *(one for one in exits if one.kind is not _K.OTHER)]
     if specific:
@@ -98,13 +135,14 @@ def _diagnose_service(
 
 
 def _blame_dependency(
-    seen: Observation, logs: LogCauses, project: Project, path: tuple[ServiceId, ...], done: dict[ServiceId, Diagnosis]
+    seen: Observation, logs: LogCauses, project: Project, path: tuple[ServiceId, ...], done: _Done
 ) -> Diagnosis | None:
     def diagnosis_of(used: Observation) -> Diagnosis:
-        if used.view.id not in done:
-            done[used.view.id] = _diagnose(used.view.id, project, path, done)
-        return done[used.view.id]
+        if (key := (used.view.id, used.lines)) not in done:
+            done[key] = _diagnose(used, project, path, done)
+        return done[key]
 
     dependencies = seen.dependencies if len(path) < CHAIN_MAX else ()
     used = [project.observed[one] for one in dependencies if one in project.observed and one not in path]
+    used = [as_seen_by(seen, one, project.specs) for one in used]
     return DependencyCheck(seen, logs, project, used, diagnosis_of).blame()

@@ -107,6 +107,13 @@ def service_brief(
     )
 
 
+def unread_note(diagnosis: Diagnosis | None) -> str:
+    """Return the sentence that follows a guess that was made without some logs, with a leading space."""
+    if diagnosis is None or diagnosis.is_clear or not diagnosis.unread:
+        return ""
+    return f" The logs of {listed(diagnosis.unread)} could not be read."
+
+
 def _advice(kind: CauseKind, host: str) -> str:
     return _HOST_ADVICE.get(kind, "").format(host) if host else _ADVICE.get(kind, "")
 

@@ -1,10 +1,12 @@
 """The causes endpoint orders an alert's causes by the replicas' logs."""
 
+import contextlib
+
 import pytest
 
 from node.api.server import ApiListen
 from orca.client import NodeAddress, open_client
-from orca.errors import NotFoundError
+from orca.errors import NotFoundError, RuntimeFailedError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import SecretId
 from orca.model.roles_and_ca_states import ApiRole, Author
@@ -43,6 +45,24 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"
     assert all(one.isprintable() and len(one) <= 240 for one in alert.output)
     assert "orca rm web" not in {one.command for one in alert.causes}
+
+
+async def test_diagnosis_says_that_the_logs_could_not_be_read() -> None:
+    @contextlib.asynccontextmanager
+    async def failing_logs(selection, **options):
+        raise RuntimeFailedError("the engine went away")
+        yield
+
+    control = FakeControl()
+    await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="test"))
+    crashing(control, WEB, REPLICA)
+    control.logs = failing_logs
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        host, port = addresses.tcp[0]
+        async with open_client(NodeAddress(host=host, port=port)) as client:
+            alert = (await client.alert_causes(LOOP)).alert
+    assert alert.summary.text.endswith("The logs of web could not be read.")
+    assert alert.evidence[-1].text == "the logs of web could not be read: the engine went away"
 
 
 async def test_no_value_of_a_secret_is_quoted_or_read_by_the_model() -> None:

@@ -52,7 +52,7 @@ def project_of(*services, **rest):
         one.spec.id: replace(one, dependencies=dependencies_of(one.spec, specs, (), [line.text for line in one.lines]))
         for one in services
     }
-    return Project(observed=observed, names=tuple(one.name for one in specs), **rest)
+    return Project(observed=observed, names=tuple(one.name for one in specs), specs=tuple(specs), **rest)
 
 
 def first_cause(*services, **rest):

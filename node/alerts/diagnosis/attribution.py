@@ -1,0 +1,83 @@
+"""Decide whether a log line is tied to the service and the time of a failure. No I/O.
+
+A server logs the mistakes of all its clients, and any program logs errors that break nothing. Such a line supports
+"probably" only if something connects it to this failure.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.log_analysis import Line, is_exception
+from node.alerts.diagnosis.observations import AFTERMATH_MS, SLOW_RULES, Observation
+from node.alerts.diagnosis.server_limits import server_limit
+from node.core.service_references import dependencies_of
+from orca.model.alert import CauseKind
+from orca.model.spec import ContainerImage, ServiceSpec
+
+_K = CauseKind
+OF_CLIENT: Final = frozenset({_K.AUTHENTICATION, _K.SCHEMA_MISMATCH, _K.CONNECTION_LIMIT, _K.INVALID_CONFIG})
+"""Faults of a client that a running database logs."""
+_DELAYS: Final = frozenset(
+    {
+        *(_K.TIMEOUT, _K.LOCKED, _K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST),
+        *(_K.CONNECTION_LIMIT, _K.OPEN_FILES_LIMIT, _K.PROCESS_LIMIT, _K.OUT_OF_MEMORY),
+    }
+)
+"""Faults that make requests wait. The others make them fail."""
+_QUOTED: Final = re.compile(r"""["']([\w-]+)["']""")
+_WORD: Final = re.compile(r"[\w-]+")
+
+
+def is_tied(seen: Observation, kind: CauseKind | None) -> bool:
+    """Return whether the service's best line began with its failure, still recurs, and fits its symptom."""
+    if seen.rule in SLOW_RULES and kind not in _DELAYS:
+        return False
+    has_stopped = not seen.failures and 0 < seen.logged_ms < seen.now_ms - AFTERMATH_MS
+    return not (has_stopped or any(one.is_background for one in seen.lines[:1]))
+
+
+def is_only_client(line: str, client: Observation, server: Observation, specs: Sequence[ServiceSpec]) -> bool:
+    """Return whether the names that the server's `line` quotes fit `client` better than any other of `specs`."""
+    return _fit(line, client.spec) > _best_fit(line, _other_clients(server, client, specs))
+
+
+def as_seen_by(client: Observation, server: Observation, specs: Sequence[ServiceSpec]) -> Observation:
+    """Return `server` without the lines about mistakes of other clients than `client`, which may be itself.
+
+    A rejected request is not slow, so a slow client needs a name in the line to be taken for its author.
+    """
+    may_be_client = client is server and bool(server.dependencies)  # and so log its own rejected requests
+    if server.has_exited or may_be_client or not any(map(_is_mistake_of_client, server.lines)):
+        return server
+    others = _other_clients(server, client, specs)
+    fit_min = int(client is not server and client.rule in SLOW_RULES)
+    lines = (
+        one
+        for one in server.lines
+        if not _is_mistake_of_client(one) or _fit(one.text, client.spec) >= max(fit_min, _best_fit(one.text, others))
+    )
+    return replace(server, lines=tuple(lines))
+
+
+def _is_mistake_of_client(line: Line) -> bool:
+    is_of_client = any(one.cause.kind in OF_CLIENT for one in line.matches[:1])
+    return is_of_client and not is_exception(line.text) and server_limit(line.text) is None
+
+
+def _other_clients(server: Observation, client: Observation, specs: Sequence[ServiceSpec]) -> list[ServiceSpec]:
+    return [one for one in specs if one.id != client.spec.id and dependencies_of(one, (server.spec,), (), ())]
+
+
+def _best_fit(line: str, specs: Sequence[ServiceSpec]) -> int:
+    return max((_fit(line, one) for one in specs), default=0)
+
+
+def _fit(line: str, spec: ServiceSpec) -> int:
+    """Count the names in `line`, such as a user or a database, that the service's name or settings contain."""
+    source = spec.source
+    command = (*(source.entrypoint or ()), *(source.command or ())) if isinstance(source, ContainerImage) else ()
+    words = _WORD.findall(" ".join((spec.name, *spec.env.values(), *command)))
+    return len(set(_QUOTED.findall(line)).intersection(words))
