@@ -8,12 +8,12 @@ from orca.cli.parser_and_dispatch import Session, argument, subcommand
 
 if TYPE_CHECKING:
     from orca.cli.console import Console
+    from orca.cli.conversation import Conversation
     from orca.model.ask_view import AnswerReply, Citation
 
 EXIT_UNKNOWN: Final = 3
 _TIMEOUT_S: Final = 45.0
-_EARLIER_MAX: Final = 8
-CONVERSATION: Final[ContextVar[list[str]]] = ContextVar("conversation")
+CONVERSATION: Final[ContextVar["Conversation | None"]] = ContextVar("conversation", default=None)
 """The questions asked so far, while a shell is running."""
 
 
@@ -38,8 +38,8 @@ async def ask(session: Session, question: str) -> int:
     """Print the answer to `question` and return the exit code."""
     from orca.errors import InvalidRequestError
 
-    asked = CONVERSATION.get([])
-    earlier = tuple(asked[-_EARLIER_MAX:])
+    conversation = CONVERSATION.get()
+    earlier = () if conversation is None else conversation.questions
     reads = session.reads(timeout_s=_TIMEOUT_S)
     try:
         reply = await reads.ask(question, earlier)
@@ -47,7 +47,8 @@ async def ask(session: Session, question: str) -> int:
         if not earlier:
             raise
         reply = await reads.ask(question)  # an older node takes no earlier questions
-    asked.append(question)
+    if conversation is not None:
+        conversation.add(question)
     if session.console.as_json:
         session.console.data(reply)
     else:

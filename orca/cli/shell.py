@@ -45,11 +45,13 @@ _HOW: Final = (
 )
 def shell_command(session: Session, command: str | None) -> int:
     """Start the shell."""
+    from orca.cli.conversation import Conversation
     from orca.repl.line_execution import Commands
     from orca.repl.line_execution import Session as Shell
 
     signal.signal(signal.SIGINT, signal.default_int_handler)
     inherited = {name: os.environ.get(name) for name in _CREDENTIAL_VARIABLES}
+    conversation = Conversation()
 
     def enter_context() -> str:
         nonlocal session
@@ -62,6 +64,7 @@ def shell_command(session: Session, command: str | None) -> int:
             os.environ.pop(variable, None)
             os.environ.update({} if value is None else {variable: value})
         session = entered
+        conversation.clear()  # its names belong to the previous cluster
         export_credentials(session)
         return address
 
@@ -77,7 +80,7 @@ def shell_command(session: Session, command: str | None) -> int:
         aliases=ALIASES,
     )
     export_credentials(session)
-    CONVERSATION.set([])
+    CONVERSATION.set(conversation)
     shell = Shell(commands, str(session.address()))
     shell.refresh()
     if command is not None:

@@ -1,5 +1,6 @@
 """`orca shell` in a terminal, and as a script; `orca top`."""
 
+import json
 import os
 import re
 import signal
@@ -60,6 +61,13 @@ def test_commands_options_and_live_names_are_completed(shell: Terminal) -> None:
     shell.wait_for(PROMPT)
     shell.type("ps --a")
     shell.wait_for("--all")
+
+
+def test_follow_up_question_is_about_the_service_of_the_previous_one(node: Node) -> None:
+    lines = b"where does hello run? | head 1\nand its logs?\nask --json what about its version\n"
+    text, _, reply = node.cli("shell", stdin=lines).good().out.partition("{")
+    assert "orca logs hello" in text
+    assert json.loads("{" + reply)["about"] == ["hello"]
 
 
 def test_slow_link_does_not_block_commands_or_typing(node: Node, tmp_path: Path) -> None:
