@@ -109,7 +109,7 @@ def answer(text: str, question: Question, facts: Facts, observation: Observation
         about=(*(display_name(one) for one in question.services), *question.nodes),
         statements=unlike,
         reason=reason,
-        left_out=question.left_out,
+        left_out=(*question.ignored, *(one for one in question.left_out if one not in " ".join(question.ignored))),
     )
 
 

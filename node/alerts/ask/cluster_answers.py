@@ -96,19 +96,25 @@ def tolerance(question: Question, facts: Facts) -> list[Statement]:
     """Report whether the cluster survives the loss of a node, and which services would be interrupted."""
     if facts.quorum is None:
         return []
-    voters = sum(one.role in {QuorumRole.LEADER, QuorumRole.VOTER} for one in facts.quorum.members)
-    spare = facts.quorum.voters_alive - (voters // 2 + 1)
+    voters = [one.name for one in facts.quorum.members if one.role in {QuorumRole.LEADER, QuorumRole.VOTER}]
+    spare = facts.quorum.voters_alive - (len(voters) // 2 + 1)
+    up = f"{facts.quorum.voters_alive} of {len(voters)} voters are up"
+    losses = [one for one in (facts.loss.nodes if facts.loss else ()) if one.name in (question.nodes or [one.name])]
+    leaving = [one for one in losses if one.is_alive and question.nodes]
     if len(facts.nodes) == 1:
         text = "No: the cluster has only one node that is up, so every service stops with it."
+    elif any(not one.keeps_quorum for one in leaving) or sum(one.name in voters for one in leaving) > max(0, spare):
+        names = listed([one.name for one in leaving])
+        text = f"Not safe: {up}, and without {names} the cluster has no quorum, so nothing can fail over or change."
     elif spare > 0:
-        text = f"The cluster keeps its quorum if {spare} of its {voters} voters {'fails' if spare == 1 else 'fail'}."
+        text = (
+            f"The cluster keeps its quorum if {spare} of its {len(voters)} voters {'fails' if spare == 1 else 'fail'}."
+        )
     else:
-        text = f"Not a voter: with {facts.quorum.voters_alive} of {voters} up, another failure blocks all changes."
+        text = f"The cluster cannot spare a voter: {up}, and without a quorum nothing can fail over or be deployed."
     found = [state_statement(facts, text, "Raft group", "orca quorum")]
     checks = []
-    for node in () if facts.loss is None else facts.loss.nodes:
-        if question.nodes and node.name not in question.nodes:
-            continue
+    for node in losses:
         checks.append(Check(f"If {node.name} is lost: {node.summary}", node.severity is Severity.INFO))
         subjects = [name_of(one) for one in question.services]
         impacts = [one for one in node.impacts if one.subject in subjects or (question.nodes and not subjects)]
@@ -116,7 +122,12 @@ def tolerance(question: Question, facts: Facts) -> list[Statement]:
             Check(f"Without {node.name}, {one.subject}: {one.message}", one.severity is Severity.INFO)
             for one in impacts
         ]
-    return found + check_statements(facts, checks, "prediction", "orca doctor --if-lost")
+    command = f"orca doctor --if-lost {question.nodes[0]}" if len(question.nodes) == 1 else "orca doctor --if-lost"
+    found += check_statements(facts, checks, "prediction", command)
+    if leaving:
+        text = "The prediction is for the sudden loss of one node with its disk. A restart or a drain keeps the data."
+        found.append(state_statement(facts, text, "prediction", command))
+    return found
 
 
 def notifications(_: Question, facts: Facts) -> list[Statement]:

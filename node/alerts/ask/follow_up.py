@@ -8,12 +8,13 @@ import msgspec
 
 from node.alerts.ask.question_parser import Question, parse_question
 from node.alerts.ask.subjects import KnownNames
-from node.alerts.ask.topics import THINGS, Topic
+from node.alerts.ask.topics import THINGS, Topic, supposes_node_loss
 
 _CONTINUATION: Final = re.compile(
     r"(?i)^\W*(?:(?:ok(?:ay)?|so|but)\W+)?(?:and\W+)?(?:(?:what|how) about|same for|and)\b"
 )
 _PRONOUN: Final = re.compile(r"(?i)\b(?:it|its|it's|that|this|they|them|their|there|those)\b")
+_OBJECT: Final = re.compile(r"(?i)(?<!\bis )\bit\b(?!')")
 _WHOLE_CLUSTER: Final = re.compile(
     r"(?i)\b(?:everything|anything|cluster|services|nodes|else|all|(?:which|what) service)\b|^\W*what'?s? (?:is )?"
     r"(?:wrong|broken|changed|running)"
@@ -32,6 +33,10 @@ def parse_conversation(earlier: Sequence[str], text: str, known: KnownNames) -> 
 
 
 def _continued(last: Question, text: str, known: KnownNames) -> Question:
+    if len(last.nodes) == 1 and not last.services:  # "can I restart it?"
+        named = _OBJECT.sub(lambda _: last.nodes[0], text)
+        if named != text and supposes_node_loss(_OBJECT.sub("node", text).casefold()):
+            return parse_question(named, known)
     rest, is_continuation = _CONTINUATION.subn("", text, count=1)
     found = parse_question(rest if is_continuation else text, known)
     if found.services or found.nodes or found.secrets:

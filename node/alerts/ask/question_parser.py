@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from node.alerts.ask.ignored_parts import ignored_parts
 from node.alerts.ask.service_terms import DESCRIPTIONS
 from node.alerts.ask.subjects import KnownNames, NameIndex
 from node.alerts.ask.topics import (
@@ -21,8 +22,10 @@ from node.alerts.ask.topics import (
     Topic,
     change_kinds_of,
     phrase_words,
+    supposes_node_loss,
     topic_of,
     topics_in,
+    without_node_loss,
 )
 from orca.model._run_names import owner_of
 from orca.model.ids import AllocationId, SecretId, ServiceId, display_name
@@ -76,6 +79,8 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     span_s: int | None = None
     unknown: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
+    ignored: tuple[str, ...] = ()
+    """The parts that were understood but are not answered, unlike the unknown words that are `left_out`."""
     is_topic_implied: bool = False
     """No keyword gives the topic: the question only names something."""
     more_topics: tuple[Topic, ...] = ()
@@ -104,7 +109,8 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
 def parse_question(text: str, known: KnownNames) -> Question:
     """Parse `text`, recognizing only the names in `known`."""
     names = NameIndex(known)
-    words = [_bare(one) for one in _WORD.findall(text[:QUESTION_CHARACTERS_MAX].casefold().replace("’", "'"))]
+    text = text[:QUESTION_CHARACTERS_MAX].casefold().replace("’", "'")
+    words = [_bare(one) for one in _WORD.findall(text)]
     words = _corrected([one for one in words if one], names)
     found = [one for one in words if names.has(one)]
     # A service may be called `memory` or `up`: such a word is a name only if nothing else is named.
@@ -114,6 +120,9 @@ def parse_question(text: str, known: KnownNames) -> Question:
     topic = topic_of(rest)
     if topic is None and not telling and found:
         topic = topic_of(" ".join(words)) if len(words) > len(named) else None
+    if supposes_node_loss(" ".join("node" if one in names.nodes else "…" if one in named else one for one in words)):
+        topic, rest = Topic.TOLERANCE, without_node_loss(rest)
+    time_range = next((one[0] for one in _SPAN.finditer(rest)), "")
     span_s, rest = _span_of(rest)
     after_article = [word for before, word in itertools.pairwise(words) if before in {"the", "my", "our"}]
     meant = names.resolve(named, after_article)
@@ -128,9 +137,10 @@ def parse_question(text: str, known: KnownNames) -> Question:
         topic = Topic.WHERE
     secrets = tuple(secret for one in named for secret in names.secrets.get(one, ()))
     topic = Topic.SECRETS if secrets and not services and topic not in HISTORY else topic
+    more_topics = _more_topics(topic, rest, named, names)
     return Question(
         topic=topic,
-        more_topics=_more_topics(topic, rest, named, names),
+        more_topics=more_topics,
         services=services[:SUBJECTS_MAX],
         more_services=services[SUBJECTS_MAX:],
         copies=tuple(names.copies[one][1] for one in named if one in names.copies)[:SUBJECTS_MAX],
@@ -143,6 +153,7 @@ def parse_question(text: str, known: KnownNames) -> Question:
         unknown=(*unknown, *(word for word, ones in meant.items() if not ones)),
         is_topic_implied=is_implied,
         left_out=left_out,
+        ignored=() if topic is None else ignored_parts(text, (topic, *more_topics), named, time_range),
     )
 
 

@@ -80,6 +80,24 @@ _ACTIONS: Final = (
     "deploy|chang|restart|stop|scal|remov|delet|roll|updat|promot|releas|start|paus|broke|touch|rotat|modif|edit|ship|"
     "push|revert|(?:un)?drain|(?:un)?cordon|label|add(?:ed)?\\b"
 )
+_SOME_NODE: Final = (
+    rf"(?:(?:a|an|the|one|two|any|another|other|both|all|this|that|my|our|second|of) )*(?:{_NODE}|leader|voters?)"
+)
+_TAKE_AWAY: Final = (
+    r"(?:restart|reboot|drain|los[est]|losing|stop|shut|kill|remov|unplug|upgrad|updat|patch|decommission|retir|"
+    r"power|turn|switch|tak|bring|pull|mainten|without)\w*"
+)
+_SUPPOSING: Final = re.compile(
+    r"\b(?:safe(?:ly)?|ok|okay|fine|alright|can|could|may|should|shall|if|would|will|afford|survive|risk\w*|dangerous|"
+    r"impact\w*|before|happens|breaks|(?:want|need|have|going|about|plan|like) to)\b"
+)
+_PAST: Final = re.compile(r"\b(?:why|who|did|was|has|been|since|after)\b")
+_NODE_LOSS: Final = re.compile(
+    rf"\b{_TAKE_AWAY}(?: (?:down|off|out|cycle|on))? {_SOME_NODE}\b|"
+    rf"\b{_NODE}(?: (?:is|be|gets?|were|safe|safely|ok|to|for|an?))+ {_TAKE_AWAY}\b|"
+    rf"\b{_NODE} (?:restart|reboot|drain|loss|shutdown|upgrade|maintenance)s?\b|"
+    rf"\bif {_SOME_NODE}(?: \w+)? (?:dies|died|fails|failed|crashes|down|offline|away)\b"
+)
 _SECRET: Final = "(?:secrets?|passwords?|credentials?)"  # noqa: S105
 _CHANGE_WORDS: Final = {
     ChangeKind.DEPLOY: r"(?:re)?deploy\w*|release[ds]?|ship(?:ped)?|push(?:ed)?|rollouts?",
@@ -291,6 +309,16 @@ KEYWORDS: Final = tuple(
 def topics_in(text: str) -> list[Topic]:
     """Return every topic that lower-case `text` mentions."""
     return [topic for topic, pattern in _PATTERNS if pattern.search(text)]
+
+
+def supposes_node_loss(text: str) -> bool:
+    """Return whether lower-case `text`, with "node" for each node's name, asks what taking a node away would do."""
+    return bool(_NODE_LOSS.search(text) and _SUPPOSING.search(text)) and not _PAST.search(text)
+
+
+def without_node_loss(text: str) -> str:
+    """Remove the words with which `text` asks about taking a node away."""
+    return re.sub(rf"{_SUPPOSING.pattern}|\b(?:{_TAKE_AWAY}|cycle)\b", "", text)
 
 
 def change_kinds_of(text: str) -> tuple[ChangeKind, ...]:

@@ -1,10 +1,13 @@
 """A question finds the thing that it asks about, and the answer checks that thing."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
 from node.alerts.ask.answer_builder import answer
 from node.alerts.ask.fact_types import Facts
+from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.question_parser import parse_question
 from node.alerts.ask.subjects import KnownNames
 from node.alerts.ask.topics import Topic
@@ -14,9 +17,11 @@ from orca.model.backup import BackupsReply, BackupView
 from orca.model.certificate_view import CertificatesReply, CertificateView
 from orca.model.core_api_view import FieldChange, RevisionView
 from orca.model.doctor import DiskView, DoctorReply, NodeExamination, NodeReport
-from orca.model.event import EventKind
+from orca.model.event import EventKind, Severity
 from orca.model.member_view import MemberState, MemberView
+from orca.model.node_loss_view import NodeLoss, NodeLossReply
 from orca.model.postgres import PostgresView
+from orca.model.quorum_view import QuorumRole
 from orca.model.route_view import RoutesReply, RouteView
 from orca.model.secret_view import SecretView
 from orca.model.spec import ContainerImage, RouteSpec, ScheduleSpec, ServiceSpec
@@ -121,7 +126,11 @@ PHRASINGS = {
     Topic.REPLICATION: "which node is the primary|is the standby behind|any replication lag|can postgres fail over",
     Topic.NETWORK: "is the tunnel up|can the nodes reach each other|any network problems|can n1 reach n2",
     Topic.RUNTIME: "is docker running on n2|is the docker daemon ok",
-    Topic.TOLERANCE: "what happens if n2 dies|can I reboot n1|is it safe to reboot n2",
+    Topic.TOLERANCE: "what happens if n2 dies|can I reboot n1|is it safe to reboot n2|"
+    "is it safe to restart n2?|can I drain n2|may we shut n2 down|can I shut down n2|ok to power off n1?|"
+    "what if I stop n2|can we afford to lose n2|can n2 be restarted|is n2 safe to reboot|should I restart n2|"
+    "can I take n2 offline for maintenance|what would break if n2 went down|is it safe to restart a node|"
+    "I need to upgrade n2|what is the impact of draining n2|can we run without n2|can I restart the leader",
     Topic.VERSION: "which docker image does api use",
     Topic.RESTARTS: "did api get oom killed|has api restarted",
     Topic.DOWN: "api cannot connect to the database|why is api not returning data, is it broken",
@@ -169,6 +178,78 @@ def test_problem_is_found_without_an_alert(text, expected):
         certificates=CertificatesReply(observation=OBSERVATION, certificates=(expired,)),
         routes=RoutesReply(observation=OBSERVATION, routes=(route,)),
     )
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "why did n2 restart",
+        "can you tell me who drained n2",
+        "has n2 restarted",
+        "is n2 ok after the reboot of n1",
+        "can I restart api on n2",
+        "can n2 pull images",
+        "is it safe to restart api",
+    ],
+)
+def test_question_about_the_past_or_a_service_predicts_no_loss(text):
+    assert parse_question(text, KNOWN).topic is not Topic.TOLERANCE
+
+
+def loss_facts(*alive):
+    members = tuple(
+        SimpleNamespace(name=name, role=QuorumRole.VOTER if name != "n1" else QuorumRole.LEADER)
+        for name in ("n1", "n2", "n3")
+    )
+    holds = {"severity": Severity.INFO, "summary": "it depends", "has_room": True, "down_s": 0, "impacts": ()}
+    losses = [
+        NodeLoss(node=name, name=name, is_alive=name in alive, keeps_quorum=len({*alive} - {name}) > 1, **holds)
+        for name in ("n1", "n2", "n3")
+    ]
+    return {
+        "quorum": SimpleNamespace(members=members, voters_alive=len(alive)),
+        "loss": NodeLossReply(observation=OBSERVATION, nodes=tuple(losses)),
+    }
+
+
+@pytest.mark.parametrize(
+    ("text", "alive", "verdict"),
+    [
+        ("is it safe to restart n2?", "n1 n2", "Not safe: 2 of 3 voters are up, and without n2"),
+        ("is it safe to restart n2?", "n1 n2 n3", "The cluster keeps its quorum if 1 of its 3 voters fails."),
+        ("can I reboot n1 and n2", "n1 n2 n3", "Not safe: 3 of 3 voters are up, and without n1, n2"),
+        ("n1 is down, can I drain n2?", "n2 n3", "Not safe: 2 of 3 voters are up, and without n2"),
+        ("can I restart a node", "n1 n2", "The cluster cannot spare a voter: 2 of 3 voters are up"),
+    ],
+)
+def test_taking_a_node_away_is_answered_with_the_quorum_first(text, alive, verdict):
+    reply = answer(text, parse_question(text, KNOWN), replace(FACTS, **loss_facts(*alive.split())), OBSERVATION)
+    assert reply.statements[0].text.startswith(verdict)
+    assert "If n2 is lost: it depends." in sentences(reply)
+    assert reply.left_out == ()
+
+
+def test_follow_up_can_ask_about_restarting_the_node():
+    found = parse_conversation(["is n2 ok"], "is it safe to restart it?", KNOWN)
+    assert (found.topic, found.nodes) == (Topic.TOLERANCE, ("n2",))
+
+
+@pytest.mark.parametrize(
+    ("text", "ignored"),
+    [
+        ("where does api run and why is it slow?", ("where does api run",)),
+        ("Show the logs of api. Who deployed it?", ("show the logs of api",)),
+        ("which image did api use yesterday", ("yesterday",)),
+        ("is it safe to restart api", ("is it safe",)),
+        ("why is api slow in norway, and which port does it use", ("which port does it use", "norway")),
+        ("are disks and backups ok", ()),
+        ("why is api slow and crashing today?", ()),
+        ("what changed, and who did it?", ()),
+        ("ok, where do api and records run?", ()),
+    ],
+)
+def test_answer_names_the_part_of_the_question_that_it_ignores(text, ignored):
+    assert answer(text, parse_question(text, KNOWN), FACTS, OBSERVATION).left_out == ignored
 
 
 def test_changes_have_author_and_time_once_each_and_can_be_narrowed():
