@@ -48,21 +48,20 @@ def diagnose(service: ServiceId, project: Project) -> Diagnosis:
 
 
 def _with_busy_host(found: Diagnosis, seen: Observation, involved: Sequence[Observation]) -> Diagnosis:
-    """Add a host whose CPU is saturated. It remains a guess, because a service may wait for something else."""
+    """Add a saturated CPU as evidence, and as a guess for a slow service, which may also wait for something else."""
     busy = next((one for one in involved if one.busy_hosts), None)
     if busy is None or seen.rule not in STARVED_RULES or seen.has_exited:
         return found
     host = busy.busy_hosts[0]
     text = f"{busy.name} runs on node {host}, whose CPU was saturated in the last minute"
     found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.LIMIT, text=text)))
-    cause = PossibleCause(
-        cause=f"the CPU of node {host} is saturated",
-        because="it was measured",
-        command="orca stats --since 1h --nodes",
-        kind=_K.CPU_LIMIT,
-    )
-    if found.causes and (found.is_clear or found.root != seen.view.id or seen.rule not in SLOW_RULES):
-        return found if found.is_clear else replace(found, causes=(*found.causes, cause))
+    if seen.rule not in SLOW_RULES or (found.causes and found.is_clear):
+        return found
+    # It has no kind, so that notifications still wait for a better cause, and do not follow the load up and down.
+    command = "orca stats --since 1h --nodes"
+    cause = PossibleCause(cause=f"the CPU of node {host} is saturated", because="it was measured", command=command)
+    if found.root != seen.view.id:
+        return replace(found, causes=(*found.causes, cause))
     advice = f"Find what keeps {host} busy, or move services away"
     return replace(found, causes=(cause, *found.causes), line="", advice=advice, is_clear=False)
 

@@ -112,7 +112,9 @@ def test_saturated_host_is_the_first_guess_for_a_slow_service_but_does_not_outra
     assert summary(replace(api(NO_FILE, rule=SLOW), **busy)).startswith(expected)
     assert summary(api(rule=SLOW), replace(service("db", 5432), **busy)).startswith(expected)
     assert [one.kind for one in diagnosis(replace(api(NO_FILE), **busy)).causes] == [CauseKind.MISSING_FILE]
-    assert not any(one.kind is CauseKind.CPU_LIMIT for one in diagnosis(replace(api(rule=LOOP), **busy)).causes)
+    failing = diagnosis(replace(api(), **busy))
+    assert failing.causes == ()
+    assert failing.evidence[-1].text == "api runs on node n2, whose CPU was saturated in the last minute"
 
 
 @pytest.mark.parametrize(("rule", "logs"), [(SLOW, ()), (SLOW, (NO_FILE,)), (SURGE, ()), (SURGE, ("WORKER TIMEOUT",))])
