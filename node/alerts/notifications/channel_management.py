@@ -38,8 +38,9 @@ class ChannelService:
         return self._proposer.state
 
     def cluster_name(self) -> str:
-        """Return the name that notifications use for the cluster."""
-        return self._state.settings.name or self._cluster
+        """Return the cluster's name for notifications. One without a name is called after its oldest node."""
+        oldest = min(self._state.nodes.values(), key=lambda one: (one.admitted_at_ms, one.name), default=None)
+        return self._state.settings.name or (self._cluster if oldest is None else f"cluster of {oldest.name}")
 
     def address(self, secret: SecretId) -> str:
         """Return the channel address stored in `secret`. Raises NotAvailableError."""

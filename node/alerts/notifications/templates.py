@@ -8,6 +8,7 @@ import msgspec
 
 from node.alerts.notifications.delivery_policy import Notification
 from node.alerts.previous_occurrence import describe_occurrence
+from orca.model._troubleshooting import troubleshooting_link
 from orca.model.alert import AlertView
 from orca.model.event import Severity
 from orca.model.units import format_duration
@@ -75,7 +76,13 @@ def _kind(notices: Sequence[Notification]) -> str:
 def _headline(notice: Notification) -> str:
     if notice.view is None:
         return "The alert no longer appears in any node's events."
-    return notice.view.headline
+    view = notice.view
+    if notice.state.is_firing:
+        return view.headline
+    if view.resolved_by is not None:
+        return f"{view.resolved_by.by} marked this problem with {view.subject} as resolved."
+    fired_s = max(0, (view.resolved_at_ms or view.last_ms) - view.since_ms) // 1000
+    return f"This problem with {view.subject} is over. The alert lasted {format_duration(fired_s)}."
 
 
 def _evidence(view: AlertView) -> list[str]:
@@ -98,18 +105,30 @@ def _details(notice: Notification) -> str:
     lines = [_headline(notice)]
     view = notice.view
     if view is not None:
-        lines = describe(view) if notice.state.is_firing else list(dict.fromkeys((*lines, *view.facts)))
         if notice.state.is_firing:
-            lines += [describe_occurrence(one, view) for one in view.earlier[:1]]
-        elif view.resolved_by is not None:
-            lines.append(f"Resolved by {view.resolved_by.by}. {view.resolved_by.reason}".rstrip())
-        elif view.change:
-            lines.append(f"Last change before it resolved: {view.change}")
+            lines = [*describe(view), *(describe_occurrence(one, view) for one in view.earlier[:1])]
+        else:
+            lines += _resolution(view)
         if view.stands_for:
             lines.append(f"Included alerts ({len(view.stands_for)}): {', '.join(view.stands_for[:5])}.")
     if notice.state.is_firing:
-        lines.append(f"orca alerts show {notice.alert}")
+        lines += [*_manual([notice]), f"orca alerts show {notice.alert}"]
     return "\n".join(lines)
+
+
+def _resolution(view: AlertView) -> list[str]:
+    """The facts are in the present tense, so they are quoted as an earlier report."""
+    lines = []
+    if view.resolved_by is not None and view.resolved_by.reason:
+        lines.append(f"Reason: {view.resolved_by.reason}")
+    elif view.resolved_by is None and view.change:
+        lines.append(f"Last change before it resolved: {view.change}")
+    return [*lines, f"The earlier report was: “{view.facts[0]}”"]
+
+
+def _manual(notices: Sequence[Notification]) -> list[str]:
+    rules = (one.view.rule for one in notices if one.view is not None and one.state.is_firing)
+    return [f"Manual: {link}" for link in dict.fromkeys(map(troubleshooting_link, rules))]
 
 
 def _follow_up(view: AlertView) -> str:
@@ -129,4 +148,4 @@ def _digest(notices: Sequence[Notification]) -> str:
     lines = [f"{_title(one)}: {_headline(one)}" for one in notices[:LINES_MAX]]
     if len(notices) > LINES_MAX:
         lines.append(f"… and {len(notices) - LINES_MAX} more")
-    return "\n".join([*lines, "orca alerts"])
+    return "\n".join([*lines, *_manual(notices[:LINES_MAX]), "orca alerts"])

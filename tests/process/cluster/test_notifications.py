@@ -65,7 +65,7 @@ def test_each_change_is_notified_once_across_leader_changes() -> None:
         follower = next(one for one in cluster.nodes if one is not leader)
         follower.cli("alerts", "notify", "add", "ops", receiver.address).good()
         follower.cli("alerts", "notify", "test", "ops").good()
-        assert receiver.titles == ["test"]
+        assert [one["title"] for one in receiver.came] == [f"[orca cluster of {cluster.nodes[0].name}] test"]
         follower.kill()
         wait_notified(receiver, f"error: node-failed:{follower.name}")
         revive(cluster, receiver, follower.name)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orca.cli.troubleshooting import troubleshooting_link
+from orca.model._troubleshooting import troubleshooting_link
 from orca.model.alert import AlertRule
 from tests.unit.docs.pages import ROOT, anchors, code_spans, prose
 

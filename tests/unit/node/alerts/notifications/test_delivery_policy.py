@@ -147,6 +147,7 @@ def test_single_alert_is_detailed_and_many_are_summarized_in_one_message() -> No
         "> web.1: exit code 1",
         "Possible causes:",
         "- its own error (exit code 1): orca logs web",
+        "Manual: orca/docs/troubleshooting.md#a-replica-crashes-or-is-unhealthy",
         "orca alerts show crash-loop:default/web",
     ]
     assert (message.kind, message.identity) == ("failure", "crash-loop:default/web/5000/firing/error")
@@ -154,10 +155,29 @@ def test_single_alert_is_detailed_and_many_are_summarized_in_one_message() -> No
     digest = format_message(many, "home")
     assert digest.title == "[orca home] 45 alerts"
     assert digest.kind == "warning"
-    assert digest.body.splitlines()[-2:] == ["… and 5 more", "orca alerts"]
+    assert digest.body.splitlines()[-3:] == ["… and 5 more", message.body.splitlines()[-2], "orca alerts"]
     (end,) = ask(over(), before=told())
     assert format_message((one, end), "home").title == "[orca home] 1 alert, 1 resolved"
     assert format_message((end,), "home").kind == "success"
+
+
+def test_resolution_reads_as_good_news_alone_and_among_others() -> None:
+    ended = msgspec.structs.replace(over(), resolved_at_ms=WallMs(245_000), change="web was rolled back by ann")
+    (end,) = ask(ended, before=told())
+    news = "This problem with web is over. The alert lasted 4m."
+    assert format_message((end,), "home").body.splitlines() == [
+        news,
+        "Last change before it resolved: web was rolled back by ann",
+        "The earlier report was: “web was restarted 3 times: 1 copy on one.”",
+    ]
+    assert format_message((end, end), "home").body.splitlines() == [*[f"resolved: {LOOP}: {news}"] * 2, "orca alerts"]
+
+
+def test_manual_resolution_does_not_claim_that_the_problem_is_over() -> None:
+    marked = AlertDeed(by="user:ann", at_ms=WallMs(9_000), reason="known")
+    (end,) = ask(msgspec.structs.replace(over(), resolved_by=marked), before=told())
+    lines = format_message((end,), "home").body.splitlines()
+    assert lines[:2] == ["user:ann marked this problem with web as resolved.", "Reason: known"]
 
 
 def test_most_severe_comes_first() -> None:
