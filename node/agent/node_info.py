@@ -30,6 +30,8 @@ def own_facts(identity: Identity, config: NodeConfig) -> NodeFacts:
         cpu_milli=MilliCpu((os.cpu_count() or 1) * 1000),
         memory_bytes=Bytes(psutil.virtual_memory().total),
         labels=config.labels,
+        owner_uid=os.getuid(),
+        owner_name=psutil.Process().username(),
     )
 
 

@@ -36,6 +36,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     other nodes cannot reach its replicas. `failed_gpus` maps the UUIDs of unusable devices, which are not in `gpus`,
     to the reason. `store_problem` is set while it cannot write its Raft log, and so cannot vote. `dial_problem`
     is set while peers cannot connect to it, and `subnet_problem` while its containers can get no cluster address.
+    `owner_uid` and `owner_name` identify the user that runs it, who may use its socket besides root.
     """
 
     id: NodeId
@@ -60,6 +61,8 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     dial_problem: str = ""
     subnet_problem: str = ""
     pool: PoolReport | None = None
+    owner_uid: int | None = None
+    owner_name: str = ""
 
 
 class NodeAvailability(enum.Enum):

@@ -2,12 +2,15 @@
 
 import hashlib
 import importlib.util
+import json
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from orca.errors import NotAvailableError, NotFoundError
 from orca.http import Response
+from orca.model._troubleshooting import troubleshooting_link
+from orca.model.alert import AlertRule
 
 
 class Library(NamedTuple):
@@ -44,14 +47,11 @@ _TERMINAL_POLICY: Final = f"{_BASE_POLICY}; style-src 'self' 'unsafe-inline'; fr
 
 def file_response(folder: str, name: str, cached_etag: str | None) -> Response:
     """Return the file, or 304 if it has `cached_etag`. Raises NotFoundError or NotAvailableError."""
-    path = _library_path(LIBRARIES[name]) if folder == "lib" and name in LIBRARIES else _own_files().get((folder, name))
-    if path is None:
-        raise NotFoundError(f"the dashboard has no file {f'{folder}/{name}'[:200]!r}")
-    content = path.read_bytes()
+    content = _content(folder, name)
     policy = _TERMINAL_POLICY if folder == "terminal" else _POLICY
     etag = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
     headers = (
-        ("content-type", _MEDIA_TYPES[path.suffix]),
+        ("content-type", _MEDIA_TYPES[Path(name).suffix]),
         ("content-security-policy", policy),
         ("x-content-type-options", "nosniff"),
         ("referrer-policy", "no-referrer"),
@@ -60,6 +60,16 @@ def file_response(folder: str, name: str, cached_etag: str | None) -> Response:
         ("etag", etag),
     )
     return Response(status=304, headers=headers) if etag == cached_etag else Response(headers=headers, body=content)
+
+
+def _content(folder: str, name: str) -> bytes:
+    if (folder, name) == ("lib", "manual.js"):
+        links = {rule.value: troubleshooting_link(rule) for rule in AlertRule}
+        return f"export const MANUAL_SECTIONS = {json.dumps(links)};\n".encode()
+    path = _library_path(LIBRARIES[name]) if folder == "lib" and name in LIBRARIES else _own_files().get((folder, name))
+    if path is None:
+        raise NotFoundError(f"the dashboard has no file {f'{folder}/{name}'[:200]!r}")
+    return path.read_bytes()
 
 
 @cache

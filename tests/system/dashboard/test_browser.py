@@ -2,6 +2,8 @@
 
 import contextlib
 import json
+import os
+import pwd
 import secrets
 from dataclasses import dataclass
 
@@ -150,12 +152,14 @@ def add_and_change_secret(page, name, value):
 def test_login_link_works_once_and_signing_out_ends_the_session(bed, page):
     link = bed.first.cli("web", "--no-open").good().out.strip()
     page.load(link)
-    page.see(".account", "unix:", "admin")
+    page.see(".account", pwd.getpwuid(os.getuid()).pw_name, "admin")
     assert "orca-login" not in page.driver.current_url
     assert page.driver.get_cookies() == []
 
     page.load(f"{bed.url}#/nodes")
     page.see(".page-header", "3 nodes, 3 voters")
+    page.see("thead", "Disk")
+    page.see("tr:has(td:nth-child(7) .meter)", "n1")
     page.see(".card", "If a node is lost", "n3", "the quorum holds")
     page.click("n2")
     page.see(".card", "If this node is lost", "no data is lost")
@@ -183,6 +187,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".page-header", "Degraded")
     page.click("Overview", within="aside")
     page.see(".tile", "Replicas", "2/3", "1 failing")
+    page.see(".alert-list li", "troubleshooting.md#a-replica-crashes-or-is-unhealthy")
     page.click("Crash loop: shop")
     page.see(".card", "Impact", "shop")
     page.see(".headline", "shop")
@@ -322,6 +327,22 @@ def test_line_from_before_two_deploys_and_a_restart_is_found_from_another_node(b
     assert admin.texts(".log-line .text") == [str(number) for number in range(1, 601)]
     admin.go("/logs?scope=default/orders&hours=custom&from=1000&to=2000")
     admin.see(".empty", "No lines found")
+
+
+def test_runs_are_nested_and_a_service_without_a_ready_replica_is_down(bed, admin):
+    bed.deploy("nightly", "exit 0", 'schedule = "0 3 1 1 *"')
+    for _ in range(2):
+        bed.first.cli("run", "--detach", "nightly").good()
+    bed.first.cli("deploy", "--detach", bed.first.file("service.toml", bed.service_file("broken", "exit 3"))).good()
+    admin.go("/services")
+    admin.see("tr.nested", "nightly-", "Completed")
+    assert len(admin.texts("tr.nested")) == 1
+    admin.click("Show 2 runs")
+    admin.wait(lambda: len(admin.texts("tr.nested")) == 2, "both runs are shown")
+    admin.see("tr", "broken", "Down", "0/1")
+    admin.go("/events?q=deployed")
+    admin.see("tr", f"broken was deployed by {pwd.getpwuid(os.getuid()).pw_name}")
+    bed.first.cli("rm", "--yes", "nightly", "broken").good()
 
 
 def test_canary_is_promoted(bed, admin):

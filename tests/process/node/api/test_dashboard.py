@@ -142,4 +142,5 @@ def test_scripts_never_write_html_and_import_only_files_that_exist():
         text = script.read_text()
         assert not re.search(r"innerHTML|outerHTML|insertAdjacentHTML|\btemplate:", text), script
         for imported in re.findall(r'from "([^"]+)";', text):
-            assert (script.parent / imported).is_file(), (script, imported)
+            path = (script.parent / imported).resolve()
+            assert assets.file_response(path.parent.name, path.name, None).body, (script, imported)

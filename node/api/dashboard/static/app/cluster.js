@@ -1,12 +1,15 @@
 // The cluster state that all pages share, and the views derived from it.
 
 import { setNodeTime } from "./format.js";
-import { serviceHealth } from "./health.js";
+import { healthWithRuns, serviceHealth } from "./health.js";
 import { usePoll } from "./polling.js";
 import { computed, watch } from "./vue.js";
 
 /** Polls: `status`, `members`, `quorum`, `alerts`. Computed lists: `services`, `nodes`, `firing`. */
 export const cluster = {};
+
+// As in orca/model/_run_names.py.
+const RUN_SUFFIX = /-(\d{12}|(\d{14}|run)-[0-9a-f]{6})$/;
 
 export const isWanted = (replica) => replica.desired === "running";
 export const isVoter = (node) => node.role === "leader" || node.role === "voter";
@@ -31,12 +34,33 @@ export function useCluster() {
   );
 }
 
+/** List the services, each with its `runs`, newest first. */
 function listServices() {
   const errors = cluster.firing.value.filter((alert) => alert.severity === "error");
   const alerting = new Set(errors.flatMap((alert) => [alert.service, ...(alert.affected ?? [])]));
-  return (cluster.status.data?.services ?? []).map((service) => {
+  const all = (cluster.status.data?.services ?? []).map((service) => {
     const failover = failoverOfService(service);
     return { ...service, failover, health: serviceHealth(service, alerting.has(service.id), failover) };
+  });
+  const ids = new Set(all.map(({ id }) => id));
+  const ownerOf = ({ id, is_job }) => {
+    const owner = id.replace(RUN_SUFFIX, "");
+    return is_job && owner !== id && ids.has(owner) ? owner : "";
+  };
+  const byOwner = Map.groupBy(all, ownerOf);
+  return (byOwner.get("") ?? []).map((service) => {
+    const runs = (byOwner.get(service.id) ?? []).toSorted((a, b) => b.updated_at_ms - a.updated_at_ms);
+    return { ...service, runs, health: healthWithRuns(service, runs) };
+  });
+}
+
+/** Replace each `unix:UID` in `text` with the user's name, unless the nodes do not agree on one. */
+export function withUserNames(text) {
+  return text.replace(/\bunix:(\d+)\b/g, (actor, uid) => {
+    if (uid === "0") return "root";
+    const owners = (cluster.status?.data?.nodes ?? []).filter(({ facts }) => facts.owner_uid === Number(uid));
+    const names = new Set(owners.map(({ facts }) => facts.owner_name));
+    return names.size === 1 ? [...names][0] : actor;
   });
 }
 

@@ -18,22 +18,37 @@ export function serviceHealth(service, hasErrorAlert, failover) {
   const { rollout, ready, replicas } = service;
   if (service.is_stopped) return state("Stopped", "muted");
   if (service.has_lost_data) return state("Data lost", "bad");
+  if (service.is_job && rollout.state === "failed") return state("Failed", "bad");
+  if (isDown(service, hasErrorAlert, failover)) return state("Down", "bad");
   if (service.degraded || hasErrorAlert) return state("Degraded", "bad");
   if (rollout.state === "failed") return state("Rollout failed", "bad");
   if (rollout.state === "awaiting") return state("Awaiting promotion", "info");
   if (rollout.is_paused) return state("Paused", "warn");
   if (service.blocked) return state("Blocked", "warn");
+  if (service.is_job && service.allocations.some(({ phase }) => phase === "running")) return state("Running", "info");
   if (rollout.state === "progressing") return state(rollout.is_way_back ? "Rolling back" : "Deploying", "info");
   if (service.schedule) return state("Scheduled", "muted");
   if (service.is_job) return jobHealth(service.allocations);
   if (service.sleeps) return state("Sleeping", "muted");
   if (replicas === 0) return state("Scaled to zero", "muted");
-  if (service.postgres?.accepts_writes === false) return state("Down", "bad");
   if (service.postgres?.problem) return state("Cannot fail over", "warn");
-  if (failover?.state === "down") return state("Down", "bad");
-  if (ready < replicas) return ready === 0 ? state("Down", "bad") : state("Partly ready", "warn");
+  if (ready < replicas) return state("Partly ready", "warn");
   if (failover?.state === "unprotected") return state("Cannot fail over", "warn");
   return state("Healthy", "good");
+}
+
+/** A service that should run but serves nothing is down, unless it is starting and nothing has gone wrong. */
+function isDown(service, hasErrorAlert, failover) {
+  const { rollout, ready, replicas } = service;
+  if (service.schedule || service.is_job || service.sleeps || replicas === 0) return false;
+  const hasFailed = service.degraded || hasErrorAlert || service.blocked || rollout.is_paused;
+  if (rollout.state === "progressing" && !hasFailed) return false;
+  return ready === 0 || service.postgres?.accepts_writes === false || failover?.state === "down";
+}
+
+/** A scheduled service is as healthy as its last run. */
+export function healthWithRuns({ health, schedule, is_stopped }, [last]) {
+  return schedule && !is_stopped && last?.health.tone === "bad" ? state("Last run failed", "bad") : health;
 }
 
 function jobHealth(replicas) {

@@ -50,10 +50,13 @@ export function linesOf(series, labelOf, combine = (a, b) => a + b) {
     .sort((a, b) => a.label.localeCompare(b.label, "en", { numeric: true }));
 }
 
-/** Return a function that gives a node's current `{ cpu, memory }` shares, which project-limited users cannot read. */
+/** Return a function that gives a node's current `{ cpu, memory, disk }` shares, which project-limited users cannot read. */
 export function useNodeUsage() {
-  const query = { of: "nodes", since_s: 20, points: 2, figure: ["node_cpu_share", "node_memory_share"] };
+  const query = { of: "nodes", since_s: 20, points: 2, figure: ["node_cpu_share", "node_memory_share", "disk_free_share"] };
   const poll = usePoll(() => hasAllProjects() && withQuery("/v1/series", query), 5000);
   const latest = (node, figure) => seriesOf(poll.data ?? {}, figure).find((one) => one.node === node)?.points.at(-1)[1];
-  return (node) => ({ cpu: latest(node, "node_cpu_share"), memory: latest(node, "node_memory_share") });
+  return (node) => {
+    const free = latest(node, "disk_free_share");
+    return { cpu: latest(node, "node_cpu_share"), memory: latest(node, "node_memory_share"), disk: free === undefined ? free : 1 - free };
+  };
 }

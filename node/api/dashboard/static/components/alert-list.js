@@ -1,9 +1,11 @@
 // Alerts with their summaries.
 
+import { withUserNames } from "../app/cluster.js";
 import { capitalize, printable, serviceName } from "../app/format.js";
 import { SEVERITY_TONES } from "../app/health.js";
 import { alertLink } from "../app/router.js";
 import { el } from "../app/vue.js";
+import { MANUAL_SECTIONS } from "../lib/manual.js";
 import { badge, muted, tag, time, withCode } from "./basics.js";
 
 const RULE_TITLES = { "copy-failed": "Replica failed", "slow-answers": "Slow responses", "certificate-ends": "Certificate expiring", "part-failed": "Component failed", own: "Custom rule" };
@@ -15,7 +17,7 @@ export const alertTone = (alert) => (alert.state === "resolved" ? "muted" : SEVE
 export function alertBadges(alert) {
   return [
     badge({ label: capitalize(alert.state === "resolved" ? "resolved" : alert.severity), tone: alertTone(alert) }),
-    alert.acknowledged && tag("Acknowledged", `By ${alert.acknowledged.by}`),
+    alert.acknowledged && tag("Acknowledged", `By ${withUserNames(alert.acknowledged.by)}`),
     alert.silence && tag("Silenced", alert.silence.reason),
   ];
 }
@@ -39,6 +41,7 @@ export function alertList(alerts) {
       { key: `${alert.id}:${alert.since_ms}`, class: alertTone(alert) },
       el("div.row", el("a.name", { href: alertLink(alert.id, alert.state === "resolved" && alert.since_ms) }, alertTitle(alert)), alertBadges(alert), el("span.push", muted(time(alert.since_ms)))),
       alertSummary(alert),
+      alert.state === "firing" && MANUAL_SECTIONS[alert.rule] && el("p", muted("Manual: ", el("span.mono", MANUAL_SECTIONS[alert.rule]))),
     );
   return el("ul.alert-list", alerts.map(item));
 }

@@ -1,7 +1,7 @@
 // A list of events, newest first.
 
 import { withQuery } from "../app/api.js";
-import { nodeName } from "../app/cluster.js";
+import { nodeName, withUserNames } from "../app/cluster.js";
 import { printable } from "../app/format.js";
 import { SEVERITY_TONES } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
@@ -12,7 +12,7 @@ import { table } from "./table.js";
 
 function message({ severity, message: text }) {
   const dot = el("span.dot", { class: SEVERITY_TONES[severity] ?? "muted", role: "img", "aria-label": severity ?? "info" });
-  return el("span.event", dot, el("span", printable(text)));
+  return el("span.event", dot, el("span", printable(withUserNames(text))));
 }
 
 const COLUMNS = [

@@ -26,7 +26,7 @@ export function nodeCard(node, usage) {
     "article.node-card",
     { key: node.id },
     el("div.row", el("a.name", { href: nodeLink(node.id) }, node.name), roleTag(node), gpus > 0 && tag(count(gpus, "GPU")), el("span.push", badge(nodeHealth(node)))),
-    isAlive && usage.cpu !== undefined && el("div.meters", meter(usage.cpu, "CPU"), meter(usage.memory ?? 0, "Memory")),
+    isAlive && usage.cpu !== undefined && el("div.meters", meter(usage.cpu, "CPU"), meter(usage.memory ?? 0, "Memory"), usage.disk !== undefined && meter(usage.disk, "Disk")),
     !isAlive && node.member && muted(`${nodeHealth(node).label} for ${duration(node.member.state_age_ms)}`),
     el(
       "div.chips",

@@ -1,6 +1,7 @@
 // Secrets and the dialogs that change them. A value is only ever sent: no API returns one.
 
 import { get, put, remove } from "../app/api.js";
+import { withUserNames } from "../app/cluster.js";
 import { serviceName } from "../app/format.js";
 import { projectLink } from "../app/router.js";
 import { hasAllProjects, session } from "../app/session.js";
@@ -73,7 +74,7 @@ const COLUMNS = [
   { title: "Secret", sort: nameOf, cell: (one) => el("strong", nameOf(one)) },
   { title: "Project", sort: projectOf, cell: (one) => (projectOf(one) ? link(projectLink(projectOf(one)), projectOf(one)) : tag("All projects")) },
   { title: "Used by", kind: "wide", cell: (one) => one.users?.map((id) => el("div", linkToService(id))) ?? muted("–") },
-  { title: "Changed", kind: "wide", sort: (one) => -one.updated_at_ms, cell: (one) => [time(one.updated_at_ms), one.updated_by && muted(` by ${one.updated_by}`)] },
+  { title: "Changed", kind: "wide", sort: (one) => -one.updated_at_ms, cell: (one) => [time(one.updated_at_ms), one.updated_by && muted(` by ${withUserNames(one.updated_by)}`)] },
   { title: "", kind: "number", cell: actions },
 ];
 

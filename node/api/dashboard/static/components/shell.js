@@ -1,6 +1,6 @@
 // The frame around every page: navigation, connection status and the user.
 
-import { cluster, nodeName, useCluster } from "../app/cluster.js";
+import { cluster, nodeName, useCluster, withUserNames } from "../app/cluster.js";
 import { showShortcuts, useShortcuts } from "../app/keyboard.js";
 import { SECTIONS, renderPage, sectionOf } from "../app/pages.js";
 import { route } from "../app/router.js";
@@ -29,7 +29,7 @@ function navigationLink(section) {
 function account() {
   const { actor, role, projects } = session.user;
   const scope = projects.length > 0 ? ` of ${projects.join(", ")}` : "";
-  return el("div.account", el("div", el("strong", actor), el("span", role + scope)), iconButton("exit", "Sign out", signOut));
+  return el("div.account", el("div", el("strong", withUserNames(actor)), el("span", role + scope)), iconButton("exit", "Sign out", signOut));
 }
 
 function connectedNode() {

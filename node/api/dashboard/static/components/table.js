@@ -6,7 +6,7 @@ import { button } from "./basics.js";
 const collator = new Intl.Collator("en", { numeric: true });
 const compare = (a, b) => (typeof a === "string" ? collator.compare(a, b) : a - b);
 
-const Table = component(["columns", "rows", "rowKey", "whenEmpty", "pageSize"], (props) => {
+const Table = component(["columns", "rows", "rowKey", "whenEmpty", "pageSize", "nested"], (props) => {
   const order = ref({ title: "", direction: 1 });
   const page = ref(0);
   const sorted = computed(() => {
@@ -24,10 +24,12 @@ const Table = component(["columns", "rows", "rowKey", "whenEmpty", "pageSize"], 
     return el("th", attributes, sort ? el("button", { type: "button", onClick }, title) : title);
   }
 
-  function row(item, index) {
+  function row(item, index, isNested = false) {
     const cells = props.columns.map(({ cell, kind }) => el("td", { class: kind }, [cell(item)]));
-    return el("tr", { key: props.rowKey(item) ?? index }, cells);
+    return el("tr", { key: props.rowKey(item) ?? index, class: { nested: isNested } }, cells);
   }
+
+  const withNested = (item, index) => [row(item, index), props.nested(item).map((one) => row(one, index, true))];
 
   return () => {
     const total = props.rows.length;
@@ -37,7 +39,7 @@ const Table = component(["columns", "rows", "rowKey", "whenEmpty", "pageSize"], 
     const start = current * props.pageSize;
     const shown = sorted.value.slice(start, start + props.pageSize);
     return [
-      el("div.table-scroll", el("table", el("thead", el("tr", props.columns.map(heading))), el("tbody", shown.map(row)))),
+      el("div.table-scroll", el("table", el("thead", el("tr", props.columns.map(heading))), el("tbody", shown.map(withNested)))),
       last > 0 &&
         el(
           "footer.pager",
@@ -51,8 +53,8 @@ const Table = component(["columns", "rows", "rowKey", "whenEmpty", "pageSize"], 
 
 /**
  * Each column has a `title` and a `cell(row)`. `sort(row)` makes it sortable, and `kind` is its class: `wide` columns
- * are hidden on phones.
+ * are hidden on phones. The rows in `nested(row)` stay below it in any order.
  */
-export function table(columns, rows, whenEmpty, { pageSize = 50, rowKey = (row) => row.id } = {}) {
-  return h(Table, { columns, rows, whenEmpty, pageSize, rowKey });
+export function table(columns, rows, whenEmpty, { pageSize = 50, rowKey = (row) => row.id, nested = () => [] } = {}) {
+  return h(Table, { columns, rows, whenEmpty, pageSize, rowKey, nested });
 }

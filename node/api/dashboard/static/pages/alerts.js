@@ -1,6 +1,6 @@
 // Firing and resolved alerts, and silences.
 
-import { cluster } from "../app/cluster.js";
+import { cluster, withUserNames } from "../app/cluster.js";
 import { count, matches, serviceName } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { route } from "../app/router.js";
@@ -19,7 +19,7 @@ function scope({ rule, service, project, node_name }) {
 const SILENCE_COLUMNS = [
   { title: "Matches", cell: (one) => el("strong", scope(one)) },
   { title: "Reason", kind: "wide", cell: (one) => one.reason },
-  { title: "Created by", kind: "wide", cell: (one) => one.by },
+  { title: "Created by", kind: "wide", cell: (one) => withUserNames(one.by) },
   { title: "Ends", cell: (one) => time(one.ends_at_ms) },
   { title: "", kind: "number", cell: (one) => button("End", () => confirmEndSilence(one), { role: "deployer", kind: "small" }) },
 ];

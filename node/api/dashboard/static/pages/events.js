@@ -1,6 +1,6 @@
 // The events of all nodes.
 
-import { nodeName } from "../app/cluster.js";
+import { nodeName, withUserNames } from "../app/cluster.js";
 import { matches } from "../app/format.js";
 import { route } from "../app/router.js";
 import { component, el, ref } from "../app/vue.js";
@@ -17,7 +17,7 @@ const SEVERITIES = [
 function isShown(event) {
   const { severity, q } = route.query;
   if (severity && event.severity !== "error" && event.severity !== severity) return false;
-  return !q || matches([event.message, event.kind, event.service, event.actor, nodeName(event.node)].join(" "), q);
+  return !q || matches([withUserNames(event.message), event.kind, event.service, event.actor, nodeName(event.node)].join(" "), q);
 }
 
 export default component([], () => {

@@ -31,7 +31,7 @@ function parameters(query) {
 }
 
 function scopes(selected) {
-  const names = new Set([...cluster.services.value.flatMap(({ project, id }) => [project, id]), selected].filter(Boolean));
+  const names = new Set([...cluster.services.value.flatMap(({ project, id, runs }) => [project, id, ...runs.map((run) => run.id)]), selected].filter(Boolean));
   return [["", "All projects"], ...[...names].map((name) => [name, name.includes("/") ? name : `Project ${name}`])];
 }
 

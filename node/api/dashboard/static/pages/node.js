@@ -1,7 +1,7 @@
 // One node: its hardware, load and replicas, and cordoning and draining.
 
 import { post } from "../app/api.js";
-import { cluster, findNode } from "../app/cluster.js";
+import { cluster, findNode, withUserNames } from "../app/cluster.js";
 import { bytes, capitalize, count, cpu, serviceName } from "../app/format.js";
 import { nodeHealth } from "../app/health.js";
 import { RANGES, UNITS, linesOf, rangeOf, seriesOf, useSeries } from "../app/metrics.js";
@@ -22,6 +22,7 @@ const nodePath = (id, suffix = "") => `/v1/nodes/${encodeURIComponent(id)}${suff
 const CHARTS = [
   ["CPU", "node_cpu_share", UNITS.share],
   ["Memory", "node_memory_bytes", UNITS.bytes],
+  ["Disk", "disk_free_share", UNITS.share, (free) => 1 - free],
 ];
 const GPU_CHARTS = [
   ["GPU utilization", "gpu_busy_share", UNITS.share],
@@ -36,14 +37,15 @@ const GPU_COLUMNS = [
 
 const NodeCharts = component(["node"], (props) => {
   const series = useSeries({ of: "nodes", figure: [...CHARTS, ...GPU_CHARTS].map(([, figure]) => figure) });
-  const draw = (reply) => ([title, figure, unit]) => {
+  const draw = (reply) => ([title, figure, unit, convert = (value) => value]) => {
     const own = seriesOf(reply, figure).filter((one) => one.node === props.node.id);
-    return chart(title, linesOf(own, () => props.node.name), rangeOf(reply), unit, "The node reported no metrics.");
+    const lines = linesOf(own, () => props.node.name).map((line) => ({ ...line, points: line.points.map(([atS, value]) => [atS, convert(value)]) }));
+    return chart(title, lines, rangeOf(reply), unit, "The node reported no metrics.");
   };
   return () => [
     el("div.row", filterSelect("range", "Time range", RANGES)),
     loaded(series, (reply) => [
-      el("div.columns", CHARTS.map(draw(reply))),
+      el("div.columns.three", CHARTS.map(draw(reply))),
       props.node.facts?.gpus.length > 0 && el("div.columns.three", GPU_CHARTS.map(draw(reply))),
     ]),
   ];
@@ -75,7 +77,7 @@ function drainNotice(care) {
   const left = care.availability === "draining" ? care.left : [];
   return notice(
     "warn",
-    el("strong", capitalize(care.availability), care.by && ` by ${care.by}`, care.since_ms && [" ", time(care.since_ms)], care.reason && `: ${care.reason}`),
+    el("strong", capitalize(care.availability), care.by && ` by ${withUserNames(care.by)}`, care.since_ms && [" ", time(care.since_ms)], care.reason && `: ${care.reason}`),
     left.length > 0 && el("ul", left.map((one) => el("li", `${serviceName(one.service)}.${one.slot + 1}: ${one.reason}`))),
   );
 }

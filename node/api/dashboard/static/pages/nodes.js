@@ -44,6 +44,7 @@ export default component([], () => {
       { title: "Replicas", kind: "number", sort: (node) => node.replicas.length, cell: (node) => node.replicas.length },
       usageColumn("CPU", "cpu"),
       usageColumn("Memory", "memory"),
+      usageColumn("Disk", "disk"),
       { title: "GPUs", kind: "wide", sort: (node) => gpusOf(node).length, cell: gpuSummary },
       { title: "Address", kind: "wide mono tight", cell: (node) => node.member?.address ?? none() },
       { title: "Version", kind: "wide", cell: (node) => node.facts?.version ?? none() },

@@ -1,6 +1,6 @@
 // One project: its alerts, services, volumes and secrets, and the actions on all of its services.
 
-import { cluster, failoverOf, servicesOfAlert } from "../app/cluster.js";
+import { cluster, failoverOf, servicesOfAlert, withUserNames } from "../app/cluster.js";
 import { count } from "../app/format.js";
 import { projectHealth, replicaCounts } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
@@ -33,9 +33,9 @@ export default component(["id"], ({ id: project }) => {
         parent: { href: "#/projects", label: "Projects" },
         status: services.length > 0 && badge(projectHealth(services)),
         subtitle: `${count(services.length, "service")} · ${ready} of ${count(total, "replica")} ready`,
-        actions: services.length > 0 && projectActions(project, services),
+        actions: services.length > 0 && projectActions(project, services.flatMap((service) => [service, ...service.runs])),
       }),
-      lock && notice("warn", `Deploys are locked by ${lock.holder}`, lock.note && `: ${lock.note}`),
+      lock && notice("warn", `Deploys are locked by ${withUserNames(lock.holder)}`, lock.note && `: ${lock.note}`),
       failover && failoverNotices(failover),
       alerts.length > 0 && card("Firing alerts", alertList(alerts)),
       card("Services", serviceTable(byUrgency(services), empty("No services")), link(logsLink({ scope: project }), "Search logs")),

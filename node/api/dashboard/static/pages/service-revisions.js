@@ -1,6 +1,7 @@
 // A service's revisions and what each one changed.
 
 import { servicePath } from "../app/api.js";
+import { withUserNames } from "../app/cluster.js";
 import { capitalize } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { component, el } from "../app/vue.js";
@@ -15,7 +16,7 @@ function revisionCard(service, { revision, is_current, created_at_ms, cause, aut
     { key: revision },
     el(
       "header",
-      el("div.row", el("h2", `Revision ${revision}`), is_current && badge({ label: "Current", tone: "info" }), muted(`${capitalize(cause)} · `, time(created_at_ms), author && ` · by ${author}`)),
+      el("div.row", el("h2", `Revision ${revision}`), is_current && badge({ label: "Current", tone: "info" }), muted(`${capitalize(cause)} · `, time(created_at_ms), author && ` · by ${withUserNames(author)}`)),
       service.earlier_revisions.includes(revision) && button("Roll back to this", rollback, { role: "deployer", kind: "small" }),
     ),
     fields.length > 0 ? diff(fields) : el("div.card-body.mono.muted", workload),

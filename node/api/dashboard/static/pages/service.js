@@ -3,7 +3,7 @@
 import { servicePath } from "../app/api.js";
 import { cluster, failoverOfService } from "../app/cluster.js";
 import { serviceName } from "../app/format.js";
-import { serviceHealth } from "../app/health.js";
+import { healthWithRuns, serviceHealth } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
 import { projectLink, route, serviceLink } from "../app/router.js";
 import { component, el, h } from "../app/vue.js";
@@ -40,12 +40,14 @@ function content({ service, spec }) {
     (alert) => alert.service === service.id || alert.id === service.alert || alert.affected?.includes(service.id),
   );
   const failover = failoverOfService(service);
+  const health = serviceHealth(service, alerts.some((alert) => alert.severity === "error"), failover);
+  const runs = cluster.services.value.find(({ id }) => id === service.id)?.runs ?? [];
   const tab = (one) => el("a", { href: serviceLink(service.id, one.path), "aria-current": one === current ? "page" : null }, one.label);
   return [
     pageHeader({
       title: serviceName(service.id),
       parent: { href: "#/services", label: "Services" },
-      status: badge(serviceHealth(service, alerts.some((alert) => alert.severity === "error"), failover)),
+      status: badge(healthWithRuns({ ...service, health }, runs)),
       subtitle: [`${service.workload} · revision ${service.revision} · project `, link(projectLink(service.project), service.project)],
       actions: serviceActions(service),
     }),

@@ -20,7 +20,7 @@ function isShown(service) {
   const { q, project, status } = route.query;
   if (project && service.project !== project) return false;
   if (status && !(status === "attention" ? needsAttention(service.health) : service.health.tone === status)) return false;
-  return !q || matches([service.id, service.workload, ...service.routes.map(routeText)].join(" "), q);
+  return !q || matches([service.id, service.workload, ...service.runs.map(({ id }) => id), ...service.routes.map(routeText)].join(" "), q);
 }
 
 export default component([], () => {
