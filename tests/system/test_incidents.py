@@ -68,4 +68,5 @@ def test_incident_gives_one_notification_that_names_its_root(cluster, messages, 
     wait_for(lambda: not alerts() and notified("success"), "the resolution is sent")
     sent = notified("failure", "warning", "info")
     assert len(sent) == 1, sent
-    assert re.search(rf"\b{root}\b", sent[0]["title"] + " " + sent[0]["message"].splitlines()[0]), sent
+    title = sent[0]["title"].partition("] ")[2]  # the prefix names the oldest node
+    assert re.search(rf"\b{root}\b", title + " " + sent[0]["message"].splitlines()[0]), sent
