@@ -50,7 +50,7 @@ class TelemetrySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
 
 
 class SummarySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`[ai.summary]`: an external language model that summarizes alerts. Without `url`, nothing is sent."""
+    """`[ai.summary]`: accounts of incidents. Without `url`, the local model writes them and nothing is sent."""
 
     url: str = ""
     """OpenAI-compatible endpoint (Ollama, vLLM, LiteLLM, llama-server), such as http://127.0.0.1:11434/v1."""
@@ -63,6 +63,9 @@ class SummarySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
     timeout_s: float = 60.0
     """Response timeout, at most 300. Large models are slow without a GPU; the standard alert text does not wait."""
+
+    notify: bool = False
+    """Send the account in a follow-up to each notification. Off, because an account may be wrong."""
 
     def __post_init__(self) -> None:
         if self.url and not self.url.startswith(("http://", "https://")):
@@ -213,7 +216,7 @@ class AutoRemediateSection(_Section, frozen=True):
 
 
 class AiSection(_Section, frozen=True):
-    """The local language model, which reads the logs of unfamiliar failures and helps `orca ask`."""
+    """The local language model, which writes accounts of incidents, reads unfamiliar logs and helps `orca ask`."""
 
     enabled: bool = True
     """Use the model if llama-cpp-python is installed."""

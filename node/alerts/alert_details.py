@@ -8,11 +8,13 @@ import trio
 
 from node.alerts.diagnosis.driver import Situation
 from node.alerts.on_demand_evaluation import AlertQueries, find_alert
+from node.alerts.report.reader import ReportReader
 from node.alerts.rule_engine import service_of
-from node.alerts.summaries.driver import Summarizer
+from node.alerts.summaries.accounts import Accounts
 from node.api.caller import Caller
 from node.api.query_param_types import AlertCausesQuery
 from orca.errors import ForbiddenError
+from orca.model._incident_report import IncidentReport
 from orca.model.alert import AlertCausesReply, AlertState, DiagnosisReply
 from orca.model.ids import ServiceId, split_service_id
 
@@ -25,32 +27,36 @@ class AlertDetails:
     """Reads for the API and for follow-up notifications."""
 
     queries: AlertQueries
-    external: Summarizer
+    reports: ReportReader
+    accounts: Accounts
 
     async def causes(self, caller: Caller, query: AlertCausesQuery) -> AlertCausesReply:
         """Return the alert with its log output. Raises NotFoundError and ForbiddenError."""
-        service = service_of(query.alert)
-        if service is not None:
-            caller.check_project(split_service_id(service)[0])
-        elif caller.projects:
-            name = query.alert[:80]
-            raise ForbiddenError(f"{caller.actor} is limited to projects, and alert {name!r} belongs to none")
         done, deadline = self.queries.diagnoser.completions.done, trio.current_time() + MODEL_WAIT_S
         while True:
             heard = done.count
-            reply = await self._read(caller, query.alert, service)
+            reply = await self._read(caller, query.alert)
             is_pending = reply.alert.summary is not None and reply.alert.summary.is_pending
             if not (query.model and is_pending and trio.current_time() < deadline):
                 break
             await done.wait(heard, deadline - trio.current_time())
-        if not query.prose:
+        if not (query.prose and self.accounts.model):
             return reply
-        alert = msgspec.structs.replace(reply.alert, prose=await self.external.write(reply.alert))
-        return msgspec.structs.replace(reply, alert=alert)
+        account = await self.accounts.write(await self.reports.read(caller, reply))
+        return msgspec.structs.replace(reply, alert=msgspec.structs.replace(reply.alert, prose=account))
 
-    async def _read(self, caller: Caller, name: str, service: ServiceId | None) -> AlertCausesReply:
+    async def report(self, caller: Caller, name: str) -> IncidentReport:
+        """Return the alert's incident report. Raises NotFoundError and ForbiddenError."""
+        return await self.reports.read(caller, await self._read(caller, name, uses_model=False))
+
+    async def _read(self, caller: Caller, name: str, *, uses_model: bool = True) -> AlertCausesReply:
+        service = service_of(name)
+        if service is not None:
+            caller.check_project(split_service_id(service)[0])
+        elif caller.projects:
+            raise ForbiddenError(f"{caller.actor} is limited to projects, and alert {name[:80]!r} belongs to none")
         page = await self.queries.history(caller, service)
-        found = await self.queries.evaluate(caller, page, has_output=True)
+        found = await self.queries.evaluate(caller, page, has_output=True, uses_model=uses_model)
         (alert,) = await self.queries.with_kept_diagnoses(caller, [find_alert(found.alerts, name)])
         if alert.summary is None:
             situation = Situation(found.alerts, page.events, page.observation.at_ms, caller.projects)

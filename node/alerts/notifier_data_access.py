@@ -44,6 +44,7 @@ class NodeAdapter:
     secrets: SecretValues
     recorder: Record
     has_leader: Callable[[], bool]
+    sends_accounts: bool
 
     def open_feed(self) -> EventFeed:
         """Return a feed that is not running yet."""
@@ -87,12 +88,14 @@ class NodeAdapter:
         return self._sendable(await self.details.queries.diagnoser.diagnose(situation))
 
     async def examine(self, alert: str) -> AlertView:
-        """Return the diagnosed alert once the models have written their summaries."""
+        """Return the diagnosed alert once the model has read its log and, if `sends_accounts`, written one."""
         for _ in range(SUMMARY_WAITS):
             found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, model=True))).alert
             if found.summary is None or not found.summary.is_pending:
                 break
-        return self._sendable([msgspec.structs.replace(found, prose=await self.details.external.write(found))])[0]
+        if self.sends_accounts:
+            found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, prose=True))).alert
+        return self._sendable([found])[0]
 
     def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
         """Redact log text again with all secrets of its projects, since it leaves the cluster."""
@@ -115,7 +118,7 @@ def _redacted(alert: AlertView, secrets: tuple[str, ...] | None) -> AlertView:
     """Remove `secrets` from the parts of `alert` that quote logs; remove those parts if the secrets are unknown."""
     replace = msgspec.structs.replace
     if secrets is None or alert.summary is None:
-        return replace(alert, output=(), evidence=(), summary=None)
+        return replace(alert, output=(), evidence=(), summary=None, prose=None)
     return replace(
         alert,
         output=tuple(without_secrets(one, secrets) for one in alert.output),

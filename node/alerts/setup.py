@@ -16,6 +16,7 @@ from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints
 from node.alerts.endpoints.cluster_questions import AskEndpoints
 from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
+from node.alerts.endpoints.reports import ReportEndpoints
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.driver import LocalModel
@@ -24,8 +25,11 @@ from node.alerts.notifications.driver import Notifier
 from node.alerts.notifier_data_access import NodeAdapter
 from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.operator_actions import AlertService
+from node.alerts.report.reader import ReportReader
 from node.alerts.service_interfaces import ServiceChanges, ServiceReads
-from node.alerts.summaries.driver import Summarizer
+from node.alerts.summaries.accounts import Accounts
+from node.alerts.summaries.driver import EndpointWriter
+from node.alerts.summaries.local_writer import LocalWriter
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
@@ -33,6 +37,7 @@ from node.monitoring.event_feed import EventFeed
 from node.monitoring.setup import Monitoring
 from node.network.tunnel.controller import Tunnels
 from node.workloads.setup import Workloads
+from orca.config import AiSection
 
 
 def alerts_feature(
@@ -57,7 +62,9 @@ def alerts_feature(
     queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
     snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)
     queries.evaluated.subscribe(snapshot.update)
-    details = AlertDetails(queries, Summarizer(config, secrets.values.readable_by))
+    series, replicas, routes = monitoring.series, workloads.replicas, context.routes
+    reports = ReportReader(services, replicas, series, secrets.values.readable_by, secrets.credentials.mask_text)
+    details = AlertDetails(queries, reports, _accounts(config, model, cluster))
     new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
     adapter = NodeAdapter(
         new_feed,
@@ -69,17 +76,18 @@ def alerts_feature(
         secrets.values,
         context.record,
         has_leader=lambda: cluster.replica.leader is not None,
+        sends_accounts=config.prose.notify,
     )
     notifier = Notifier(
         identity.node, clock, context.rng(), cluster.replica, admin, adapter, changed=cluster.changes.decided
     )
     remediation = AutoRemediator(config.auto_remediate, cluster.replica, clock, queries, changes, cluster.audit)
-    series, replicas, routes = monitoring.series, workloads.replicas, context.routes
     ask = AskEndpoints(queries, services, series, cluster.admin, cluster.quorum, membership, replicas, model, routes)
     return Feature(
         routes=routes_of(
             AlertEndpoints(queries, admin, reader),
             CauseEndpoints(details),
+            ReportEndpoints(details),
             ask,
             CustomRuleEndpoints(admin),
             ChannelEndpoints(channels, secrets.control, proposer),
@@ -100,6 +108,15 @@ def alerts_feature(
         },
         counters={"model_questions": model.counts},
     )
+
+
+def _accounts(config: AiSection, model: LocalModel, cluster: ClusterServices) -> Accounts:
+    def names() -> list[str]:
+        state = cluster.replica.state
+        return [*(one.spec.name for one in state.services.values()), *(one.name for one in state.nodes.values())]
+
+    writer = EndpointWriter(config.prose) if config.prose.url else LocalWriter(model)
+    return Accounts(writer if config.enabled else None, names)
 
 
 def _cluster_reader(context: NodeContext, cluster: ClusterServices, tunnels: Tunnels) -> ClusterReader:

@@ -172,7 +172,13 @@ class AlertCausesQuery(_Params, frozen=True):
 
     alert: Annotated[str, Meta(min_length=1, max_length=300, description="Alert ID")]
     model: Annotated[bool, Meta(description="Wait for the node's local model to write the summary")] = False
-    prose: Annotated[bool, Meta(description="Add a summary from the `[ai.summary]` model, if configured")] = False
+    prose: Annotated[bool, Meta(description="Add a model's account of the incident, if there is a model")] = False
+
+
+class AlertReportQuery(_Params, frozen=True):
+    """Parameters of `GET /v1/alerts/report` and `GET /v1/alerts/account`."""
+
+    alert: Annotated[str, Meta(min_length=1, max_length=300, description="Alert ID")]
 
 
 class AskQuery(_Params, frozen=True):

@@ -1,7 +1,8 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
 With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. If a language
-model is installed, another fails in words that no rule knows. The alerts are the real output of `orca alerts show`.
+model is installed, another fails in words that no rule knows, and the model writes an account of it. The alerts are
+the real output of `orca alerts show`.
 """
 
 import platform
@@ -63,6 +64,7 @@ class AlertsDemo(Demo):
 
     async def run(self) -> None:
         """Run the demo. Raises OrcaError on failure."""
+        from orca.cli.alert_account import show_account
         from orca.client import open_client
         from orca.weights.model_paths import find_model
 
@@ -83,6 +85,8 @@ class AlertsDemo(Demo):
             if find_model(self.console.environ) is not None:
                 shop = await self._write_crash("shop", _UNFAMILIAR_LOG)
                 alerts.append(await self._break(client, "a module whose failure no rule recognizes", "shop", shop))
+                if not self.console.as_json:
+                    await show_account(client, alerts[-1].id, self.console)
         if self.console.as_json:
             self.console.data({"alerts": alerts})
 

@@ -20,7 +20,7 @@ model_command = CommandGroup(
     default="ls",
     ignored=("--share", "--local"),
     more=(
-        "The model is optional. It finds the log line that explains an unfamiliar failure, and interprets questions "
+        "The model is optional. It writes accounts of incidents, reads unfamiliar logs, and interprets questions "
         "for `orca ask`. Nothing is downloaded automatically.\n\nFrom their next request on, nodes use the latest "
         "model downloaded by their user, or else by root. Set [ai] model in cluster.toml to use a specific GGUF file."
         # A CLI that installs a model on a server looks for this flag in the server's help.
@@ -158,8 +158,12 @@ def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
         from huggingface_hub.utils import disable_progress_bars
 
         disable_progress_bars()
-    console.note(f"downloading {source.repository}")
-    get_model(source, folder, memory_bytes_max)
+
+    def on_fallback(reason: str) -> None:
+        console.note(f"{reason}\ndownloading the full weights of {source.repository} instead, to convert them")
+
+    console.note(f"downloading {(source.ready or source).repository}")
+    get_model(source, folder, memory_bytes_max, on_fallback)
 
 
 def _list(console: "Console", memory_bytes_max: int) -> None:

@@ -123,6 +123,7 @@ READ_ONLY_FORMS = frozenset(
         "alerts ls",
         "alerts show",
         "alerts explain",
+        "alerts report",
         "alerts silences",
         "alerts ask",
     )

@@ -25,11 +25,12 @@ from orca.client.replica_files import ReplicaFileCalls
 from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
 from orca.client.shared_domains import DomainCalls
-from orca.client.typed_streams import Guarded, build_lines, events, log_records, sse_items
+from orca.client.typed_streams import Guarded, build_lines, events, line_items, log_records, sse_items
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.http import Connect, Headers, HttpStream
+from orca.model._incident_report import AccountUpdate
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
 from orca.model.core_api_view import (
@@ -457,6 +458,15 @@ class NodeClient(NodeReads):
         async with (
             self._open(target_of("/v1/logs", query), "application/x-ndjson") as stream,
             aclosing(log_records(stream)) as items,
+        ):
+            yield self._guarded(items)
+
+    @contextlib.asynccontextmanager
+    async def alert_account(self, alert: str) -> AsyncGenerator[AsyncIterator[AccountUpdate], None]:
+        """Stream an alert's incident report, then a model's account of it after each sentence."""
+        async with (
+            self._open(target_of("/v1/alerts/account", (("alert", alert),)), "application/x-ndjson") as stream,
+            aclosing(line_items(stream, AccountUpdate)) as items,
         ):
             yield self._guarded(items)
 

@@ -8,6 +8,7 @@ from urllib.parse import quote, urlencode
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import RawResponse, decoded
 from orca.errors import InvalidRequestError, NotFoundError
+from orca.model._incident_report import IncidentReport
 from orca.model.alert import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
 from orca.model.ask_view import AnswerReply
 from orca.model.certificate_view import CertificatesReply
@@ -108,10 +109,14 @@ class NodeReads:
     async def alert_causes(self, alert: str, *, by_model: bool = False, has_prose: bool = False) -> AlertCausesReply:
         """Return one alert with its replicas' log output.
 
-        `by_model` waits for the local model's summary. `has_prose` adds one by the external model. Both are slow.
+        `by_model` waits for the local model's summary. `has_prose` adds a model's account. Both are slow.
         """
         query: Query = (("alert", alert), ("model", by_model or None), ("prose", has_prose or None))
         return await self._get(target_of("/v1/alerts/causes", query), AlertCausesReply)
+
+    async def alert_report(self, alert: str) -> IncidentReport:
+        """Return an alert's redacted incident report."""
+        return await self._get(target_of("/v1/alerts/report", (("alert", alert),)), IncidentReport)
 
     async def alert_rules(self) -> RulesReply:
         """Describe the built-in alert rules."""

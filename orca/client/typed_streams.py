@@ -81,13 +81,18 @@ async def _lines(stream: HttpStream) -> AsyncGenerator[bytes, None]:
         raise PeerProtocolError("the node's stream ended in the middle of a line")
 
 
-async def log_records(stream: HttpStream) -> AsyncGenerator[LogRecord, None]:
+def log_records(stream: HttpStream) -> AsyncGenerator[LogRecord, None]:
     """Decode the response of `GET /v1/logs`."""
+    return line_items(stream, LogRecord)
+
+
+async def line_items(stream: HttpStream, kind: type[T]) -> AsyncGenerator[T, None]:
+    """Decode every JSON line of `stream` as `kind`, and raise the error that may end it."""
     async with aclosing(_lines(stream)) as lines:
         async for line in lines:
             if line.startswith(b'{"error":'):
                 raise from_body(decoded(line, LogLine, "the stream").error)
-            yield decoded(line, LogRecord, "the stream")
+            yield decoded(line, kind, "the stream")
 
 
 async def build_lines(stream: HttpStream) -> AsyncGenerator[str, None]:

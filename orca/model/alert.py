@@ -5,6 +5,7 @@ from collections.abc import Collection
 
 import msgspec
 
+from orca.model._incident_evidence import CitedSentence
 from orca.model._open_enum import OpenEnum, is_known
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
@@ -195,14 +196,17 @@ class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Alert summary written by the external `model`, limited to sentences that the evidence supports.
+    """An account of an incident, written by `model` from the incident report. It may be wrong.
 
-    `note` says how much was omitted, or why there is no text.
+    `text` has the `sentences` and their evidence on one line. `is_cause_unknown` means that the model could not tell
+    the cause. `note` says how much was omitted, or why there is no text.
     """
 
     model: str
     text: str = ""
     note: str = ""
+    sentences: tuple[CitedSentence, ...] = ()
+    is_cause_unknown: bool = False
 
 
 class AlertDeed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

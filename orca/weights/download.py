@@ -1,12 +1,13 @@
 """Fetch a model from the hub or import it from a local directory."""
 
 import fcntl
+import glob
 import hashlib
 import math
 import os
 import re
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -21,18 +22,26 @@ from orca.weights.memory import needed_bytes
 from orca.weights.model_paths import ENDING
 
 _COMMIT: Final = re.compile("[0-9a-f]{40}")
-_PREFERRED: Final = "q8_0"
+_PREFERRED: Final = ("q4_k_m", "q4_0", "q8_0")
 _PART: Final = "-of-"
 """Marks the names of split GGUF files."""
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
-    """A hub repository. `file` selects a GGUF file; `digests` are the required SHA-256 hashes by file name."""
+    """A hub repository. `file` selects a GGUF file; `digests` are the required SHA-256 hashes by file name.
+
+    `ready` is a published GGUF file of the same model, which saves downloading and converting the full weights.
+    """
 
     repository: str
     revision: str = "main"
     file: str = ""
     digests: Mapping[str, str] = {}
+    ready: "Source | None" = None
+
+
+def _published(repository: str, file: str, digest: str) -> Source:
+    return Source(repository=repository, file=file, digests={file: digest})
 
 
 LARGE: Final = Source(
@@ -44,6 +53,11 @@ LARGE: Final = Source(
         "model-00001-of-00002.safetensors": "e5eed4113a925264c33e3cdf76cd9f547c06a207ef2270914a7274a2bf685ffd",
         "model-00002-of-00002.safetensors": "6c3ad90646457295723e4da5ee8afac47006e20407b122df5174693dd8d68a43",
     },
+    ready=_published(
+        "ggml-org/SmolLM3-3B-GGUF",
+        "SmolLM3-Q4_K_M.gguf",
+        "8334b850b7bd46238c16b0c550df2138f0889bf433809008cc17a8b05761863e",
+    ),
 )
 DEFAULT: Final = Source(
     repository="HuggingFaceTB/SmolLM2-1.7B-Instruct",
@@ -53,6 +67,11 @@ DEFAULT: Final = Source(
         TOKENIZER: "9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c",
         "model.safetensors": "f55217be716b6a997b97b9d8d7eb6fad02e00858f5010ec24f64603c3a98a0e8",
     },
+    ready=_published(
+        "HuggingFaceTB/SmolLM2-1.7B-Instruct-GGUF",
+        "smollm2-1.7b-instruct-q4_k_m.gguf",
+        "decd2598bc2c8ed08c19adc3c8fdd461ee19ed5708679d1c54ef54a5a30d4f33",
+    ),
 )
 """For a host that has no room for `LARGE`. All three are licensed under Apache 2.0."""
 SMALL: Final = Source(
@@ -63,22 +82,28 @@ SMALL: Final = Source(
         TOKENIZER: "9ca9acddb6525a194ec8ac7a87f24fbba7232a9a15ffa1af0c1224fcd888e47c",
         "model.safetensors": "e6bffe7435d7ddc10fd3b9a9efd429dafbacb1cb17015fb5562664e7532bf86e",
     },
+    ready=_published(
+        "HuggingFaceTB/SmolLM2-360M-Instruct-GGUF",
+        "smollm2-360m-instruct-q8_0.gguf",
+        "48ab3034d0dd401fbc721eb1df3217902fee7dab9078992d66431f09b7750201",
+    ),
 )
-_CONVERTED_BYTES: Final = ((LARGE, 1_870_000_000), (DEFAULT, 1_016_000_000), (SMALL, 387_000_000))
+_FILE_BYTES: Final = ((LARGE, 1_916_000_000), (DEFAULT, 1_056_000_000), (SMALL, 387_000_000))
+"""The larger of the ready and the converted file."""
 
 
 def default_source(memory_bytes_max: int) -> Source:
     """Return the best built-in model that fits the limit. Raises InvalidRequestError if none does."""
-    for source, size in _CONVERTED_BYTES:
+    for source, size in _FILE_BYTES:
         if needed_bytes(size) <= memory_bytes_max:
             return source
-    raise _too_large(SMALL.repository, _CONVERTED_BYTES[-1][1], memory_bytes_max)
+    raise _too_large(SMALL.repository, _FILE_BYTES[-1][1], memory_bytes_max)
 
 
 def named_source(name: str, file: str = "") -> Source:
     """Return the source for `REPOSITORY[@REVISION]`. The bare name of a built-in model means its verified revision."""
     repository, _, revision = name.partition("@")
-    built_in = (one for one, _ in _CONVERTED_BYTES if one.repository == name and not file)
+    built_in = (one for one, _ in _FILE_BYTES if one.repository == name and not file)
     return next(built_in, Source(repository=repository, revision=revision or "main", file=file))
 
 
@@ -100,30 +125,57 @@ def _activate(model: Path, memory_bytes_max: float) -> Path:
     return model
 
 
-def get_model(source: Source, folder: Path, memory_bytes_max: float = math.inf) -> Path:
+def get_model(
+    source: Source, folder: Path, memory_bytes_max: float = math.inf, on_fallback: Callable[[str], None] | None = None
+) -> Path:
     """Download the model into `folder` if needed, make it the active model, and return its path.
 
+    If the source's ready file cannot be fetched, `on_fallback` gets the reason, and the full weights are converted.
     An interrupted download resumes. Raises NotAvailableError, NotFoundError, InvalidRequestError (also for a model
     that needs more than `memory_bytes_max`), or OSError if `folder` is not writable.
     """
     folder.mkdir(parents=True, exist_ok=True)
     with _locked(folder):
-        name, revision = source.repository.rpartition("/")[2], source.revision
-        if not source.file and _COMMIT.fullmatch(revision) and (known := _place(folder, name, revision)).is_file():
-            return _activate(known, memory_bytes_max)
-        wanted, revision = _choose(source)
-        is_ready = wanted[0].endswith(ENDING)
-        target = _place(folder, Path(wanted[0]).stem if is_ready else name, revision)
-        if not target.is_file():
-            scratch = folder / f".{target.stem}"
-            _call_hub("snapshot_download", source, revision=revision, allow_patterns=wanted, local_dir=scratch)
-            _check(scratch, source.digests)
-            if is_ready:
-                (scratch / wanted[0]).replace(target)
-            else:
-                _convert_atomically(scratch, target, source.repository)
-            shutil.rmtree(scratch)
-        return _activate(target, memory_bytes_max)
+        model = _installed(source, folder)
+        if model is None and source.ready is not None:
+            try:
+                model = _download(source.ready, folder)
+            except (NotAvailableError, NotFoundError, InvalidRequestError) as error:
+                if on_fallback is not None:
+                    on_fallback(error.message)
+        return _activate(model or _download(source, folder), memory_bytes_max)
+
+
+def _installed(source: Source, folder: Path) -> Path | None:
+    """Return the file of an earlier download that the source pins, without asking the hub."""
+    patterns = [] if source.ready is None else [_pattern(Path(source.ready.file).stem)]
+    name = source.repository.rpartition("/")[2]
+    if not source.file and _COMMIT.fullmatch(source.revision):
+        patterns.append(glob.escape(_place(folder, name, source.revision).name))
+    elif source.ready is not None:
+        patterns.append(_pattern(name))
+    return next((file for pattern in patterns for file in sorted(folder.glob(pattern))), None)
+
+
+def _pattern(name: str) -> str:
+    """Match the file of any revision of a model."""
+    return f"{glob.escape(name)}-{'[0-9a-f]' * 8}{ENDING}"
+
+
+def _download(source: Source, folder: Path) -> Path:
+    wanted, revision = _choose(source)
+    is_ready = wanted[0].endswith(ENDING)
+    target = _place(folder, Path(wanted[0]).stem if is_ready else source.repository.rpartition("/")[2], revision)
+    if not target.is_file():
+        scratch = folder / f".{target.stem}"
+        _call_hub("snapshot_download", source, revision=revision, allow_patterns=wanted, local_dir=scratch)
+        _check(scratch, source.digests)
+        if is_ready:
+            (scratch / wanted[0]).replace(target)
+        else:
+            _convert_atomically(scratch, target, source.repository)
+        shutil.rmtree(scratch)
+    return target
 
 
 def import_folder(given: Path, folder: Path, memory_bytes_max: float = math.inf) -> Path:
@@ -183,7 +235,7 @@ def _choose(source: Source) -> tuple[Sequence[str], str]:
 
 
 def choose_files(source: Source, names: Sequence[str]) -> Sequence[str]:
-    """Select one GGUF file from `names` if there are any, else the files needed for conversion."""
+    """Select one GGUF file from `names`, with 4 bits if possible, or else the files needed for conversion."""
     ready = [one for one in names if one.endswith(ENDING) and _PART not in one]
     if source.file:
         if source.file not in ready:
@@ -192,7 +244,8 @@ def choose_files(source: Source, names: Sequence[str]) -> Sequence[str]:
             )
         return [source.file]
     if ready:
-        fit = [one for one in ready if _PREFERRED in one.lower()] or ready
+        by_kind = ([one for one in ready if kind in one.lower()] for kind in _PREFERRED)
+        fit = next((files for files in by_kind if len(files) == 1), ready)
         if len(fit) > 1:
             raise InvalidRequestError(f"{source.repository} has several GGUF files; choose one of: {', '.join(fit)}")
         return fit

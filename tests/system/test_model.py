@@ -1,6 +1,7 @@
 """The real language model, run by a node that has no network."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +14,7 @@ from tests.support.paths import ROOT
 
 @pytest.mark.alone
 @pytest.mark.model
-def test_without_a_network_the_model_finds_the_line_that_rules_miss(tmp_path):
+def test_without_a_network_the_model_finds_the_line_that_rules_miss_and_writes_a_cited_account(tmp_path):
     installed = os.environ[INSTALLED_MODEL]
     if not installed:
         pytest.skip("no language model is installed (orca model get)")
@@ -31,3 +32,7 @@ def test_without_a_network_the_model_finds_the_line_that_rules_miss(tmp_path):
     known, _, unfamiliar = " ".join(done.stdout.split()).partition("summary (last quote chosen by ")
     assert "summary: crash keeps restarting, probably because a required setting is missing" in known, done.stdout
     assert "shop logged “INFO tax table for 2027 is absent, checkout halted”." in unfamiliar, done.stdout
+    account = done.stdout.partition("account written by the model ")[2]
+    assert re.search(r"\n  \S.*tax table.*\n(?:    .*\n)*?    \[\d+\] shop logged: INFO tax table", account), (
+        done.stdout
+    )

@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
@@ -36,11 +36,17 @@ _log = structlog.get_logger("orca.llama")
 class _PendingRequest:
     """A request waiting for its response."""
 
-    def __init__(self, request: Completion) -> None:
+    def __init__(self, request: Completion, on_line: Callable[[str], None] | None) -> None:
         self.request = request
+        self._on_line = on_line
         self.answer: Answer | None = None
         self.is_wanted = True
         self._done = trio.Event()
+
+    def add_line(self, line: str) -> None:
+        """Pass a generated line to the caller, if it is still waiting."""
+        if self.is_wanted and self._on_line is not None:
+            self._on_line(line)
 
     def complete(self, answer: Answer) -> None:
         """Store the response and wake the caller."""
@@ -99,20 +105,24 @@ class LocalModel:
         wait_s = self._backoff.wait_s(self._clock.now())
         return f"{self._backoff.reason}; retrying in {wait_s:.0f}s" if wait_s > 0 else ""
 
-    async def complete(self, request: Completion, timeout_s: float) -> Answer:
-        """Return the response within `timeout_s`. Raises NotAvailableError, promptly if the model is unavailable."""
+    async def complete(
+        self, request: Completion, timeout_s: float, on_line: Callable[[str], None] | None = None
+    ) -> Answer:
+        """Return the response within `timeout_s`. Raises NotAvailableError, promptly if the model is unavailable.
+
+        `on_line` receives each line of a streamed request as soon as it is generated.
+        """
         try:
-            answer = await self._ask(request, timeout_s)
+            answer = await self._ask(_PendingRequest(request, on_line), timeout_s)
         except NotAvailableError:
             self.counts["unanswered",] += 1
             raise
         self.counts["answered",] += 1
         return answer
 
-    async def _ask(self, request: Completion, timeout_s: float) -> Answer:
+    async def _ask(self, asked: _PendingRequest, timeout_s: float) -> Answer:
         if refusal := self.unavailable_reason():
             raise NotAvailableError(refusal)
-        asked = _PendingRequest(request)
         try:
             self._send.send_nowait(asked)
         except trio.WouldBlock:
@@ -160,7 +170,7 @@ class LocalModel:
     async def _answer(self, talk: "_WorkerConnection", asked: _PendingRequest) -> None:
         if not asked.is_wanted:
             return
-        answer = await talk.ask(msgspec.json.encode(asked.request), self._hung_after_s)
+        answer = await talk.ask(msgspec.json.encode(asked.request), self._hung_after_s, asked.add_line)
         self._backoff.record_success()
         asked.complete(answer)
 
@@ -214,24 +224,30 @@ class _WorkerConnection:
         assert process.stdout is not None, "opened with a pipe"
         self._process = process
         self._stdin, self._stdout = process.stdin, process.stdout
+        self._received = b""
 
-    async def ask(self, line: bytes, within_s: float) -> Answer:
+    async def ask(self, line: bytes, within_s: float, on_line: Callable[[str], None] | None = None) -> Answer:
         """Send `line` and return the response. Raises NotAvailableError on exit, invalid output or timeout."""
-        found = b""
-        with trio.move_on_after(max(0.0, within_s)) as scope:
+        with trio.move_on_after(max(0.0, within_s)):
             try:
                 await self._stdin.send_all(line + b"\n")
-                while not found.endswith(b"\n") and len(found) < LINE_BYTES_MAX:
-                    piece = await self._stdout.receive_some(_READ_BYTES)
-                    if not piece:
-                        raise NotAvailableError(await self._exit_reason())
-                    found += piece
+                while (answer := await self._receive()).is_partial:
+                    if on_line is not None:
+                        on_line(answer.text)
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 raise NotAvailableError(await self._exit_reason()) from None
-        if scope.cancelled_caught:
-            raise NotAvailableError("the model timed out, and its process was killed")
+            return answer
+        raise NotAvailableError("the model timed out, and its process was killed")
+
+    async def _receive(self) -> Answer:
+        while b"\n" not in self._received and len(self._received) < LINE_BYTES_MAX:
+            piece = await self._stdout.receive_some(_READ_BYTES)
+            if not piece:
+                raise NotAvailableError(await self._exit_reason())
+            self._received += piece
+        line, _, self._received = self._received.partition(b"\n")
         try:
-            return msgspec.json.decode(found, type=Answer)
+            return msgspec.json.decode(line, type=Answer)
         except msgspec.MsgspecError as error:
             raise NotAvailableError(f"invalid response from the model process: {error}") from error
 

@@ -2,7 +2,7 @@
 
 import contextlib
 import ctypes
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -67,7 +67,7 @@ class Engine:
         """Set the number of threads for later requests."""
         self._api.llama_set_n_threads(self._context, threads, threads)
 
-    def complete(self, request: Completion) -> Answer:
+    def complete(self, request: Completion, on_line: Callable[[str], None]) -> Answer:
         """Generate the likeliest text that the grammar allows, or compare the labels. Raises NotAvailableError."""
         self._evaluated = 0
         prefix, prompt = self._tokenize(request.prefix, is_first=True), self._tokenize(request.prompt, is_first=False)
@@ -82,7 +82,7 @@ class Engine:
         try:
             self._start_with(prefix, request.prefix)
             self._decode(prompt)
-            text = self._generate(grammar, request.tokens_max)
+            text = self._generate(grammar, request.tokens_max, on_line if request.is_streamed else None)
         finally:
             self._api.llama_sampler_free(grammar)
         return Answer(text=text, tokens=self._evaluated)
@@ -97,8 +97,8 @@ class Engine:
         logits = self._api.llama_get_logits_ith(self._context, -1)
         return float(logits[first[shared]] - logits[second[shared]])
 
-    def _generate(self, grammar: Any, tokens_max: int) -> str:
-        text, piece = b"", ctypes.create_string_buffer(256)
+    def _generate(self, grammar: Any, tokens_max: int, on_line: Callable[[str], None] | None) -> str:
+        text, piece, sent = b"", ctypes.create_string_buffer(256), 0
         for _ in range(tokens_max):
             token = self._best_token(grammar)
             if token is None:
@@ -108,6 +108,9 @@ class Engine:
             self._api.llama_sampler_accept(grammar, token)
             size = self._api.llama_token_to_piece(self._vocabulary, token, piece, len(piece), 0, False)
             text += piece.raw[: max(0, size)]
+            while on_line is not None and (end := text.find(b"\n", sent) + 1):
+                on_line(text[sent:end].decode(errors="replace"))
+                sent = end
             self._decode([token])
         return ""
 

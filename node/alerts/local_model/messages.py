@@ -22,7 +22,7 @@ class Completion(msgspec.Struct, frozen=True, kw_only=True):
     """A request to continue `prefix + prompt` with text that matches the GBNF `grammar`.
 
     `prefix` is the part that many requests share. With `labels`, nothing is generated: the response only compares
-    these two continuations.
+    these two continuations. With `is_streamed`, each generated line is also sent as a partial answer.
     """
 
     prefix: str
@@ -30,6 +30,7 @@ class Completion(msgspec.Struct, frozen=True, kw_only=True):
     grammar: str = ""
     tokens_max: int = 0
     labels: tuple[str, str] | None = None
+    is_streamed: bool = False
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -41,3 +42,5 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Of the request's first label against its second."""
     tokens: int = 0
     """The number of tokens evaluated, without those that were cached."""
+    is_partial: bool = False
+    """`text` is one line, and the final answer is still to come."""

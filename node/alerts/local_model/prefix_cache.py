@@ -5,7 +5,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-FILES_MAX: Final = 3
+FILES_MAX: Final = 4
+"""One for each of the three prompts, and the one that is being written."""
 FREE_BYTES_MIN: Final = 2 << 30
 """Nothing is stored on a disk with less space, since a file takes up to 150 MB."""
 

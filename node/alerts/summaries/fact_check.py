@@ -1,221 +1,125 @@
-"""Keep only the sentences of a text that consist entirely of known statements. No I/O.
+"""Keep the sentences of a model's account whose names and numbers are in the evidence that they cite. No I/O.
 
-A sentence is parsed as a sequence of clauses (a claim, a quoted line, a possible cause, a command) separated by commas
-or neutral conjunctions. One word outside these rejects the sentence.
+This does not prove a sentence true: “redis killed web” passes against “web was killed by redis”. An account is
+therefore always labelled, and shown with its evidence.
 """
 
 import re
-from collections.abc import Iterator, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
 
 import msgspec
 
-from node.alerts.summaries.allowed_statements import Statements
-from orca.model.alert import PossibleCause
-
-TEXT_CHARACTERS_MAX: Final = 4000
-SENTENCES_MAX: Final = 8
-WORDS_MAX: Final = 100
-"""Per sentence."""
-_Words: TypeAlias = tuple[str, ...]
-_ARTICLES: Final = frozenset({"the", "a", "an"})
-"""Ignored in comparisons."""
-_CONJUNCTIONS: Final = tuple(tuple(one.split()) for one in ("and", "also", "and also", "but", "in addition"))
-_HEDGES: Final = tuple(
-    tuple(one.split())
-    for one in (
-        "possibly",
-        "perhaps",
-        "maybe",
-        "possible cause",
-        "possible cause is that",
-        "another possible cause is that",
-        "it may be that",
-        "it might be that",
-        "it could be that",
-        "this may be because",
-        "this might be because",
-        "this could be because",
-        "possibly because",
-        "perhaps because",
-    )
+SENTENCES_MAX: Final = 3
+SENTENCE_CHARACTERS_MAX: Final = 400
+UNKNOWN: Final = "unknown"
+_CITATIONS: Final = r"(?:\[\d{1,4}(?:, ?\d{1,4})*\] ?)+"
+_CITED: Final = re.compile(rf"^({_CITATIONS}):? ?(.+)|^(.+?) ({_CITATIONS})\.?$")
+"""An endpoint that ignores the grammar may put the citations last."""
+_BULLET: Final = re.compile(r"^(?:[-*•]|\d[.)]) ")
+_REASONING: Final = re.compile(r"<think>.*?(?:</think>|$)", re.DOTALL)
+_TERM: Final = re.compile(r"\w+(?:[-./:@=+]+\w+)*")
+_QUANTITY: Final = re.compile(
+    r"(?<![\w.])(\d+(?:\.\d+)?) ?(%|[kmgt]i?b|ms|[smhd]|percent|(?:millisecond|second|minute|hour|day)s?)(?!\w)"
 )
-_REASONS: Final = ("as ", "because ", "since ")
-_SAYS: Final = tuple(tuple(one.split()) for one in ("its output says", "output says", "it printed", "its log says"))
-_TRIES: Final = tuple(
-    tuple(one.split())
-    for one in (
-        "check with",
-        "check it with",
-        "check this with",
-        "to check run",
-        "run",
-        "try",
-        "see",
-        "look at",
-        "next",
-    )
+_UNITS: Final = {"percent": "%", "millisecond": "ms", "second": "s", "minute": "m", "hour": "h", "day": "d"}
+_QUOTED: Final = re.compile(r"""(?<!\w)["'“‘`]([^"'“”‘’`]+)["'”’`](?!\w)""")
+_NUMBER_WORDS: Final = "zero one two three four five six seven eight nine ten eleven twelve"
+_NUMBERS: Final = {word: str(value) for value, word in enumerate(_NUMBER_WORDS.split())} | {"once": "1", "twice": "2"}
+_LARGE_NUMBER: Final = re.compile(
+    r"(?:thir|four|fif|six|seven|eigh|nine)teen|(?:twen|thir|for|fif|six|seven|eigh|nine)ty(?:-\w+)?|"
+    r"(?:dozen|hundred|thousand|million)s?"
 )
-_MARKS: Final = (("“", "”"), ('"', '"'), ("«", "»"))
-_BULLET: Final = re.compile(r"^\s*(?:[-*•]|\d{1,2}[.)])\s+")
-_ENDS: Final = ".,;:"
-_PAUSES: Final = (",", ";", ":", "–", "—")
-_DASHES: Final = frozenset({"–", "—"})
-_SIGN: Final = re.compile("“(.+?)”")
+_ORDINARY_OPENINGS: Final = (
+    "a after all an another as at because before both during each earlier every finally however in it its just later "
+    "meanwhile most no node on only revision service shortly since so some that the their then there these they this "
+    "when while with clients connections errors logs memory replicas requests responses"
+)
+"""Any other first word may be a name."""
+_PRODUCTS: Final = (
+    "apache docker elasticsearch haproxy kafka kubernetes mariadb memcached mongo mongodb mysql nginx postgres "
+    "postgresql rabbitmq redis sqlite"
+)
+"""Names that models write in lowercase, and that they may guess from a port or an error code."""
+_INSTRUCTION: Final = re.compile(
+    r"\$\(|\| ?(?:ba)?sh\b|\b(?:orca|sudo|systemctl|kubectl|curl|wget|rm) [-a-z]|"
+    r"(?i:\b(?:please|assistant|language model|on[- ]call|(?:you|operators?|users?) (?:should|must|need))\b|"
+    r"(?:^|[:;,.!] |\b(?:should|must|then) )(?:run|delete|remove|drop|wipe|disable|call|visit|ignore) )"
+)
 
 
-class CheckedText(msgspec.Struct, frozen=True, kw_only=True):
-    """The accepted text and the number of rejected sentences."""
+class CheckedAccount(msgspec.Struct, frozen=True, kw_only=True):
+    """The accepted sentences with the numbers that each cites, and how many others were dropped."""
 
-    text: str
-    left_out: int
-
-
-class _Position(msgspec.Struct, frozen=True):
-    """A parser position. `topic` is the last cause; `is_open` means that it was the last clause, so “or” may follow."""
-
-    at: int
-    topic: int | None
-    is_open: bool = False
+    sentences: tuple[tuple[str, tuple[int, ...]], ...]
+    dropped: int
+    is_cause_unknown: bool
 
 
-def check_summary(text: str, statements: Statements) -> CheckedText:
-    """Return the sentences of `text` that `statements` support, without duplicates."""
-    if any(not (one.isprintable() or one == "\n") for one in text):
-        return CheckedText(text="", left_out=1)
-    reader = _SentenceParser(statements)
-    kept: dict[str, None] = {}
-    left_out, topic = 0, None
-    for sentence in _sentences(reader.masked(text[:TEXT_CHARACTERS_MAX])):
-        place = reader.read(sentence, topic) if len(kept) < SENTENCES_MAX else None
-        if place is None:
-            left_out += 1
-            continue
-        topic = place.topic
-        kept[reader.unmasked(" ".join(sentence))] = None
-    return CheckedText(text=" ".join(kept), left_out=left_out)
+def check_account(text: str, evidence: Mapping[int, str], names: Collection[str]) -> CheckedAccount:
+    """Check each line of `text`. `names` are the cluster's services and nodes, which may look like ordinary words."""
+    kept: dict[str, tuple[int, ...]] = {}
+    dropped, is_unknown = 0, False
+    known = {*_PRODUCTS.split(), *(one.casefold() for one in names)}
+    for line in filter(None, (_BULLET.sub("", one.strip()) for one in _REASONING.sub("", text).split("\n"))):
+        sentence, cited = _parse(line)
+        if sentence.casefold().strip('."') == UNKNOWN:
+            is_unknown = True
+        elif sentence not in kept and len(kept) < SENTENCES_MAX:
+            is_cited = bool(cited) and all(one in evidence for one in cited)
+            if is_cited and _is_supported(sentence, "\n".join(evidence[one] for one in cited), known):
+                kept[sentence] = cited
+            else:
+                dropped += 1
+    return CheckedAccount(sentences=tuple(kept.items()), dropped=dropped, is_cause_unknown=is_unknown)
 
 
-def _sentences(text: str) -> Iterator[list[str]]:
-    for line in text.split("\n"):
-        sentence: list[str] = []
-        for one in _BULLET.sub("", line).split():
-            sentence.append(one)
-            if one.endswith((".", "!", "?")):
-                yield sentence
-                sentence = []
-        if sentence:
-            yield sentence
+def is_instruction(text: str) -> bool:
+    """Return whether `text` tells its reader or a model what to do, as a line that a client wrote may."""
+    return _INSTRUCTION.search(text) is not None
 
 
-def _words(text: str) -> _Words:
-    """Normalize `text` for comparison. Inner punctuation is kept: “1 (3 times), 2” is not “1, 3 times 2”."""
-    found = [one for word in text.split() if (one := word.casefold()) not in _ARTICLES]
-    return (*found[:-1], found[-1].rstrip(_ENDS)) if found else ()
+def _parse(line: str) -> tuple[str, tuple[int, ...]]:
+    found = _CITED.match(line) if len(line) <= SENTENCE_CHARACTERS_MAX else None
+    if found is None:
+        return line, ()
+    return found[2] or found[3], tuple(dict.fromkeys(map(int, re.findall(r"\d+", found[1] or found[4]))))
 
 
-class _SentenceParser:
-    """Parses sentences. Each quoted line and command is masked as one word that starts with NUL, which no text has."""
-
-    def __init__(self, statements: Statements) -> None:
-        signs = [sign for one in statements.causes for sign in _SIGN.findall(one.because)]
-        self._masks: dict[str, str] = {}
-        quotes = [f"\0q{number}\0" for number in range(len({*statements.printed, *signs}))]
-        for quote, line in zip(
-            quotes, sorted({*statements.printed, *signs}, key=lambda one: (-len(one), one)), strict=True
-        ):
-            self._masks |= {f"{opening}{line}{closing}": quote for opening, closing in _MARKS}
-        commands = list(dict.fromkeys(one.command for one in statements.causes))
-        self._masks |= {f"`{one}`": f"\0c{number}\0" for number, one in enumerate(commands)}
-        self._commands = [f"\0c{commands.index(one.command)}\0" for one in statements.causes]
-        self._kind = "service" if statements.is_service else "node"
-        self._subject = statements.subject.casefold()
-        self._claims: list[tuple[_Words, ...]] = [(_words(one),) for one in statements.claims]
-        self._claims += [(says, (quote,)) for says in _SAYS for quote in quotes]
-        self._causes = [self._forms(one) for one in statements.causes]
-
-    def _forms(self, cause: PossibleCause) -> list[tuple[_Words, ...]]:
-        said, because = _words(cause.cause), self.masked(cause.because)
-        reasons = [_words(f"({because})"), *(_words(f"{why}{because}") for why in _REASONS)]
-        return [(said,), *((said, reason) for reason in reasons)]
-
-    def masked(self, text: str) -> str:
-        """Replace each known quote and command in `text` with its mask."""
-        for said, mask in self._masks.items():
-            text = text.replace(said, mask)
-        return text
-
-    def unmasked(self, text: str) -> str:
-        """Restore the masked quotes and commands, with uniform quotation marks."""
-        for said, mask in self._masks.items():
-            text = text.replace(mask, said)
-        return text
-
-    def read(self, sentence: Sequence[str], topic: int | None) -> _Position | None:
-        """Return the final position, or None if `sentence` does not parse. `topic` is the preceding cause."""
-        words = self._without_kind([one for word in sentence if (one := word.casefold()) not in _ARTICLES])
-        if not words or len(words) > WORDS_MAX or words[-1][-1] in "!?":
-            return None
-        waiting, seen = [_Position(0, topic)], set[_Position]()
-        while waiting:
-            place = waiting.pop()
-            if place.at == len(words):
-                return place
-            if place not in seen:
-                seen.add(place)
-                waiting += self._next(words, place)
-        return None
-
-    def _without_kind(self, words: list[str]) -> list[str]:
-        """Normalize “the service web” to “web”."""
-        return [
-            word
-            for word, following in zip(words, [*words[1:], ""], strict=True)
-            if not (word == self._kind and following.rstrip(_ENDS) == self._subject)
-        ]
-
-    def _next(self, words: list[str], place: _Position) -> Iterator[_Position]:
-        """Yield every position reachable by parsing one more clause."""
-        at = place.at
-        if at == 0 or words[at - 1].endswith(_PAUSES):
-            yield from self._clauses(words, at, place.topic)
-        if at == 0:
-            return
-        for joint in _CONJUNCTIONS:
-            if (after := _after(words, at, (joint,))) is not None:
-                yield from self._clauses(words, after, place.topic)
-        if place.is_open and words[at] == "or":
-            yield from self._cause(words, at + 1)
-
-    def _clauses(self, words: list[str], at: int, topic: int | None) -> Iterator[_Position]:
-        if words[at : at + 1] and words[at] in _DASHES:
-            yield from self._clauses(words, at + 1, topic)
-        for claim in self._claims:
-            if (after := _after(words, at, claim)) is not None:
-                yield _Position(after, topic)
-        for hedge in _HEDGES:
-            if (after := _after(words, at, (hedge,))) is not None:
-                yield from self._cause(words, after)
-        if topic is None:
-            return
-        for tries in _TRIES:
-            if (after := _after(words, at, (tries, (self._commands[topic],)))) is not None:
-                yield _Position(after, topic)
-
-    def _cause(self, words: list[str], at: int) -> Iterator[_Position]:
-        for number, forms in enumerate(self._causes):
-            for form in forms:
-                if (after := _after(words, at, form)) is not None:
-                    yield _Position(after, number, is_open=True)
+def _is_supported(sentence: str, evidence: str, names: Collection[str]) -> bool:
+    if not sentence.isprintable() or is_instruction(sentence):
+        return False
+    evidence = evidence.casefold()
+    if not set(_quantities(sentence.casefold())) <= set(_quantities(evidence)):
+        return False
+    if any(quote.casefold().rstrip(".,") not in evidence for quote in _QUOTED.findall(sentence)):
+        return False
+    counts = {_NUMBERS[word] for word in _TERM.findall(evidence) if word in _NUMBERS}
+    rest = re.sub(_QUANTITY.pattern, "it", sentence, flags=re.IGNORECASE)
+    return all(term in counts or _occurs(term, evidence) for term in _names_and_numbers(rest, names))
 
 
-def _after(words: list[str], at: int, pieces: Sequence[_Words]) -> int | None:
-    """Return the position after `pieces`, each of which may end in a comma, or None if they do not match."""
-    for piece in pieces:
-        end = at + len(piece)
-        if not piece or end > len(words) or tuple(words[at : end - 1]) != piece[:-1]:
-            return None
-        if words[end - 1].rstrip(_ENDS) != piece[-1]:
-            return None
-        at = end
-    return at
+def _quantities(text: str) -> Iterator[tuple[str, str]]:
+    """Yield each number that has a unit, so that 5 seconds do not pass for 5 minutes."""
+    digits = _TERM.sub(lambda word: _NUMBERS.get(word[0], word[0]), text)
+    for number, unit in _QUANTITY.findall(re.sub(r"(?<=\d[dhm])(?=\d)", " ", digits)):
+        yield number, _UNITS.get(unit.removesuffix("s"), unit)
+
+
+def _names_and_numbers(sentence: str, names: Collection[str]) -> Iterator[str]:
+    for found in _TERM.finditer(sentence):
+        term, folded = found[0], found[0].casefold()
+        parts = folded.split("-")
+        is_ordinary = term.islower() or (not found.start() and folded in _ORDINARY_OPENINGS.split())
+        if folded in _NUMBERS:
+            yield _NUMBERS[folded]
+        elif folded in names or _LARGE_NUMBER.fullmatch(folded) or not (is_ordinary and "".join(parts).isalpha()):
+            yield folded
+        else:
+            yield from (part for part in parts if part in names)
+
+
+def _occurs(term: str, evidence: str) -> bool:
+    """A number must not be part of a longer one or of a name, nor a name part of a hyphenated one."""
+    before, after = (r"(?<![\w.-])", r"(?!\w|[.-]\d)") if term[0].isdigit() else (r"(?<!\w)(?<!\w-)", r"(?!-?\w)")
+    return re.search(f"{before}{re.escape(term)}{after}", evidence) is not None

@@ -291,7 +291,7 @@ class ScreenState:
             Pane.SERVICES: lambda: (("ps", _short(key)), ("why", _short(key)), ("history", _short(key))),
             Pane.NODES: lambda: (("nodes",), ("label", key), ("quorum",)),
             Pane.GPUS: lambda: (("stats", "--since", "1h", "--nodes"),),
-            Pane.ALERTS: lambda: (("alerts", "explain", key),),
+            Pane.ALERTS: lambda: (("alerts", "show", key),),
         }
         found = commands[self.focus]()
         self.mode = PagerMode(" · ".join(f"orca {' '.join(words)}" for words in found))

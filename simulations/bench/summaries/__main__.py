@@ -1,4 +1,4 @@
-"""Measure what the language model adds to alert summaries. Without --model, a fixed rule chooses, as a control."""
+"""Measure what the language model adds to alert summaries. Without --model, a fixed rule chooses log lines."""
 
 import argparse
 import random
@@ -11,6 +11,8 @@ import trio
 
 from orca.errors import OrcaError
 from simulations.bench.report import print_progress, show
+from simulations.bench.summaries.account_cases import unseen_incidents
+from simulations.bench.summaries.account_runner import write_accounts
 from simulations.bench.summaries.blind_comparison import Key, Verdict, read_cases, read_json, score, sheet_and_key
 from simulations.bench.summaries.runner import Case, Written, by_model, by_rule, cost_of
 from simulations.bench.summaries.unfamiliar_logs import line_scores, log_cases
@@ -50,6 +52,11 @@ def _lines(given: argparse.Namespace) -> list[str]:
     return [f"{what}: {count}" for what, count in scores.items()]
 
 
+def _accounts(given: argparse.Namespace) -> list[str]:
+    show(trio.run(write_accounts, unseen_incidents()[: given.first], given.model and given.model.absolute()))
+    return []
+
+
 def main(arguments: Sequence[str]) -> int:
     """Run one step. Return 2 if an input or the model cannot be used."""
     parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
@@ -62,11 +69,13 @@ def main(arguments: Sequence[str]) -> int:
     count.add_argument("verdicts", type=Path)
     lines = steps.add_parser("lines", help="find the decisive line in unfamiliar logs")
     lines.add_argument("--set", choices=("development", "test"), default="test")
-    for one in (write, lines):
+    accounts = steps.add_parser("accounts", help="write accounts of 30 incidents; by default with the installed model")
+    accounts.add_argument("--first", type=int, choices=range(1, 31), metavar="N", help="only the first N incidents")
+    for one in (write, lines, accounts):
         one.add_argument("--model", type=Path, metavar="GGUF")
     given = parser.parse_args(arguments)
     try:
-        report = {"write": _write, "score": _score, "lines": _lines}[given.step](given)
+        report = {"write": _write, "score": _score, "lines": _lines, "accounts": _accounts}[given.step](given)
     except (OrcaError, OSError) as error:
         print_progress(str(error))
         return 2

@@ -140,7 +140,7 @@ async def call(address: Address, route: Route, token: str, project: str = "defau
     fields = {"content_type": media} if body is not None else {}
     if route.path == "/v1/builds":
         fields["orca_project"] = project
-    if target.endswith("/alerts/causes"):
+    if target.endswith(("/alerts/causes", "/alerts/report", "/alerts/account")):
         target += f"?alert=crash-loop:{project}/{name}"
     if target.endswith("watch"):
         fields["accept"] = "text/event-stream"

@@ -1,11 +1,13 @@
 """Model download and conversion. Converted models match their reference output."""
 
+import hashlib
 import json
 import os
 import random
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,7 +19,7 @@ from node.alerts.local_model.messages import Completion
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.weights.download import DEFAULT, LARGE, SMALL, Source, choose_files, default_source, named_source
+from orca.weights.download import DEFAULT, LARGE, SMALL, Source, choose_files, default_source, get_model, named_source
 from orca.weights.gguf_conversion import convert
 from orca.weights.model_paths import find_model, list_models
 from tests.process.orca.weights.hub import COMMIT, running_hub
@@ -70,15 +72,17 @@ def test_unsupported_conversion_is_rejected(tmp_path: Path, file: str, old: str,
         convert(tmp_path, tmp_path / "tiny.gguf", "tiny")
 
 
-def test_of_several_files_the_one_with_8_bits_is_taken_or_the_one_that_was_named() -> None:
+def test_of_several_files_the_one_with_4_bits_is_taken_or_the_one_that_was_named() -> None:
     source = Source(repository="a/b")
     names = ["README.md", "b-q4_0.gguf", "b-Q8_0.gguf", "b-q8_0-00001-of-00002.gguf"]
-    assert choose_files(source, names) == ["b-Q8_0.gguf"]
+    assert choose_files(source, names) == ["b-q4_0.gguf"]
+    assert choose_files(source, [*names, "b-Q4_K_M.gguf"]) == ["b-Q4_K_M.gguf"]
+    assert choose_files(source, ["b-f16.gguf", *names[2:]]) == ["b-Q8_0.gguf"]
     assert choose_files(Source(repository="a/b", file="b-q4_0.gguf"), names) == ["b-q4_0.gguf"]
     with pytest.raises(NotFoundError, match=r"no file x\.gguf; available: b-q4_0\.gguf, b-Q8_0\.gguf"):
         choose_files(Source(repository="a/b", file="x.gguf"), names)
-    with pytest.raises(InvalidRequestError, match=r"choose one of: b-q4_0\.gguf, b-q5_0\.gguf"):
-        choose_files(source, ["b-q4_0.gguf", "b-q5_0.gguf"])
+    with pytest.raises(InvalidRequestError, match=r"choose one of: b-q2_k\.gguf, b-q5_0\.gguf"):
+        choose_files(source, ["b-q2_k.gguf", "b-q5_0.gguf"])
     with pytest.raises(InvalidRequestError, match="neither"):
         choose_files(source, ["README.md", "config.json"])
 
@@ -122,6 +126,32 @@ def test_models_are_fetched_from_the_hub_and_work_offline(tmp_path: Path, hub: s
     nowhere = "http://127.0.0.1:1"
     assert model(tmp_path, nowhere, "get", f"makers/tiny@{COMMIT}").returncode == 0
     assert str(files[0]) in model(tmp_path, nowhere).stdout
+
+
+@pytest.mark.model
+@pytest.mark.parametrize(
+    ("repository", "content", "name", "reason"),
+    [
+        ("makers/ready", b"GGUF and so on", "ready-q8_0", ""),
+        ("makers/ready", b"another file", "tiny", "checksum mismatch"),
+        ("makers/none", b"", "tiny", "no public repository makers/none"),
+    ],
+)
+def test_ready_file_is_preferred_and_the_weights_are_converted_without_it(
+    tmp_path, monkeypatch, hub, repository, content, name, reason
+):
+    import huggingface_hub
+
+    download = partial(huggingface_hub.snapshot_download, endpoint=hub, cache_dir=tmp_path / "cache")
+    monkeypatch.setattr(huggingface_hub, "snapshot_download", download)
+    file = "ready-q8_0.gguf"
+    ready = Source(repository=repository, file=file, digests={file: hashlib.sha256(content).hexdigest()})
+    source, reasons = Source(repository="makers/tiny", ready=ready), []
+    fetched = get_model(source, tmp_path / "models", on_fallback=reasons.append)
+    assert fetched.name == f"{name}-c0ffee00.gguf"
+    assert [reason in one for one in reasons] == [True] * bool(reason)
+    monkeypatch.delattr(huggingface_hub, "snapshot_download")
+    assert get_model(source, tmp_path / "models") == fetched
 
 
 @pytest.mark.model

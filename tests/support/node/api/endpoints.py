@@ -10,7 +10,10 @@ from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints
 from node.alerts.endpoints.cluster_questions import AskEndpoints
 from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
+from node.alerts.endpoints.reports import ReportEndpoints
 from node.alerts.on_demand_evaluation import AlertQueries
+from node.alerts.report.reader import ReportReader
+from node.alerts.summaries.accounts import Accounts
 from node.api.dashboard.endpoints import DashboardEndpoints
 from node.api.dashboard.sessions import Sessions
 from node.api.meta_endpoints import MetaEndpoints
@@ -98,6 +101,8 @@ class Endpoints:
         collector = Collector(fake, cluster, replicas, no_files)
         diagnoser = Diagnoser(fake, collector, InstantCompletions(fake.model), DiagnosisHistory())
         self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser)
+        reports = ReportReader(fake, replicas, series, fake.secrets.readable_by, lambda _, text: text)
+        details = AlertDetails(self.alerts, reports, Accounts(fake.writer, tuple))
         firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
         reader = RouteReader()
@@ -138,7 +143,8 @@ class Endpoints:
             GitPushEndpoints(fake.pushes),
             WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
             AlertEndpoints(self.alerts, fake.alerts, fake),
-            CauseEndpoints(AlertDetails(self.alerts, fake.writer)),
+            CauseEndpoints(details),
+            ReportEndpoints(details),
             AskEndpoints(
                 self.alerts, fake, series, fake.node_admin, fake, fake.membership, replicas, fake.model, reader
             ),

@@ -4,7 +4,6 @@ from node.alerts.local_model.background import Result
 from node.alerts.local_model.messages import Answer
 from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError
-from orca.model.alert import AlertProse, AlertView
 
 
 class FakeModel:
@@ -47,7 +46,20 @@ class InstantCompletions:
 
 
 class FakeWriter:
-    """Writes the first fact."""
+    """Writes `lines`, by default the first evidence. With `proceed`, it waits for that event after the first line."""
 
-    async def write(self, alert: AlertView) -> AlertProse | None:
-        return AlertProse(model="large", text=alert.facts[0])
+    name = "large"
+    evidence_characters_max = 5000
+    is_external = False
+
+    def __init__(self, *lines):
+        self.lines = lines
+        self.proceed = None
+        self.asked = []
+
+    async def write(self, prompt, on_text):
+        self.asked.append(prompt)
+        for line in self.lines or prompt.evidence.split("\n")[:1]:
+            on_text(f"{line}\n")
+            if self.proceed is not None:
+                await self.proceed.wait()

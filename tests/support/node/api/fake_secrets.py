@@ -21,6 +21,9 @@ class FakeSecrets:
     def sealers(self) -> tuple[NodeId, ...]:
         return self.elsewhere
 
+    def readable_by(self, service):
+        return [one.decode() for one in self.values.values()]
+
     def list(self, project: ProjectName | None = None, *, is_limited=False) -> tuple[SecretView, ...]:
         return tuple(
             SecretView(

@@ -1,14 +1,15 @@
-// One alert: its summary, impact, timeline, evidence, possible causes and fixes.
+// One alert: its summary, impact, fixes, a model's account, the incident report and possible causes.
 
 import { withQuery } from "../app/api.js";
 import { cluster, nodeName, servicesOfAlert } from "../app/cluster.js";
-import { capitalize, dateTime, dayAndTime, printable } from "../app/format.js";
+import { capitalize, printable } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { logsLink, nodeLink, route } from "../app/router.js";
 import { component, computed, el } from "../app/vue.js";
 import { confirmAcknowledge, confirmEndSilence, confirmRemedy, confirmSilence } from "../components/alert-actions.js";
 import { alertBadges, alertSummary, alertTitle, alertTone } from "../components/alert-list.js";
-import { button, card, empty, facts, link, linkToService, loaded, pageHeader, tag, time, withCode } from "../components/basics.js";
+import { button, card, empty, errorBox, facts, link, linkToService, loaded, pageHeader, tag, time, withCode } from "../components/basics.js";
+import { accountCard, reportCards, timelineCard, useReport } from "../components/incident-report.js";
 
 const LOG_MARGIN_MS = 300_000;
 const sentence = (text) => withCode(capitalize(printable(text)));
@@ -21,6 +22,7 @@ function actions(alert) {
   ];
 }
 
+/** The evidence in the alert itself, shown while there is no report. */
 function evidenceCard(alert) {
   const observed = (alert.evidence ?? []).map(({ kind, text }) =>
     el("li.evidence", tag(capitalize(kind.replace("-", " "))), el("span", { class: { mono: kind === "log" } }, printable(text))),
@@ -45,11 +47,6 @@ function fixesCard(alert, remedies) {
   const list = (reply) =>
     reply.remedies.length > 0 ? el("ul.items", reply.remedies.map(item)) : el("p.card-body.muted", "No automatic fix applies to this alert.");
   return card("Fix", loaded(remedies, list));
-}
-
-function timelineCard(timeline) {
-  const item = ({ at_ms, text }) => el("li", el("time.muted", { title: dateTime(at_ms) }, dayAndTime(at_ms)), el("span", withCode(printable(text))));
-  return card("Timeline", el("ol.items.timeline", timeline.map(item)));
 }
 
 /** A link to what `service` logged around the time of the alert. */
@@ -93,9 +90,12 @@ export default component(["id"], (props) => {
   const find = (alerts) => alerts.find(({ id }) => id === props.id) ?? alerts.find((alert) => alert.stands_for?.includes(props.id));
   const firing = computed(() => find(cluster.firing.value.filter(isOccurrence)));
   const whileFiring = (path) => () => Boolean(firing.value) && withQuery(path, { alert: firing.value.id });
-  const diagnosis = usePoll(whileFiring("/v1/alerts/causes"), 5000);
   const remedies = usePoll(whileFiring("/v1/alerts/remedies"), 5000);
   const history = usePoll(() => Boolean(cluster.alerts.data) && !firing.value && "/v1/alerts?resolved=true", 5000);
+  const resolved = computed(() => history.data && (find(history.data.alerts.filter(isOccurrence)) ?? find(history.data.alerts)));
+  // A node reports only on the latest occurrence of an alert.
+  const isLatest = (alert) => !find(cluster.firing.value) && alert === find(history.data.alerts);
+  const incident = useReport(() => firing.value ?? (resolved.value && isLatest(resolved.value) ? resolved.value : null));
 
   function content(alert) {
     if (!alert) return empty("Alert not found", link("#/alerts", "View all alerts"));
@@ -109,10 +109,9 @@ export default component(["id"], (props) => {
         el(
           "div.stack",
           firing.value && fixesCard(alert, remedies),
-          alert.timeline && timelineCard(alert.timeline),
-          evidenceCard(alert),
+          accountCard(incident),
+          incident.report ? reportCards(incident, logs) : [incident.error && errorBox(incident.error), timelineCard(alert.timeline ?? []), evidenceCard(alert)],
           alert.causes && causesCard(alert.causes),
-          alert.output && card("Replica output", el("pre.code", printable(alert.output.join("\n"))), logs),
         ),
         el("div.stack", impactCard(alert), detailsCard(alert)),
       ),
@@ -120,7 +119,7 @@ export default component(["id"], (props) => {
   }
 
   return () => {
-    if (firing.value) return content(diagnosis.data?.alert ?? firing.value);
-    return cluster.alerts.data ? loaded(history, ({ alerts }) => content(find(alerts.filter(isOccurrence)) ?? find(alerts))) : loaded(cluster.alerts);
+    if (firing.value) return content(firing.value);
+    return cluster.alerts.data ? loaded(history, () => content(resolved.value)) : loaded(cluster.alerts);
   };
 });

@@ -39,7 +39,7 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
     assert refused.status == 403
     assert alert.prose is None
     assert written is not None
-    assert written.text == alert.facts[0]
+    assert written.sentences[0].text == alert.facts[0]
     assert alert.causes[0].cause == "a dependency is unreachable"
     assert alert.causes[0].because == "its log says “ECONNREFUSED”"
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"

@@ -11,7 +11,10 @@ HANG = "hang"
 
 
 class Endpoint:
-    """`says` is what its model writes, `HANG`, or bytes that are the whole body; `asked` has what it was sent."""
+    """`says` is what its model writes, `HANG`, or bytes that are the whole body; `asked` has what it was sent.
+
+    It streams text if it is asked to, and bytes that start with `data:`.
+    """
 
     def __init__(self) -> None:
         self.says: str | bytes = ""
@@ -33,12 +36,20 @@ class Endpoint:
                     return
                 body, status = endpoint.says, endpoint.status
                 for name, error in endpoint.rejects.items():
-                    if f'"{name}"' in json.dumps(endpoint.asked[-1]):
+                    if f'"{name}"' in json.dumps(
+                        {key: one for key, one in endpoint.asked[-1].items() if one is not False}
+                    ):
                         body, status = json.dumps(error).encode(), 400
-                if isinstance(body, str):
+                if isinstance(body, str) and endpoint.asked[-1]["stream"]:
+                    deltas = ({"role": "assistant"}, *({"content": one} for one in body))
+                    chunks = [json.dumps({"choices": [{"delta": one, "finish_reason": None}]}) for one in deltas]
+                    body = "".join(f"data: {one}\n\n" for one in ('{"choices": []}', *chunks, "[DONE]")).encode()
+                elif isinstance(body, str):
                     choice = {"index": 0, "finish_reason": "stop", "message": {"role": "assistant", "content": body}}
                     body = json.dumps({"id": "1", "object": "chat.completion", "choices": [choice]}).encode()
                 self.send_response(status)
+                if body.startswith(b"data:"):
+                    self.send_header("content-type", "text/event-stream")
                 self.send_header("content-length", str(len(body)))
                 self.end_headers()
                 self.wfile.write(body)

@@ -98,7 +98,7 @@ def test_node_is_drained_and_reactivated() -> None:
 def test_alert_is_explained_acknowledged_and_links_to_service_logs() -> None:
     board, news = ScreenState(), example_news()
     assert press(board, "3 a y") == Run(("alerts", "ack", LOOP))
-    assert press(board, "d") == Open((("alerts", "explain", LOOP),))
+    assert press(board, "d") == Open((("alerts", "show", LOOP),))
     board.fill_pager(["one", "two"])
     assert isinstance(board.mode, PagerMode)
     assert board.mode.lines == ("one", "two")
