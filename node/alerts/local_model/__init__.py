@@ -1,6 +1,6 @@
 """The node's language model: llama.cpp compares two labels, or completes a prompt within a grammar.
 
-Small models write fluent text that is often false, so every request lists the possible responses, as labels or as a
+Small models write fluent text that is often false, so every request limits the response, with labels or with a
 grammar (`grammar.py`). Decoding is greedy, so the same request gives the same response. Prompts are plain text with
 examples, which works with any model and leaves no chat markup for a log line to imitate.
 

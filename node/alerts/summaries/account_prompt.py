@@ -9,6 +9,7 @@ import msgspec
 from node.alerts.local_model.grammar import one_of
 from node.alerts.log_message import message_of
 from node.alerts.report.builder import LOGGED
+from node.alerts.summaries.decisive_line import is_message
 from node.alerts.summaries.fact_check import SENTENCES_MAX, UNKNOWN, is_instruction
 from orca.model._incident_evidence import ReportItem, ReportSection
 
@@ -62,9 +63,12 @@ class AccountPrompt(msgspec.Struct, frozen=True):
 
     @property
     def grammar(self) -> str:
-        """The GBNF of an account: lines that cite existing evidence, perhaps `UNKNOWN`, and an empty line."""
+        """The GBNF of an account: lines that cite existing evidence, and an empty line.
+
+        `UNKNOWN` can only replace the explanation, because small models also append it to a good one.
+        """
         return (
-            f'root ::= (line{{1,{SENTENCES_MAX}}} unknown? | unknown) "\\n"\n'
+            f'root ::= (unknown | line (unknown | line{{0,{SENTENCES_MAX - 1}}})) "\\n"\n'
             'line ::= number number? " " [^\\n\\[ ] [^\\n]+ "\\n"\n'
             f"number ::= {one_of(f'[{number}]' for number, _ in self.items)}\n"
             f'unknown ::= "{UNKNOWN}\\n"\n'
@@ -75,11 +79,15 @@ def prompt_of(evidence: Sequence[ReportItem], characters_max: int) -> AccountPro
     """Return the prompt with the most important evidence that fits into `characters_max`."""
     texts = {one.number: _short_text(one) for one in evidence}
     chosen: dict[int, str] = {}
-    for item in _by_priority([one for one in evidence if not is_instruction(texts[one.number])]):
+    for item in _by_priority([one for one in evidence if _is_readable(one.section, texts[one.number])]):
         text = texts[item.number]
         if text not in chosen.values() and _size(chosen) + len(text) <= characters_max:
             chosen[item.number] = text
     return AccountPrompt(tuple(chosen.items()))
+
+
+def _is_readable(section: ReportSection, text: str) -> bool:
+    return not is_instruction(text) and (section is not _S.LOGS or is_message(text.partition(LOGGED)[2]))
 
 
 def _by_priority(evidence: Sequence[ReportItem]) -> list[ReportItem]:

@@ -55,9 +55,14 @@ def candidate_lines(alert: AlertView, template: str) -> tuple[str, ...]:
     found: dict[str, str] = {}
     for line in alert.output:
         message = message_of(line).translate(str.maketrans("“”", '""'))
-        if not (_NOT_A_MESSAGE.search(message) or _ADDRESSES_READER.search(message)):
+        if is_message(message) and not _ADDRESSES_READER.search(message):
             found.setdefault(_stable_text(message), message)
     return () if all(_is_quoted(one, template) for one in found.values()) else tuple(found.values())
+
+
+def is_message(text: str) -> bool:
+    """Return whether a log line says something, unlike an access log entry or a part of a stack trace."""
+    return _NOT_A_MESSAGE.search(text) is None
 
 
 def rating_request(line: str) -> Completion:

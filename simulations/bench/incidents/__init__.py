@@ -128,10 +128,10 @@ def _replica_events(incident: Incident) -> tuple[NodeEvent, ...]:
 
     for _ in range(_TIMES):
         if incident.rule == "start-failed":
-            tell(EventKind.ALLOCATION_START_FAILED, f"web.1: {incident.message}; again in 1 s")
+            tell(EventKind.ALLOCATION_START_FAILED, f"web.1: {incident.message}; retrying in 1 s")
             continue
         why = f"exit code {incident.exit_code}"
         why = f"out of memory ({why})" if incident.rule == "out-of-memory" else why
         tell(EventKind.ALLOCATION_EXITED, f"web.1 ended: {why}", incident.exit_code)
-        tell(EventKind.ALLOCATION_RESTARTING, f"web.1: {why}; again in 1 s")
+        tell(EventKind.ALLOCATION_RESTARTING, f"web.1: {why}; retrying in 1 s")
     return tuple(events)

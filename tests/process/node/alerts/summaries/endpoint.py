@@ -35,10 +35,9 @@ class Endpoint:
                     endpoint._closing.wait()
                     return
                 body, status = endpoint.says, endpoint.status
+                sent = {key: one for key, one in endpoint.asked[-1].items() if one is not False}
                 for name, error in endpoint.rejects.items():
-                    if f'"{name}"' in json.dumps(
-                        {key: one for key, one in endpoint.asked[-1].items() if one is not False}
-                    ):
+                    if f'"{name}"' in json.dumps(sent):
                         body, status = json.dumps(error).encode(), 400
                 if isinstance(body, str) and endpoint.asked[-1]["stream"]:
                     deltas = ({"role": "assistant"}, *({"content": one} for one in body))
