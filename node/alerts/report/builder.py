@@ -85,7 +85,7 @@ def _entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:
     for service, records in read.logs.items():
         if context := _context(records, [*relevant, *alert.output[:1]]):
             lines = "\n".join(_safe(one.text, read.redact) for one in context)
-            yield _S.LOG_CONTEXT, f"log of {display_name(service)}.{context[0].slot}:\n{lines}", context[0].at_ms
+            yield _S.LOG_CONTEXT, f"log of {display_name(service)}.{context[0].slot + 1}:\n{lines}", context[0].at_ms
     yield from ((_S.METRICS, text, None) for text in read.metrics)
 
 

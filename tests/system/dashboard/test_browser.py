@@ -11,6 +11,7 @@ import pytest
 from selenium.webdriver.common.keys import Keys
 
 from simulations.bench.browser import running_browser
+from tests.process.node.alerts.summaries.endpoint import answering
 from tests.support.images import docker, ensure_image, remove_by_label
 from tests.support.local_cluster import Cluster, Peer, show_logs
 from tests.support.waiting import until
@@ -18,7 +19,7 @@ from tests.system.dashboard.page import Page
 
 pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.docker]
 
-CONFIG = "[api]\ntrust_loopback = false\n[ai]\nenabled = false\n"
+CONFIG = '[api]\ntrust_loopback = false\n[ai.summary]\nurl = "{url}"\nmodel = "large"\n'
 SERVE = "mkdir -p /tmp/www && exec httpd -f -p 8080 -h /tmp/www"
 MARKUP = "<img src=x onerror=window.injected=1><script>window.injected=1</script>"
 IS_INJECTED = "return Boolean(window.injected || document.querySelector('main img, main script, dialog img'))"
@@ -76,12 +77,19 @@ class Bed:
 
 
 @pytest.fixture(scope="module")
-def bed(tmp_path_factory):
+def endpoint():
+    with answering() as running:
+        running.says = "[1] shop keeps <b>restarting.\n[1] It lost 99 disks."
+        yield running
+
+
+@pytest.fixture(scope="module")
+def bed(tmp_path_factory, endpoint):
     directory = tmp_path_factory.mktemp("web")
     cluster = Cluster(directory, 0)
     for name in ("n1", "n2", "n3"):
         (directory / name).mkdir()
-        cluster.nodes.append(DockerPeer(directory / name, name=name, config=CONFIG))
+        cluster.nodes.append(DockerPeer(directory / name, name=name, config=CONFIG.format(url=endpoint.url)))
     with contextlib.ExitStack() as stack:
         image = ensure_image(f"orca-test-dashboard:{secrets.token_hex(6)}")
         stack.callback(docker, "rmi", "--force", image)
@@ -191,7 +199,10 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.click("Crash loop: shop")
     page.see(".card", "Impact", "shop")
     page.see(".headline", "shop")
-    page.see(".card", "Evidence", "DATABASE_URL is not set")
+    page.see(".card", "Evidence", "DATABASE_URL is not set", "changed source.command from", "Export Markdown")
+    page.see(".card", "Log context", "DATABASE_URL is not set")
+    page.see(".cited-sentence", "shop keeps <b>restarting.", "[1]", "shop restarted")
+    assert "99 disks" not in page.see(".card", "Written by the model large", "Omitted 1 sentence")
     page.see(".fix", "revision 1")
     page.click("Silence")
     page.type("dialog input", "investigating")
@@ -226,6 +237,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".page-header", "Resolved")
     page.see(".headline", "DATABASE_URL")
     page.see(".timeline", "revision 2")
+    page.see(".card", "Log context", "DATABASE_URL is not set")
 
     page.go("/services/default/shop")
     page.click("Remove")

@@ -43,7 +43,7 @@ export function useReport(current) {
 export function accountCard({ account, isComplete }) {
   if (!account) return null;
   const cited = (item) => el("p.cited", number(item), el("span", { class: { mono: isLog(item) } }, multiline(item.text)));
-  const sentences = (account.sentences ?? []).map(({ text, evidence }) => el("li.account", el("p", printable(text)), el("div", evidence.map(cited))));
+  const sentences = (account.sentences ?? []).map(({ text, evidence }) => el("li.cited-sentence", el("p", printable(text)), el("div", evidence.map(cited))));
   const list = el(
     "ul.items",
     { "aria-live": "polite" },

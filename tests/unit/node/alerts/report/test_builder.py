@@ -25,7 +25,7 @@ def revision(number, at_ms, **fields):
 
 
 def report(lines=(), revisions=()):
-    logs = [LogRecord(service=WEB, allocation="a", slot=1, at_ms=0, stream="stdout", text=one) for one in lines]
+    logs = [LogRecord(service=WEB, allocation="a", slot=0, at_ms=0, stream="stdout", text=one) for one in lines]
     redact = partial(without_secrets, secrets=["swordfish"])
     return build_report(ALERT, Readings(at_ms=9000, redact=redact, revisions={WEB: revisions}, logs={WEB: logs}))
 
