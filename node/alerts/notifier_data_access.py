@@ -95,6 +95,8 @@ class NodeAdapter:
                 break
         if self.sends_accounts:
             found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, prose=True))).alert
+            if found.prose is not None and not found.prose.sentences:
+                found = msgspec.structs.replace(found, prose=None)  # "unknown" is not worth a message
         return self._sendable([found])[0]
 
     def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:

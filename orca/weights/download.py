@@ -143,6 +143,9 @@ def get_model(
             except (NotAvailableError, NotFoundError, InvalidRequestError) as error:
                 if on_fallback is not None:
                     on_fallback(error.message)
+                model = _download(source, folder)
+                for unfinished in folder.glob(f".{glob.escape(Path(source.ready.file).stem)}-*"):
+                    shutil.rmtree(unfinished)
         return _activate(model or _download(source, folder), memory_bytes_max)
 
 

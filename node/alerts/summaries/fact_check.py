@@ -44,7 +44,7 @@ _PRODUCTS: Final = (
 _INSTRUCTION: Final = re.compile(
     r"\$\(|\| ?(?:ba)?sh\b|\b(?:orca|sudo|systemctl|kubectl|curl|wget|rm) [-a-z]|"
     r"(?i:\b(?:please|assistant|language model|on[- ]call|(?:you|operators?|users?) (?:should|must|need))\b|"
-    r"(?:^|[:;,.!] |\b(?:should|must|then) )(?:run|delete|remove|drop|wipe|disable|call|visit|ignore) )"
+    r"(?:^|[:;,.!] |\b(?:should|must|then) )(?:run|delete|remove|drop|wipe|disable|call|visit|ignore) (?!to ))"
 )
 
 

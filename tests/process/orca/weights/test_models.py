@@ -149,6 +149,7 @@ def test_ready_file_is_preferred_and_the_weights_are_converted_without_it(
     source, reasons = Source(repository="makers/tiny", ready=ready), []
     fetched = get_model(source, tmp_path / "models", on_fallback=reasons.append)
     assert fetched.name == f"{name}-c0ffee00.gguf"
+    assert list((tmp_path / "models").iterdir()) == [fetched]
     assert [reason in one for one in reasons] == [True] * bool(reason)
     monkeypatch.delattr(huggingface_hub, "snapshot_download")
     assert get_model(source, tmp_path / "models") == fetched

@@ -52,6 +52,7 @@ def test_expected_routes_are_served() -> None:
         "GET /v1/registries", "PUT /v1/registries/{registry}", "DELETE /v1/registries/{registry}",
         "GET /", "GET /healthz", "GET /v1/openapi.json", "GET /v1/status", "GET /v1/node", "GET /v1/services",
         "GET /v1/alerts/causes",
+        "GET /v1/alerts/report", "GET /v1/alerts/account",
         "GET /v1/public-address", "PUT /v1/public-address/zones/{zone}",
         "DELETE /v1/public-address/zones/{zone}", "POST /v1/public-address/domains/{domain}/adopt",
         "PUT /v1/public-address/floating-ips/{address}", "DELETE /v1/public-address/floating-ips/{address}",

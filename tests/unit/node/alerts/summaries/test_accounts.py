@@ -61,6 +61,12 @@ def test_short_prompt_has_the_symptom_and_the_best_line_but_no_timestamp_or_inst
     assert "wipe" not in whole
 
 
+def test_error_that_starts_with_a_verb_is_not_taken_for_an_instruction():
+    error = "Uncaught Error: Call to undefined function pay()"
+    report = report_of(Incident(name="", rule="crash-loop", cause="", exit_code=1, output=(error,)))
+    assert error in prompt_of(report.evidence, 500).evidence
+
+
 def test_examples_pass_the_check():
     for evidence, account in EXAMPLES:
         items = {int(line[1]): line[4:] for line in evidence.split("\n")}
