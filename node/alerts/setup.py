@@ -57,7 +57,8 @@ def alerts_feature(
     model = LocalModel(config, clock, context.rng(), cache_dir=context.data_path / "model-cache")
     completions = BackgroundCompletions(model)
     state = _cluster_reader(context, cluster, tunnels)
-    collector = Collector(services, state, workloads.replicas, ConfigFiles(cluster.blob_sharing, context.blobs).read)
+    read_files = ConfigFiles(cluster.blob_sharing, context.blobs).read
+    collector = Collector(services, state, workloads.replicas, read_files, monitoring.series.read)
     diagnoser = Diagnoser(services, collector, completions, DiagnosisHistory())
     queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
     snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)

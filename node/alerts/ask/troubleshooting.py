@@ -147,12 +147,15 @@ def traffic(facts: Facts, service: ServiceId, span_s: int) -> list[Statement]:
     """Report the current and peak request rate."""
     name = name_of(service)
     command = f"orca stats {name} --since {format_duration(span_s)} --traffic"
-    found = worst(series_of(facts, "answers_per_s", service=service))
+    by_node = series_of(facts, "answers_per_s", service=service)
+    found = worst(by_node)
     if found is None:
         text = f"No request for {name} passed through the proxy {span_text(span_s)}."
         return [state_statement(facts, text, "no data for answers_per_s", command)]
     one, point = found
-    text = f"{name} serves {newest(one).mean:.1f} requests/s, with a peak of {point.peak:.1f} {span_text(span_s)}."
+    rate = sum(newest(series).mean for series in by_node if is_current(facts, series))
+    where = " through one node" if len(by_node) > 1 else ""
+    text = f"{name} serves {rate:.1f} requests/s, with a peak of {point.peak:.1f}{where} {span_text(span_s)}."
     return [metric_statement(text, one, point, command)]
 
 

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Awaitable, Callable
-from statistics import fmean
 from typing import Final
 
 import trio
@@ -34,7 +33,7 @@ class BusyHosts:
         names = {}
         with trio.move_on_at(deadline):
             for one in (await self._read(_LAST_MINUTE)).series:
-                if one.points and fmean(point.mean for point in one.points) >= SATURATED_SHARE:
+                if one.points and sum(point.mean for point in one.points) / len(one.points) >= SATURATED_SHARE:
                     names[one.node] = one.node_name
         self._names, self._read_at = names, trio.current_time()
 

@@ -103,13 +103,13 @@ class Collector:
         cluster: ClusterReader,
         replicas: ClusterReplicas,
         read_files: ReadFiles,
-        read_series: ReadSeries | None = None,
+        read_series: ReadSeries,
     ) -> None:
         self._services = services
         self.cluster = cluster
         self._replicas = replicas
         self._read_files = read_files
-        self._busy_hosts = None if read_series is None else BusyHosts(partial(read_series, INTERNAL_VIEWER), CACHE_S)
+        self._busy_hosts = BusyHosts(partial(read_series, INTERNAL_VIEWER), CACHE_S)
         self._cache: dict[ServiceId, _Remote] = {}
 
     async def observe(

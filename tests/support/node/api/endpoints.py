@@ -98,7 +98,7 @@ class Endpoints:
         series = SeriesQueries("test", fake.figures, self.peers, fake)
         replicas = ClusterReplicas(fake, self.peers, fake, fake, fake.redactor, EmptyArchive())
         cluster = ClusterReader(lambda: fake.admitted.state, lambda: fake.membership.members(), dict, set, set)
-        collector = Collector(fake, cluster, replicas, no_files)
+        collector = Collector(fake, cluster, replicas, no_files, series.read)
         diagnoser = Diagnoser(fake, collector, InstantCompletions(fake.model), DiagnosisHistory())
         self.alerts = AlertQueries(self.events, fake.alerts, fake.channels, fake, fake.membership, diagnoser)
         reports = ReportReader(fake, replicas, series, fake.secrets.readable_by, lambda _, text: text)

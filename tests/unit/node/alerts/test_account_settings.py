@@ -14,7 +14,9 @@ from orca.model.alert import AlertProse
 from simulations.bench.summaries.unfamiliar_logs import alert_with_log
 
 ENDPOINT = SummarySection(url="http://127.0.0.1:1/v1", model="large")
-ACCOUNT = AlertProse(model="large", text="web restarted.", sentences=(CitedSentence(text="web restarted.", evidence=()),))
+ACCOUNT = AlertProse(
+    model="large", text="web restarted.", sentences=(CitedSentence(text="web restarted.", evidence=()),)
+)
 
 
 @pytest.mark.parametrize(

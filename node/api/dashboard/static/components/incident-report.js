@@ -1,6 +1,7 @@
 // An alert's incident report with its numbered evidence, and a model's account of it.
 
 import { streamLines, withQuery } from "../app/api.js";
+import { withUserNames } from "../app/cluster.js";
 import { capitalize, dateTime, dayAndTime, printable } from "../app/format.js";
 import { el, shallowReactive, watch } from "../app/vue.js";
 import { button, card, errorBox, muted, notice, tag, time } from "./basics.js";
@@ -64,7 +65,7 @@ function download({ alert, markdown }) {
 /** `steps` are a report's items or, without numbers, an alert's timeline. */
 export function timelineCard(steps) {
   const item = (step) =>
-    el("li", el("time.muted", { title: dateTime(step.at_ms) }, dayAndTime(step.at_ms)), el("span", printable(step.text), " ", step.number && number(step)));
+    el("li", el("time.muted", { title: dateTime(step.at_ms) }, dayAndTime(step.at_ms)), el("span", withUserNames(printable(step.text)), " ", step.number && number(step)));
   return steps.length > 0 && card("Timeline", el("ol.items.timeline", steps.map(item)));
 }
 

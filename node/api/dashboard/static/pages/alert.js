@@ -1,7 +1,7 @@
 // One alert: its summary, impact, fixes, a model's account, the incident report and possible causes.
 
 import { withQuery } from "../app/api.js";
-import { cluster, nodeName, servicesOfAlert } from "../app/cluster.js";
+import { cluster, nodeName, servicesOfAlert, withUserNames } from "../app/cluster.js";
 import { capitalize, printable } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { logsLink, nodeLink, route } from "../app/router.js";
@@ -74,9 +74,9 @@ function detailsCard(alert) {
     ["Last seen", time(alert.last_ms)],
     ["Resolved", alert.resolved_at_ms && time(alert.resolved_at_ms)],
     ["Nodes", nodes.length > 0 && el("span.links", nodes.map((id) => link(nodeLink(id), nodeName(id))))],
-    ["Acknowledged", alert.acknowledged && [alert.acknowledged.by, alert.acknowledged.reason].filter(Boolean).join(": ")],
+    ["Acknowledged", alert.acknowledged && [withUserNames(alert.acknowledged.by), alert.acknowledged.reason].filter(Boolean).join(": ")],
     ["Silence ends", alert.silence && time(alert.silence.ends_at_ms)],
-    ["Last change", alert.change && printable(alert.change)],
+    ["Last change", alert.change && withUserNames(printable(alert.change))],
     ["Includes", alert.stands_for?.map((id) => el("div.mono", id))],
     ["Notified", alert.told?.join(", ")],
     ["ID", el("span.mono", alert.id)],

@@ -95,6 +95,12 @@ def test_why_slow_reports_latency_limits_reached_and_last_change() -> None:
     assert all(one.command.startswith("orca ") and one.citation.text for one in reply.statements)
 
 
+def test_request_rate_is_the_sum_over_the_nodes() -> None:
+    figures = (series("answers_per_s", 9, 2), series("answers_per_s", 1, 3))
+    reply = asked("how much traffic does web get?", well(), figures=figures)
+    assert "web serves 5.0 requests/s, with a peak of 9.0 through one node" in sentences(reply)
+
+
 def test_unmeasured_value_is_reported_as_unknown() -> None:
     assert "is unknown: too few requests" in sentences(asked("why is web slow?", well()))
 
