@@ -1,7 +1,7 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
 With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. If a language
-model is installed, another fails in words that no rule knows, and the model writes an account of it. The alerts are
+model is installed, it writes an account of that, and another module fails in words that no rule knows. The alerts are
 the real output of `orca alerts show`.
 """
 
@@ -83,10 +83,10 @@ class AlertsDemo(Demo):
             what = "a WebAssembly module that lacks a required setting"
             alerts.append(await self._break(client, what, "crash", crash))
             if find_model(self.console.environ) is not None:
-                shop = await self._write_crash("shop", _UNFAMILIAR_LOG)
-                alerts.append(await self._break(client, "a module whose failure no rule recognizes", "shop", shop))
                 if not self.console.as_json:
                     await show_account(client, alerts[-1].id, self.console)
+                shop = await self._write_crash("shop", _UNFAMILIAR_LOG)
+                alerts.append(await self._break(client, "a module whose failure no rule recognizes", "shop", shop))
         if self.console.as_json:
             self.console.data({"alerts": alerts})
 

@@ -13,6 +13,8 @@ import msgspec
 SENTENCES_MAX: Final = 3
 SENTENCE_CHARACTERS_MAX: Final = 400
 UNKNOWN: Final = "unknown"
+_STEM_CHARACTERS: Final = 4
+_RETOLD_SHARE_MIN: Final = 0.75
 _CITATIONS: Final = r"(?:\[\d{1,4}(?:, ?\d{1,4})*\] ?)+"
 _CITED: Final = re.compile(rf"^({_CITATIONS}):? ?(.+)|^(.+?) ({_CITATIONS})\.?$")
 """An endpoint that ignores the grammar may put the citations last."""
@@ -30,11 +32,12 @@ _LARGE_NUMBER: Final = re.compile(
     r"(?:thir|four|fif|six|seven|eigh|nine)teen|(?:twen|thir|for|fif|six|seven|eigh|nine)ty(?:-\w+)?|"
     r"(?:dozen|hundred|thousand|million)s?"
 )
-_ORDINARY_OPENINGS: Final = (
+_COMMON_WORDS: Final = (
     "a after all an another as at because before both during each earlier every finally however in it its just later "
     "meanwhile most no node on only revision service shortly since so some that the their then there these they this "
-    "when while with clients connections errors logs memory replicas requests responses"
+    "when while with"
 )
+_ORDINARY_OPENINGS: Final = f"{_COMMON_WORDS} clients connections errors logs memory replicas requests responses"
 """Any other first word may be a name."""
 _PRODUCTS: Final = (
     "apache docker elasticsearch haproxy kafka kubernetes mariadb memcached mongo mongodb mysql nginx postgres "
@@ -66,9 +69,8 @@ def check_account(text: str, evidence: Mapping[int, str], names: Collection[str]
         if sentence.casefold().strip('."') == UNKNOWN:
             is_unknown = True
         elif sentence not in kept and len(kept) < SENTENCES_MAX:
-            is_cited = bool(cited) and all(one in evidence for one in cited)
-            if is_cited and _is_supported(sentence, "\n".join(evidence[one] for one in cited), known):
-                kept[sentence] = cited
+            if support := _support(sentence, cited, evidence, known):
+                kept[sentence] = support
             else:
                 dropped += 1
     return CheckedAccount(sentences=tuple(kept.items()), dropped=dropped, is_cause_unknown=is_unknown)
@@ -84,6 +86,32 @@ def _parse(line: str) -> tuple[str, tuple[int, ...]]:
     if found is None:
         return line, ()
     return found[2] or found[3], tuple(dict.fromkeys(map(int, re.findall(r"\d+", found[1] or found[4]))))
+
+
+def _support(
+    sentence: str, cited: tuple[int, ...], evidence: Mapping[int, str], names: Collection[str]
+) -> tuple[int, ...]:
+    """Return the numbers of the evidence that supports `sentence`, or none.
+
+    Small models often retell one item under the number of another. Such a citation is corrected.
+    """
+    if not cited or not all(one in evidence for one in cited):
+        return ()
+    text = "\n".join(evidence[one] for one in cited)
+    if _shared_words(sentence, text, names) and _is_supported(sentence, text, names):
+        return cited
+    for number, text in evidence.items():
+        if _shared_words(sentence, text, names) >= _RETOLD_SHARE_MIN and _is_supported(sentence, text, names):
+            return (number,)
+    return ()
+
+
+def _shared_words(sentence: str, evidence: str, names: Collection[str]) -> float:
+    """Return the share of the sentence's meaningful words, other than `names`, that are in `evidence`."""
+    ignored, evidence = {*_COMMON_WORDS.split(), "reports", *names}, evidence.casefold()
+    words = (one for one in _TERM.findall(sentence.casefold()) if one.rpartition("/")[2] not in ignored)
+    stems = [one[:_STEM_CHARACTERS] for one in words if len(one) >= _STEM_CHARACTERS]
+    return sum(one in evidence for one in stems) / len(stems) if stems else 0.0
 
 
 def _is_supported(sentence: str, evidence: str, names: Collection[str]) -> bool:

@@ -27,6 +27,7 @@ def check(text):
         ("[2] The connection to port 6379 fails with ECONNREFUSED.", (2,)),
         ("[2] Connections from cache.js are refused.", (2,)),
         ("[3] Revision 4 set MODE to 'draft'.", (3,)),
+        ("[1] It reports that db is stopped.", (5,)),
         ("[4] It used 512MiB of memory.", (4,)),
         ("[1][5] web keeps restarting while `db` is stopped.", (1, 5)),
         ("- web keeps restarting while db is stopped [1, 5].", (1, 5)),
@@ -44,6 +45,7 @@ def test_supported_sentence_is_kept_with_its_citations(line, cited):
     [
         "web keeps restarting.",
         "[9] web keeps restarting.",
+        "[1] shop/web failed to roll out.",
         "[1] web restarted 3 times.",
         "[1] web restarted three times.",
         "[1] web restarted twice.",
