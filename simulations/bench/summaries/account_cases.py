@@ -6,7 +6,7 @@ from simulations.bench.incidents import Incident, diagnosed_alert, read_incident
 
 
 def unseen_incidents() -> tuple[Incident, ...]:
-    """Return the 30 incidents that were not used to develop the prompt or the check."""
+    """Return the 30 incidents that were not used to develop the prompt."""
     return (*read_incidents("recorded_held_out")[-25:], *read_incidents("recorded_nodes")[-5:])
 
 
