@@ -7,7 +7,6 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.alerts.report.markdown import markdown_of
 from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable
 from orca.model._incident_evidence import ReportItem, ReportSection
 from orca.model._incident_report import IncidentReport
@@ -48,7 +47,7 @@ def build_report(alert: AlertView, read: Readings) -> IncidentReport:
     redact = read.redact
     entries = sorted(_entries(alert, read), key=lambda one: list(_S).index(one[0]))
     unique = dict.fromkeys((section, redact(text), at_ms) for section, text, at_ms in entries)
-    report = IncidentReport(
+    return IncidentReport(
         alert=alert.id,
         at_ms=read.at_ms,
         since_ms=alert.since_ms,
@@ -62,7 +61,6 @@ def build_report(alert: AlertView, read: Readings) -> IncidentReport:
         gaps=tuple(map(redact, read.gaps)),
         is_fully_redacted=read.knows_all_secrets,
     )
-    return replace(report, markdown=markdown_of(report))
 
 
 def _entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:

@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from node.alerts.report.builder import BEFORE_MS, Readings, build_report
+from node.alerts.report.markdown import markdown_of
 from node.alerts.report.metrics import NODES, REPLICAS, TRAFFIC, describe_metrics
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -78,7 +79,8 @@ class ReportReader:
             metrics=tuple(line for lines in metrics.values() for line in lines),
             gaps=tuple(sorted(set(gaps))),
         )
-        return build_report(alert, readings)
+        report = build_report(alert, readings)
+        return replace(report, markdown=markdown_of(report))
 
     def _redactor(self, alert: AlertView) -> tuple[Redact, bool]:
         """Return a function that removes the secrets of the alert's projects, and whether it knows them all."""

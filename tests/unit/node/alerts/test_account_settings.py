@@ -16,8 +16,6 @@ from simulations.bench.summaries.unfamiliar_logs import alert_with_log
 ENDPOINT = SummarySection(url="http://127.0.0.1:1/v1", model="large")
 SENTENCE = CitedSentence(text="web restarted.", evidence=())
 ACCOUNT = AlertProse(model="large", text=SENTENCE.text, sentences=(SENTENCE,))
-    model="large", text="web restarted.", sentences=(CitedSentence(text="web restarted.", evidence=()),)
-)
 
 
 @pytest.mark.parametrize(

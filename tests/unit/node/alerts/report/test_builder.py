@@ -5,6 +5,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from node.alerts.report.builder import Readings, build_report
+from node.alerts.report.markdown import markdown_of
 from node.alerts.report.metrics import describe_metrics
 from node.core.redaction import without_secrets
 from orca.model.alert import TimelineEntry
@@ -40,7 +41,7 @@ def test_evidence_is_numbered_in_the_order_of_its_sections():
     sections = list(dict.fromkeys(one.section.value for one in found.evidence))
     assert sections == ["symptoms", "timeline", "changes", "observations", "logs", "log-context"]
     assert texts(found, "logs") == ["web logged: ERROR login as [redacted] refused"]
-    assert "- **[3]** 1970-01-01 00:00:00 UTC `ann deployed revision 2 of web`" in found.markdown
+    assert "- **[3]** 1970-01-01 00:00:00 UTC `ann deployed revision 2 of web`" in markdown_of(found)
 
 
 def test_only_recent_changes_are_listed_and_no_secret_is_shown_anywhere():
@@ -62,7 +63,7 @@ def test_log_context_surrounds_the_most_relevant_line():
 
 
 def test_quoted_text_cannot_end_its_code_span_or_block():
-    markdown = report(["```", "# <img src=x>\x1b[2J"], [revision(2, 500, command=("", "`id` <b>"))]).markdown
+    markdown = markdown_of(report(["```", "# <img src=x>\x1b[2J"], [revision(2, 500, command=("", "`id` <b>"))]))
     assert "`` revision 2 of web set command to `id` <b> ``" in markdown
     assert "  ````text\n  ```\n  # <img src=x>\n  ````\n" in markdown
 
