@@ -210,6 +210,7 @@ LIMITS: Final = (
         "GET /v1/ready, GET /v1/logs, GET /v1/stats, GET /v1/series, GET /v1/events, GET /v1/routes, "
         "GET /v1/certificates, GET /v1/quotas, GET /v1/shared-domains, GET /v1/ask, GET /v1/alerts, "
         "GET /v1/alerts/remedies, GET /v1/alerts/causes, POST /v1/alerts/ack, POST /v1/alerts/resolve, "
+        "GET /v1/alerts/report, GET /v1/alerts/account, "
         "GET /v1/silences, POST /v1/silences, DELETE /v1/silences/{silence}",
     ),
     Limit(
