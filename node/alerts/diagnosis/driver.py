@@ -18,7 +18,7 @@ from node.alerts.diagnosis.incident_grouping import (
     merge_by_service,
     with_diagnosis,
 )
-from node.alerts.diagnosis.observations import Observation
+from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation
 from node.alerts.diagnosis.result import Diagnosis, Project, with_safe_rollback
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief, service_brief, unread_note
@@ -32,6 +32,8 @@ from orca.model.alert import (
     AlertView,
     CauseRanking,
     DiagnosisReply,
+    Evidence,
+    EvidenceKind,
     SummaryAuthor,
 )
 from orca.model.core_api_view import Observation as ObservedAt
@@ -181,11 +183,20 @@ def _completed(alert: AlertView, diagnosis: Diagnosis | None, found: _Findings) 
     text = alert_brief(alert, diagnosis).template + unread_note(diagnosis)
     return replace(
         alert,
+        evidence=_with_measurements(alert),
         summary=AlertSummary(text=text, by=SummaryAuthor.TEMPLATE),
         timeline=timeline_of(alert, found.alerts, faults, found.observed, found.events),
         output=() if seen is None else tuple(one.text for one in seen.lines),
         ranking=None if diagnosis is None else CauseRanking(by=diagnosis.by),
     )
+
+
+def _with_measurements(alert: AlertView) -> tuple[Evidence, ...]:
+    """Readers see the evidence instead of the quotes, so it must not hide the figure that raised the alert."""
+    if not alert.evidence or alert.rule not in TRAFFIC_RULES:
+        return alert.evidence
+    measured = (Evidence(kind=EvidenceKind.RUNTIME, text=quote) for quote in alert.quotes)
+    return tuple(dict.fromkeys((*alert.evidence, *measured)))
 
 
 def _was_removed(events: Sequence[NodeEvent]) -> bool:

@@ -5,12 +5,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from node.alerts.diagnosis.driver import _with_measurements
 from node.alerts.diagnosis.log_analysis import informative_lines
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import service_brief, unread_note
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.spec import ContainerImage, Resources
-from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, api, project_of, service
+from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, api, project_of, service
 
 SLOW = AlertRule.SLOW_ANSWERS
 STARTUP_LOGS = sorted((Path(__file__).parent / "startup_logs").glob("*.txt"))
@@ -115,6 +116,12 @@ def test_saturated_host_is_the_first_guess_for_a_slow_service_but_does_not_outra
     failing = diagnosis(replace(api(), **busy))
     assert failing.causes == ()
     assert failing.evidence[-1].text == "api runs on node n2, whose CPU was saturated in the last minute"
+
+
+def test_evidence_about_a_host_does_not_hide_the_measured_error_rate():
+    evidence = diagnosis(replace(api(), busy_hosts=("n2",))).evidence
+    surge = replace(alert(SURGE, "api"), evidence=evidence, quotes=("api: 50% of responses were 5xx errors",))
+    assert [one.text for one in _with_measurements(surge)] == [*(one.text for one in evidence), *surge.quotes]
 
 
 @pytest.mark.parametrize(("rule", "logs"), [(SLOW, ()), (SLOW, (NO_FILE,)), (SURGE, ()), (SURGE, ("WORKER TIMEOUT",))])
