@@ -21,7 +21,7 @@ from consensus.scheduler.failover_members import (
 )
 from consensus.scheduler.failover_volumes import FailoverProject, failover_projects
 from consensus.scheduler.relocation_policy import RESTART_GRACE_MS
-from consensus.state.backup_queries import restore_hold
+from consensus.state.backup_queries import cluster_restore_hold, running_restore
 from consensus.state.commands import CommitPlan
 from consensus.state.failover_records import FailoverGroup, FailoverPhase, VolumeChange
 from consensus.state.transfer_queries import barred_nodes
@@ -164,7 +164,9 @@ def _begin_change(
             # A member that has yet to clean up an old copy could, as the next owner, do so to the pooled data.
             volumes = [volume for volume in present if barred_nodes(state, volume.id).keys().isdisjoint(group.members)]
     names = {volume.id for volume in volumes}
-    if not volumes or any(restore_hold(state, spec.id) for spec in project.users(names)):
+    if not volumes or any(cluster_restore_hold(state, spec.id) for spec in project.users(names)):
+        return group
+    if (restore := running_restore(state, group.project)) is not None and not restore.is_copy:
         return group
     is_unused = not any(_unfinished(situation, group.owner, names))
     change = VolumeChange(id=_fresh(ids), volumes=tuple(volumes), is_removal=is_removal, is_switching=is_unused)

@@ -45,6 +45,7 @@ from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import FailoverCommand
 from consensus.state.commands.postgres import PostgresCommand
 from consensus.state.commands.public_address import PublicAddressCommand
+from consensus.state.commands.restores import RestoreCommand
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
 from consensus.state.handlers.acme_orders import apply_order
 from consensus.state.handlers.alerts import apply_alert
@@ -64,6 +65,8 @@ from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.postgres import apply_postgres
 from consensus.state.handlers.public_address import apply_public_address
 from consensus.state.handlers.quotas import apply_quota
+from consensus.state.handlers.restore_guard import check_not_restoring, settle_restores
+from consensus.state.handlers.restores import apply_restore
 from consensus.state.handlers.results_and_validation import (
     NAME_MAX,
     CommandRejected,
@@ -124,6 +127,7 @@ def _handlers() -> dict[type, _Handler]:
         (StandbyCommand, apply_standby),
         (PostgresCommand, apply_postgres),
         (FailoverCommand, apply_failover),
+        (RestoreCommand, apply_restore),
         (CleanupCommand, apply_cleanup),
         (LeaseCommand, apply_lease),
         (ClusterCommand, apply_cluster_command),
@@ -176,8 +180,10 @@ def _check_stamps(state: ClusterState, command: Command, request_id: RequestId |
 
 def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> HandlerResult:
     check_claims(state, command)
+    check_not_restoring(state, command)
     done = _HANDLERS[type(command)](state, at, command)
     settle_secret_versions(state, at, command)
+    settle_restores(state, command)
     return done
 
 

@@ -5,8 +5,10 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.lookup import group_of_volumes
 from consensus.state.repository_records import Verification
+from consensus.state.restore_records import ProjectRestore
 from consensus.state.volume_records import VolumeRecord
-from orca.model.ids import NodeId, ServiceId
+from orca.model._restore import RestorePhase, VolumeSource
+from orca.model.ids import NodeId, ProjectName, ServiceId, split_service_id
 from orca.model.units import WallMs
 
 
@@ -64,12 +66,38 @@ def volume_backups(state: ClusterState, volume: str, node: NodeId) -> list[Volum
 
 
 def restore_hold(state: ClusterState, service: ServiceId) -> str:
+    """Return why a restore keeps `service` from being placed; empty if none does. A stopped one still has to stop."""
+    if state.restores and running_restore(state, split_service_id(service)[0]) is not None:
+        record = state.services.get(service)
+        if record is None or not record.is_stopped:
+            return "the data of its project is being restored"
+    return cluster_restore_hold(state, service)
+
+
+def cluster_restore_hold(state: ClusterState, service: ServiceId) -> str:
     """Return why a restore of the cluster keeps `service` from being placed; empty if it does not."""
     repository = None if state.backups is None else state.backups.repository
     restore = None if repository is None else repository.restore
     if restore is None or not (restore.holds_all or any(service in one.holds for one in restore.pending)):
         return ""
     return "the cluster is being restored; `orca backup ls` shows the progress"
+
+
+def running_restore(state: ClusterState, project: ProjectName) -> ProjectRestore | None:
+    """Return the restore of `project`, unless it has ended."""
+    restore = state.restores.get(project)
+    return None if restore is None or restore.phase.has_ended else restore
+
+
+def is_restore_in_phase(state: ClusterState, project: ProjectName, restore: str, phase: RestorePhase) -> bool:
+    """Return whether work for that phase of the restore with the ID `restore` is still wanted."""
+    present = running_restore(state, project)
+    return present is not None and (present.id, present.phase) == (restore, phase)
+
+
+def needed_sources(state: ClusterState, now_ms: WallMs) -> list[VolumeSource]:
+    """Return the snapshots and backups that a restore of a project, or its undoing, needs."""
+    return [source for restore in state.restores.values() for source in restore.needed(now_ms)]
 
 
 def is_being_restored(state: ClusterState, volume: str, node: NodeId) -> bool:

@@ -43,6 +43,7 @@ from consensus.state.records import (
     WebhookRecord,
     notification_key,
 )
+from consensus.state.restore_records import ProjectRestore
 from consensus.state.transfer_records import LeftoverRecord, MoveRecord, StandbyRecord
 from consensus.state.volume_records import VolumeRecord
 from orca import compat
@@ -108,6 +109,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     leftovers: dict[str, LeftoverRecord] = {}
     postgres: dict[ServiceId, PostgresGroup] = {}
     failover: dict[ProjectName, FailoverGroup] = {}
+    restores: dict[ProjectName, ProjectRestore] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
     retired_subnets: dict[str, NodeId] = {}
@@ -195,7 +197,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_trust()
         self._check_secret_versions()
         assert self.schema > 2 or not self.deploy_marks, "deploy marks need schema 3"
-        assert self.schema > 3 or not self.releases, "releases need schema 4"
+        assert self.schema > 3 or not (self.releases or self.restores), "releases and restores need schema 4"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"

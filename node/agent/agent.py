@@ -25,6 +25,7 @@ from node.api.local_access.processes import marked_as_node
 from node.api.routing import routes_of
 from node.api.server import Api, ApiAddresses, ApiListen
 from node.app_data.backup_setup import Backups
+from node.app_data.restore_setup import Restores
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
 from node.core.clock_and_ids import SystemClock, SystemIds
@@ -103,6 +104,7 @@ class Agent:
             counters=self._counters,
         )
         monitoring = Monitoring(context, cluster, monitored)
+        restores = Restores(context, cluster, backups, workloads.failover)
         services = self._services = Services(
             context,
             cluster,
@@ -113,6 +115,7 @@ class Agent:
             serve_as=self._serve_as,
             apply_routes=network.apply_routes,
             engine_networks=runtimes.network_names,
+            sources=restores.sources,
         )
         proxy.activity.wanted.subscribe(services.scale_from_zero.wanted)
         self._features = [
@@ -121,6 +124,7 @@ class Agent:
             network.feature(),
             ingress.feature(),
             *workloads.features(proxy),
+            restores.feature(),
             self._decommission.feature(),
             monitoring.feature(),
             services.feature(),

@@ -76,7 +76,7 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         "database-degraded database-down database-unmonitored failover-degraded failover-down",
         EventKind: "database.failed_over database.switched_over database.down database.up database.degraded "
         "database.protected database.unmonitored database.monitored failover.took_over failover.switched_over "
-        "failover.down failover.up failover.degraded failover.protected",
+        "failover.down failover.up failover.degraded failover.protected restore.finished restore.failed",
     },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {

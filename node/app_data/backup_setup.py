@@ -26,6 +26,7 @@ from node.app_data.backups.volumes import VolumeBackups, VolumeData
 from node.app_data.endpoints.backup_repository import RepositoryEndpoints
 from node.app_data.endpoints.backups import BackupEndpoints
 from node.app_data.endpoints.volume_backups import VolumeEndpoints
+from node.app_data.restores.repository_sources import RepositorySources
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
@@ -75,15 +76,18 @@ class Backups:
             credentials=cluster.secrets.credentials,
             snapshots=local.snapshots,
         )
+        self.fence: Callable[[], Awaitable[None]] = cluster.reader.catch_up
+        """See `LocalData`. The node replaces this once it has its ownership fence."""
         self._data = LocalData(
             state=lambda: replica.state,
+            fence=lambda: self.fence(),
             volumes=self.volumes,
             docker=local.docker,
             reads=VolumeReads(self.volumes, clock),
             trials=trials,
             check=lambda: local_findings(list(self._destinations.values())),
         )
-        self._runner = RepositoryRunner(
+        self.runner = RepositoryRunner(
             cluster=identity.cluster,
             node=identity.node,
             directory=context.data_path / "restic",
@@ -97,9 +101,11 @@ class Backups:
         )
         self._destinations: dict[str, Destination] = {
             "backups": FileDestination(context.config.backup, cluster.proposer, keys, self._open_file, context.record),
-            "backup repository": RepositoryDestination(self._runner, identity.name),
+            "backup repository": RepositoryDestination(self.runner, identity.name),
         }
-        self.findings = partial(cluster_findings, self._runner)
+        self.sources = RepositorySources(self.runner, self.volumes)
+        self.operations = RepositoryOperations(self.runner, self.volumes)
+        self.findings = partial(cluster_findings, self.runner)
 
     def feature(self) -> Feature:
         """Return the routes, the mesh handler and the tasks."""
@@ -112,9 +118,9 @@ class Backups:
         routes = routes_of(
             BackupEndpoints(self.service, cluster.secrets.control),
             VolumeEndpoints(self.volumes, cluster.reader),
-            RepositoryEndpoints(RepositoryOperations(self._runner, self.volumes)),
+            RepositoryEndpoints(self.operations),
         )
-        return Feature(routes=routes, mesh_handlers={Purpose.BACKUP: self._runner.peers.serve}, tasks=tasks)
+        return Feature(routes=routes, mesh_handlers={Purpose.BACKUP: self.runner.peers.serve}, tasks=tasks)
 
     def _live_nodes(self) -> list[NodeSnapshot]:
         nodes = snapshot_nodes(self._context.observed.nodes, self._cluster.replica.state.nodes)

@@ -6,6 +6,7 @@ from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.failover.confirmation import Confirmations
 from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.driver import FailoverDriver
+from node.app_data.failover.history_rpc import history_rpc
 from node.app_data.failover.pool import PoolLocation
 from node.app_data.failover.start_gate import StartGate
 from node.app_data.volumes.transfer.context import TransferContext
@@ -50,11 +51,22 @@ class Failover:
             report=lambda pool: cluster.local_node.update(pool=pool),
         )
         self._confirmations = Confirmations(cluster.mesh, lambda: transfers.state, changed, self.driver.confirm)
+        self._replica, self._ownership = cluster.replica, ownership
+        self.history = history_rpc(cluster.mesh, self.driver.query_history)
         self.confirm: Callable[[WriteHold], Awaitable[None]] = self._confirmations.confirm
+
+    async def fence(self) -> None:
+        """Bring the state up to date, and keep replicas from starting under an earlier one after a restart."""
+        await self._replica.read_barrier()
+        await self._ownership.record_copy()
 
     def feature(self) -> Feature:
         """Return the mesh handlers and the task."""
         return Feature(
-            mesh_handlers={Purpose.SNAPSHOT: self.driver.serve, Purpose.CONFIRMATION: self._confirmations.rpc.serve},
+            mesh_handlers={
+                Purpose.SNAPSHOT: self.driver.serve,
+                Purpose.CONFIRMATION: self._confirmations.rpc.serve,
+                Purpose.HISTORY: self.history.serve,
+            },
             tasks={"failover pool": self.driver.run},
         )

@@ -16,7 +16,7 @@ from orca.model.allowed_hosts import private_entries
 from orca.model.build import BuildOptions
 from orca.model.container_options import BlockIo, ContainerOptions, DeviceRequest, Hook
 from orca.model.core_api_view import DeployRequest, ImageBuild
-from orca.model.failover import FailoverSpec
+from orca.model.failover import FailoverSpec, HistorySpec
 from orca.model.gpu import GpuRequest
 from orca.model.healthcheck import Healthcheck
 from orca.model.ingress import IngressSpec, RelayedPort, TlsSpec
@@ -64,6 +64,7 @@ _DEFAULT_CAPABILITIES: Final = frozenset(
 """Docker's default capabilities. Hardened specs drop all capabilities and add some of these back."""
 _CONFINING: Final = r"no-new-privileges([:=].*)?|apparmor[:=]docker-default|seccomp[:=]builtin"
 _SERVICE: Final = "/v1/services/{project}/{name}"
+_RESTORE: Final = "/v1/projects/{project}/restore"
 _VOLUME: Final = "/v1/volumes/{project}/{name}"
 
 
@@ -163,11 +164,13 @@ LIMITS: Final = (
         "them fail over",
         fields={
             ServiceSpec: "failover",
-            FailoverSpec: "standbys prefer hold_timeout_s rebuild_after_s verify_every_s",
+            FailoverSpec: "standbys prefer hold_timeout_s rebuild_after_s verify_every_s history",
+            HistorySpec: "keep_s bytes_max",
             MountSpec: "target kind source read_only shared is_data must_exist options",
             MountOptions: "no_copy selinux tmpfs",
         },
-        routes=f"GET /v1/volumes, POST {_VOLUME}/backup, PUT {_VOLUME}, DELETE {_VOLUME}",
+        routes=f"GET /v1/volumes, POST {_VOLUME}/backup, PUT {_VOLUME}, DELETE {_VOLUME}, GET {_RESTORE}, "
+        f"POST {_RESTORE}, POST {_RESTORE}/plan, POST {_RESTORE}/cancel, POST {_RESTORE}/forget",
     ),
     Limit(
         Reach.OWN,

@@ -35,6 +35,7 @@ class Purpose(enum.Enum):
     DIAL_BACK = "dial_back"
     SNAPSHOT = "snapshot"
     CONFIRMATION = "confirmation"
+    HISTORY = "history"
 
     @property
     def priority(self) -> Priority:

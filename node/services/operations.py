@@ -31,10 +31,12 @@ from consensus.state.commands.services_and_plans import RemoveServices, Rollback
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.host_ties import host_tie
+from consensus.state.records import RevisionRecord
 from consensus.state.releases import restored_revisions
 from consensus.state.schema import schema_of_spec
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
+from node.app_data.restores.sources import SourceFinder
 from node.app_data.volumes.api_operations import StorageService
 from node.app_data.volumes.bind_planner import StoragePlan
 from node.app_data.volumes.rename_warnings import rename_warnings
@@ -124,6 +126,7 @@ class ServiceOperations:
         egress: Egress,
         node_claims: Callable[[], NodeClaims],
         engine_networks: Callable[[], Awaitable[set[str]]],
+        sources: SourceFinder,
     ) -> None:
         self._replica = replica
         self._proposer = proposer
@@ -139,6 +142,7 @@ class ServiceOperations:
         self._egress = egress
         self._node_claims = node_claims
         self._engine_networks = engine_networks
+        self._sources = sources
 
     async def begin_deploy(self) -> int:
         """Return the ticket of a deploy that starts now, or 0 until every node supports tickets."""
@@ -304,6 +308,7 @@ class ServiceOperations:
         if self._replica.state.schema != schema:  # the stored revisions may have been encrypted meanwhile
             request = await self._encrypted(request)
         self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
+        notes += await self._sources.snapshot_before_release({one.project for one in request.specs if not is_run(one)})
         command = self._put_command(request, request_id, by)
         reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
         late = await self._images.complete(request, reply, began_at)
@@ -444,16 +449,23 @@ class ServiceOperations:
         number = state.releases[project].number if project in state.releases else 0
         revisions = restored_revisions(state, project, number)
         specs = [revision.spec for revision in revisions]
-        self._check_reach(specs, limited_projects(state, by.actor, specs))
+        self.check_revisions(revisions, by)
         warnings: tuple[str, ...] = ()
         for revision in revisions:
-            request_to_command.check_no_own_secrets(state, revision)
             warnings += request_to_command.rollback_warnings(state.services[revision.spec.id], revision.revision)
+        warnings += await self._sources.snapshot_before_release({project})
         stamp = self._proposer.stamp(by, request.request_id)
         reply = await self._change(RollbackProject(**stamp, project=project, release=number))
         for spec in specs:
             warnings += request_to_command.outdated_secret_warnings(self._replica.state, spec.id)
         return _with_warnings(reply, warnings)
+
+    def check_revisions(self, revisions: Sequence[RevisionRecord], by: Author) -> None:
+        """Raise OrcaError unless `by` may run these earlier revisions again."""
+        state, specs = self._replica.state, [revision.spec for revision in revisions]
+        self._check_reach(specs, limited_projects(state, by.actor, specs))
+        for revision in revisions:
+            request_to_command.check_no_own_secrets(state, revision)
 
     async def remove(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Remove the service and stop its replicas."""

@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from node.api.routing import routes_of
+from node.app_data.restores.sources import SourceFinder
 from node.cluster.replication.blob_replication import BlobReplication
 from node.cluster.setup import ClusterServices
 from node.core.event_retention_interface import NewRetention
@@ -20,6 +21,7 @@ from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.node_loss import NodeLossEndpoints
 from node.services.endpoints.quotas import QuotaEndpoints
+from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
 from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
@@ -34,6 +36,7 @@ from node.services.node_loss.driver import LossPredictor
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
 from node.services.quotas import Quotas
+from node.services.restores.operations import RestoreOperations
 from node.workloads.setup import Workloads
 from orca.model.core_api_view import NodeView
 
@@ -56,6 +59,7 @@ class Services:
         serve_as: ServeAs,
         apply_routes: Callable[[], Awaitable[None]],
         engine_networks: Callable[[], Awaitable[set[str]]],
+        sources: SourceFinder,
     ) -> None:
         self._apply_routes = apply_routes
         self._context = context
@@ -86,7 +90,11 @@ class Services:
             storage=workloads.storage,
             egress=self._egress,
             engine_networks=engine_networks,
+            sources=sources,
             node_claims=claims_of(context.config, self._egress),
+        )
+        self._restores = RestoreOperations(
+            replica=replica, proposer=cluster.proposer, sources=sources, check_revisions=self.operations.check_revisions
         )
         self._pushes = PushReceiver(
             context.data_path / "git",
@@ -127,6 +135,7 @@ class Services:
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),
                 NodeLossEndpoints(self._losses.predict),
+                RestoreEndpoints(self._restores, self._restores.sources.repository.reader),
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),

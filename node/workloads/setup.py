@@ -141,20 +141,22 @@ class Workloads:
             restores=restores,
             fetch=cluster.blob_sharing.ensure,
         )
-
-    def features(self, proxy: ProxyServer) -> tuple[Feature, Feature, Feature]:
-        """Return the routes, mesh handlers, tasks and counters: those of replicas, of volumes and of failover."""
-        node, cluster, runner, docker = self._context, self._cluster, self._runner, self._runtimes.docker
-        context = transfer_context(node, cluster, docker, self._runtimes.volumes, runner.ownership)
-        failover = Failover(
-            node,
-            cluster,
+        runner = self._runner
+        self._transfers = transfer_context(context, cluster, runtimes.docker, runtimes.volumes, runner.ownership)
+        self.failover = Failover(
             context,
-            restores=self._restores,
+            cluster,
+            self._transfers,
+            restores=restores,
             ownership=runner.ownership,
             gate=runner.failover,
             gate_changed=runner.reassign,
         )
+
+    def features(self, proxy: ProxyServer) -> tuple[Feature, Feature, Feature]:
+        """Return the routes, mesh handlers, tasks and counters: those of replicas, of volumes and of failover."""
+        node, cluster, runner, docker = self._context, self._cluster, self._runner, self._runtimes.docker
+        context, failover = self._transfers, self.failover
         proxy.confirm_writes = failover.confirm
         volumes = volume_feature(
             node,

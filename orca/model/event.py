@@ -100,6 +100,8 @@ class EventKind(OpenEnum):
     FAILOVER_UP = "failover.up"
     FAILOVER_DEGRADED = "failover.degraded"
     FAILOVER_PROTECTED = "failover.protected"
+    RESTORE_FINISHED = "restore.finished"
+    RESTORE_FAILED = "restore.failed"
 
 
 CLUSTER_KINDS = frozenset(

@@ -13,6 +13,13 @@ HELD_METHODS: Final = ("POST", "PUT", "PATCH", "DELETE")
 """The requests whose responses are held, unless a route names others."""
 
 
+class HistorySpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Keeps earlier snapshots for `keep_s`, in about `bytes_max` on each node. 0 bytes means a fifth of its pool."""
+
+    keep_s: float = 86_400.0
+    bytes_max: int = 0
+
+
 class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Keeps the project's volumes on `standbys` more nodes, one of which takes over if their owner fails.
 
@@ -25,6 +32,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     hold_timeout_s: float = 30.0
     rebuild_after_s: float = 300.0
     verify_every_s: float = 86_400.0
+    history: HistorySpec = HistorySpec()
 
 
 class WriteHold(msgspec.Struct, frozen=True, kw_only=True):

@@ -105,6 +105,7 @@ from consensus.state.commands.notifications import (
 from consensus.state.commands.postgres import PostgresCommand
 from consensus.state.commands.public_address import PublicAddressCommand
 from consensus.state.commands.quotas import QuotaCommand, RemoveQuota, SetQuota
+from consensus.state.commands.restores import RestoreCommand
 from consensus.state.commands.scaling import Autoscale
 from consensus.state.commands.services_and_plans import (
     BeginMaintenance,
@@ -166,6 +167,7 @@ Command: TypeAlias = (
     | VolumeCommand
     | PostgresCommand
     | FailoverCommand
+    | RestoreCommand
     | MoveCommand
     | StandbyCommand
     | CleanupCommand

@@ -1,6 +1,6 @@
-"""Handle rollbacks of one service, and of a project's last release."""
+"""Handle rollbacks: of one service, of a project's last release, and to the code that belongs to restored data."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -20,10 +20,11 @@ from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
 from consensus.state.records import ReleaseRecord, RevisionRecord, ServiceRecord
 from consensus.state.releases import Targets, has_been_placed, is_safe_rollback, project_targets, services_of
+from consensus.state.restore_records import ServiceGoal
 from consensus.state.secret_pins import pins_of
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.model.core_api_view import RolloutState, ServiceChange
-from orca.model.ids import SpecRevision, StateRevision, display_name
+from orca.model.ids import ServiceId, SpecRevision, StateRevision, display_name
 
 _ALTERNATIVES = "deploy the earlier files, or roll back single services with `orca rollback SERVICE`"
 
@@ -86,6 +87,33 @@ def roll_back_project(state: ClusterState, at: StateRevision, command: RollbackP
     )
     touch_plans(state, at)
     return HandlerResult(changes=tuple(dict.fromkeys(changes)))
+
+
+def revisions_for_goals(state: ClusterState, goals: Mapping[ServiceId, ServiceGoal]) -> list[RevisionRecord]:
+    """Return what has to be deployed again to reach `goals`. Rejects that like a rollback, and changes nothing."""
+    restored = []
+    for service, goal in goals.items():
+        record = state.services[service]
+        wanted = with_present_failover(record, _kept_revision(record, goal.revision))
+        if (as_scaled(record, wanted.spec), wanted.template) != (record.spec, record.current.template):
+            restored.append(wanted)
+    _check_data_is_kept(state, restored)
+    returning = {revision.spec.id for revision in restored}
+    idle = [state.services[name] for name, goal in goals.items() if not goal.is_running and name not in returning]
+    restored += _without_contested_routes(idle, restored)
+    if restored:
+        _check_restorable(state, restored)
+    return restored
+
+
+def return_stopped(state: ClusterState, revisions: Sequence[RevisionRecord], command: Change) -> None:
+    """Make `revisions` of one project current, as a release of their own. Their services stay stopped."""
+    if revisions:
+        project = revisions[0].spec.project
+        number = state.releases[project].number + 1 if project in state.releases else 1
+        changes = [_restore(state, revision, command, is_stopped=True) for revision in revisions]
+        stamp_revisions(state, [change.service for change in changes], number, {})
+        state.releases[project] = ReleaseRecord(number=number)
 
 
 def _last_release(state: ClusterState, command: RollbackProject) -> ReleaseRecord:

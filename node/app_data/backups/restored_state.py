@@ -26,6 +26,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.base import SCHEMA
 from consensus.state.handlers.postgres import dissolve_group
+from consensus.state.handlers.restores import abandon_restores
 from consensus.state.handlers.revisions import deadline_of
 from consensus.state.handlers.volumes import adopt_volumes
 from consensus.state.snapshot import decode_snapshot
@@ -93,6 +94,7 @@ class _StateRestorer:
         for service, group in list(state.postgres.items()):
             dissolve_group(state, service, group.primary, self._at_ms)
         state.failover.clear()
+        abandon_restores(state, self._at_ms)
         self._adopt_repository(source)
         for one in old:
             self._apply(

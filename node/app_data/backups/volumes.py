@@ -298,6 +298,14 @@ class VolumeBackups:
         }
         return await self._readers.open(prepared, replicated)
 
+    async def has_files(self, project: ProjectName, volume: str) -> bool:
+        """Return whether the volume exists on this node and is not empty."""
+        data, source = await self._data(project, volume, may_be_missing=True), self.host_path(project, volume) or volume
+        if not await data.has(project, source):
+            return False
+        async with data.read(project, source) as tar:
+            return not await is_empty_tar(tar)
+
     async def create_empty(self, project: ProjectName, volume: str, storage: str) -> None:
         """Create a volume for a restore of the cluster. Raises ConflictError if it already has files."""
         data = await self._data(project, volume, may_be_missing=True, create=storage)

@@ -12,4 +12,6 @@ The owner's `sender` takes a snapshot when a response waits for one or the data 
 standby's `receiver` stores it. `confirmation` is how the ingress of any node waits for that. `volume_mounts` puts the
 volumes in their places, `volume_changes` copies them into the pool and out of it, and `start_gate` holds their replicas
 back until then.
+
+Each member keeps earlier snapshots too (`history`, `history_keeper`). `snapshot_restore` makes one the live data again.
 """

@@ -7,6 +7,7 @@ import ctypes
 import errno
 import fcntl
 import os
+import re
 import struct
 import subprocess
 import uuid
@@ -25,11 +26,22 @@ ENVIRONMENT: Final = {"PATH": PROGRAM_PATH}
 _FS_INFO: Final = 0x8400941F
 _GET_SUBVOL_INFO: Final = 0x81F8943C
 _GET_SUBVOL_ROOTREF: Final = 0xD000943D
+_WORKING_DIRECTORY: Final = -100
+_RENAME_EXCHANGE: Final = 2
+_EXTENT: Final = re.compile(rb"update_extent .* len=(\d+)$")
+_CHANGE_BYTES: Final = 100
+"""About the metadata of any other change."""
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 
 
 class Subvolume(NamedTuple):
-    """`changed_in` and `created_in` are transaction numbers. Dirty pages count as a change only once written."""
+    """`changed_in` and `created_in` are transaction numbers. Dirty pages count as a change only once written.
+
+    A snapshot has the `id` of the subvolume that it was taken of as its `parent`.
+    """
+
+    id: bytes
+    parent: bytes
 
     changed_in: int
     created_in: int
@@ -58,9 +70,12 @@ def _query(directory: Path, request: int) -> bytearray:
 def describe(subvolume: Path) -> Subvolume:
     """Return the state of a subvolume."""
     info = _query(subvolume, _GET_SUBVOL_INFO)
-    flags, received, changed_in, created_in, seconds, nanoseconds = struct.unpack_from("=Q32x16sQQ16xQI", info, 288)
+    flags, own, parent, received = struct.unpack_from("=Q16s16s16s", info, 288)
+    changed_in, created_in, seconds, nanoseconds = struct.unpack_from("=QQ16xQI", info, 344)
     changed_at_ms = WallMs(seconds * 1000 + nanoseconds // 1_000_000)
-    return Subvolume(changed_in, created_in, changed_at_ms, is_read_only=bool(flags & 1), is_received=any(received))
+    return Subvolume(
+        own, parent, changed_in, created_in, changed_at_ms, is_read_only=bool(flags & 1), is_received=any(received)
+    )
 
 
 def has_nested_subvolumes(subvolume: Path) -> bool:
@@ -88,6 +103,26 @@ def sync(descriptor: int) -> None:
     """Write the whole file system to disk. Fails if a write has failed since `descriptor` was opened."""
     if _libc.syncfs(descriptor):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+def exchange(first: Path, second: Path) -> None:
+    """Swap two subvolumes in one step, which a crash either completes or undoes."""
+    if _libc.renameat2(_WORKING_DIRECTORY, bytes(first), _WORKING_DIRECTORY, bytes(second), _RENAME_EXCHANGE):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(second))
+
+
+def bytes_only_in(snapshot: Path, other: Path) -> int:
+    """Estimate the data that `snapshot` has and `other` lacks. This reads no data, and skips what they share."""
+    pipe, quiet = subprocess.PIPE, subprocess.DEVNULL
+    send, dump = ["btrfs", "send", "--no-data", "-p", str(other), str(snapshot)], ["btrfs", "receive", "--dump"]
+    with (
+        subprocess.Popen(send, stdout=pipe, stderr=quiet, env=ENVIRONMENT) as sender,  # noqa: S603 - our own paths
+        subprocess.Popen(dump, stdin=sender.stdout, stdout=pipe, stderr=quiet, env=ENVIRONMENT) as reader,  # noqa: S603
+    ):
+        total = sum(int(found[1]) if (found := _EXTENT.match(line)) else _CHANGE_BYTES for line in reader.stdout or ())
+    if sender.returncode or reader.returncode:
+        raise OSError(errno.EIO, "cannot compare two snapshots", str(snapshot))
+    return total
 
 
 async def run(*command: str | Path) -> str:

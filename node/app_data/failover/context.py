@@ -1,9 +1,10 @@
 """The dependencies that the members of a node share."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from node.app_data.backups.restore_locks import RestoreLocks
+from node.app_data.failover.copy_store import CopyStore
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.core.wakeup import Wakeup
@@ -17,5 +18,7 @@ class FailoverContext:
     restores: RestoreLocks
     ownership: OwnershipCheck
     changed: Wakeup
+    stores: dict[str, CopyStore] = field(default_factory=dict)
+    """The copies that are open on this node, by the ID of their group."""
     is_removed: Callable[[], bool]
     quorum_silence_s: Callable[[], float]

@@ -1,17 +1,26 @@
 """What a member stores about its copy, and the rules by which that changes. No I/O; shared with the simulator."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from node.app_data.failover.history import History, Pin
 from node.app_data.failover.messages import Inventory, Offer
 from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 
 Holdings = Mapping[NodeId, tuple[SnapshotId, ...]]
+
+
+class Restored(NamedTuple):
+    """The live data was last made from the earlier snapshot `source`, when `after` was the newest."""
+
+    source: SnapshotId
+    after: SnapshotId
 
 
 class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -22,6 +31,7 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     group's current data. `holdings` are the other members' snapshots, as far as is known. `damage` says why none of its
     own can be trusted. `switched_change` is the last change of volumes whose files are in their new place.
     `originals` are the volumes whose usual places still have the files that were copied into the pool.
+    `history` has the snapshots that are kept for a restore.
     """
 
     node: NodeId
@@ -35,6 +45,8 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     verified_at_ms: WallMs | None = None
     switched_change: str = ""
     originals: tuple[str, ...] = ()
+    history: History = History()
+    restored: Restored | None = None
 
     @property
     def is_owner(self) -> bool:
@@ -57,10 +69,12 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the record under a later version of the group. What the group's data has left behind drops out."""
         if group.version <= self.group.version:
             return self
+        snapshots = tuple(filter(group.descends_from, self.snapshots))
         return replace(
             self,
             group=group,
-            snapshots=tuple(filter(group.descends_from, self.snapshots)),
+            snapshots=snapshots,
+            history=self.history.only(set(snapshots)),
             seal=self.seal if self.newest is not None and group.descends_from(self.newest) else 0,
             has_live=self.has_live and group.owner == self.node,
             holdings={node: held for node, held in self.holdings.items() if node in group.members},
@@ -88,6 +102,13 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         newest = self.newest or NO_SNAPSHOT
         return SnapshotId(self.group.epoch, newest.number + 1 if newest.epoch == self.group.epoch else 1)
 
+    def parent_for(self, holdings: tuple[SnapshotId, ...]) -> SnapshotId | None:
+        """Return what to send a standby the changes against. After a restore, its source is closer than later ones."""
+        parent = common_parent(self.snapshots, holdings)
+        if self.restored is not None and parent is not None and parent <= self.restored.after:
+            return common_parent(self.snapshots, tuple({self.restored.source}.intersection(holdings))) or parent
+        return parent
+
     def refusal(self, sender: NodeId, offer: Offer) -> str:
         """Return why a standby does not accept `offer`; empty if it does."""
         group = self.group
@@ -101,11 +122,16 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return Inventory(snapshots=snapshots, newest=self.newest, verified_at_ms=self.verified_at_ms)
 
     def with_taken(
-        self, snapshot: SnapshotId, data_at_ms: WallMs, holdings: Holdings, in_use: Iterable[SnapshotId]
+        self,
+        snapshot: SnapshotId,
+        data_at_ms: WallMs,
+        holdings: Holdings,
+        in_use: Iterable[SnapshotId],
+        taken_at_ms: WallMs | None = None,
     ) -> "CopyRecord":
-        """Return the owner's record with a new snapshot."""
+        """Return the owner's record with a new snapshot, which has nothing from after `taken_at_ms`."""
         added = replace(self, snapshots=(*self.snapshots, snapshot), data_at_ms=data_at_ms, seal=0)
-        return added.thinned(holdings, in_use)
+        return replace(added, history=self._extended(self.history, snapshot, taken_at_ms)).thinned(holdings, in_use)
 
     def with_received(self, offer: Offer, seal: int) -> "CopyRecord":
         """Return a standby's record with a new snapshot. That replaces a damaged copy, because it was sent whole.
@@ -119,18 +145,37 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             data_at_ms=offer.data_at_ms,
             seal=seal,
             damage="",
+            history=self._extended(self.history.only(set(intact)), offer.snapshot, offer.taken_at_ms, offer.pins),
             verified_at_ms=(self.verified_at_ms if intact else None) or offer.data_at_ms,
         )
         return added.thinned(offer.holdings, (*offer.in_use, *offer.holdings.get(self.group.owner, ())))
 
+    def _extended(
+        self, history: History, snapshot: SnapshotId, taken_at_ms: WallMs | None, pins: Iterable[Pin] = ()
+    ) -> History:
+        if taken_at_ms is None:
+            return history
+        history = history.with_entry(snapshot, taken_at_ms).with_pins(pins)
+        return history.thinned(taken_at_ms, self.group.settings.history.keep_s)
+
+    def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "CopyRecord":
+        """Return the record with the knowledge that `snapshot` still had everything at `until_ms`."""
+        return replace(self, history=self.history.with_current(snapshot, until_ms))
+
+    def with_history(self, history: History, in_use: Collection[SnapshotId]) -> "CopyRecord":
+        """Return the record with a part of its history. What that has lost is deleted, unless something needs it."""
+        dropped = set(self.history.snapshots).difference(history.snapshots, in_use)
+        others = (snapshot for snapshot in self.snapshots if snapshot not in dropped)
+        return replace(self, history=history).thinned(self.holdings, others)
+
     def thinned(self, holdings: Holdings, in_use: Iterable[SnapshotId]) -> "CopyRecord":
-        """Keep the newest snapshot, those in use, and the latest two that each other member is thought to have too.
+        """Keep the newest snapshot, the history, those in use, and the latest two that each other member has too.
 
         The later of the two may never have arrived there, or be left behind by a takeover.
         """
         others = {node: held for node, held in holdings.items() if node != self.node and node in self.group.members}
-        kept = {self.newest, *in_use}
-        for held in others.values():
+        kept = {self.newest, *in_use, *self.history.snapshots}
+        for held in map(set, others.values()):
             kept.update([one for one in self.snapshots if one in held][-2:])
         return replace(self, snapshots=tuple(one for one in self.snapshots if one in kept), holdings=others)
 
@@ -154,4 +199,4 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 def common_parent(own: Iterable[SnapshotId], others: tuple[SnapshotId, ...]) -> SnapshotId | None:
     """Return the latest snapshot that two members both have."""
-    return max((snapshot for snapshot in own if snapshot in others), default=None)
+    return max(set(own).intersection(others), default=None)

@@ -51,6 +51,7 @@ class CopyStore:
         self.pool, self.aside, self.record = pool, aside, record
         self.directory = directory_of(pool, record.group)
         self.live = self.directory / "live"
+        self.replacement = self.directory / "replacement"
         self.snapshots = self.directory / "snapshots"
         self._lock = trio.Lock()
         self._claimed: set[Path] = set()
@@ -119,7 +120,8 @@ class CopyStore:
             return True
 
         def has_changed() -> bool:
-            return btrfs.describe(self.live).changed_in > btrfs.describe(self.path_of(newest)).created_in
+            live, snapshot = btrfs.describe(self.live), btrfs.describe(self.path_of(newest))
+            return live.changed_in > snapshot.created_in or snapshot.parent != live.id
 
         if await on_disk(has_changed):
             return True
@@ -161,6 +163,11 @@ class CopyStore:
                 await btrfs.run("btrfs", "subvolume", "snapshot", self.path_of(source), self.live)
         await self.sync()
 
+    async def delete_replacement(self) -> None:
+        """Delete what a restore was preparing, or the live data that it has replaced."""
+        if await on_disk(self.replacement.exists):
+            await btrfs.run("btrfs", "subvolume", "delete", self.replacement)
+
     async def unmount(self, entry: str = "") -> None:
         """Take one volume of the live data, or all, out of their places."""
 
@@ -195,4 +202,5 @@ class CopyStore:
         """Delete the snapshots and the record. There must be no live data."""
         await self.update(lambda record: msgspec.structs.replace(record, snapshots=(), has_live=False))
         await self.collect_garbage()
+        await self.delete_replacement()
         await on_disk(safe_paths.remove, self.directory)

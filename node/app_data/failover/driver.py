@@ -15,6 +15,7 @@ from consensus.state.transfer_records import Cleanup, LeftoverRecord
 from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import RECORD, CopyStore, directory_of, read_record
+from node.app_data.failover.history_rpc import HistoryReply, Query
 from node.app_data.failover.member import Member
 from node.app_data.failover.messages import read_offer
 from node.app_data.failover.pool import Pool, PoolLocation, missing_prerequisite
@@ -72,6 +73,7 @@ class FailoverDriver:
             finally:
                 self._pool = None
                 self._members.clear()
+                self._shared.stores.clear()
             if failure != self._problem:
                 _log.error("cannot use the failover pool", reason=failure)
             self._problem = failure
@@ -94,6 +96,12 @@ class FailoverDriver:
         if (member := self._members.get(hold.group)) is None:
             raise NotAvailableError("the node has not opened its copy")
         await member.confirm(hold)
+
+    async def query_history(self, query: Query) -> HistoryReply:
+        """Respond about a project that this node owns. Raises OrcaError."""
+        if (member := self._members.get(query.group)) is None or member.sender is None:
+            raise NotAvailableError(f"{self._context.name} does not serve the project's volumes at the moment")
+        return await member.history.respond(query, member.sender)
 
     async def clean_up(self, leftover: LeftoverRecord) -> None:
         """Delete what the pool has of a volume that was removed, or of data that was set aside. Raises OrcaError."""
@@ -171,12 +179,12 @@ class FailoverDriver:
     def _start(self, nursery: trio.Nursery, store: CopyStore) -> None:
         async def run() -> None:
             await member.run()
-            del self._members[store.record.group.id]
+            del self._members[store.record.group.id], self._shared.stores[store.record.group.id]
             self._publish()
             self._changed.notify()
 
         member = Member(self._shared, store, self._publish)
-        self._members[store.record.group.id] = member
+        self._members[store.record.group.id], self._shared.stores[store.record.group.id] = member, store
         nursery.start_soon(run)
         self._changed.notify()
 

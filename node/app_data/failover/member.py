@@ -12,6 +12,7 @@ from node.app_data.failover import btrfs
 from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import CopyStore
+from node.app_data.failover.history_keeper import HistoryKeeper
 from node.app_data.failover.ownership import Ownership
 from node.app_data.failover.receiver import Receiver
 from node.app_data.failover.sender import NESTED, Sender
@@ -21,7 +22,7 @@ from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model.failover import CopyFault, CopyReport, WriteHold
+from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
 from orca.model.ids import NodeId
 from orca.model.volume_view import describe_lost_span
 
@@ -45,6 +46,7 @@ class Member:
         self._progress = Wakeup()
         self.mounts = VolumeMounts(shared.transfers, store, shared.restores)
         self.receiver = Receiver(store, self._progress.notify)
+        self.history = HistoryKeeper(shared.transfers, store, self._in_use, self._progress.notify)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
         self._sending: StoppableTask | None = None
@@ -104,6 +106,7 @@ class Member:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._collect_garbage)
             nursery.start_soon(self._publish_progress)
+            nursery.start_soon(self.history.run)
             while True:
                 seen = self._current()
                 try:
@@ -117,6 +120,11 @@ class Member:
                     while self._current() is seen and (self._failure or not self._must_give_up()):
                         await self._changed.wait(self._changed.count)
             nursery.cancel_scope.cancel()
+
+    def _in_use(self) -> tuple[SnapshotId, ...]:
+        """A standby's next snapshot may build on any that its owner has."""
+        record = self.store.record
+        return record.holdings.get(record.group.owner, ()) if self.sender is None else self.sender.shipping.in_use()
 
     def _must_give_up(self) -> bool:
         return self._shared.is_removed() or self._is_outdated()
@@ -235,6 +243,7 @@ class Member:
                 store,
                 self.mounts,
                 confirm=lambda standby: self._confirm_own(hold, standby),
+                keep=self._keep,
                 publish=self._publish,
             )
             self._owning = StoppableTask(nursery, self.ownership.run)
@@ -245,6 +254,11 @@ class Member:
         await self.confirm(
             replace(hold, timeout_s=group.settings.hold_timeout_s) if group.closed_ids else hold, standby
         )
+
+    async def _keep(self) -> SnapshotId:
+        if self.sender is None:
+            raise NotAvailableError("the owner of the volumes is being elected")
+        return await self.history.keep_for_undo(self.sender)
 
     async def _stop_tasks(self, *, may_serve: bool) -> None:
         self.sender = None

@@ -4,6 +4,7 @@ from typing import Final
 
 import msgspec
 
+from node.app_data.failover.history import Pin
 from node.mesh.message_decoder import reader
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId, ProjectName
@@ -15,6 +16,7 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
 
     The standby responds with its `Inventory`. If that lacks the snapshot, the output of `btrfs send` follows, and then
     another `Inventory`. `holdings` are the snapshots of all members, and `in_use` those being sent or compared.
+    The snapshot has nothing from after `taken_at_ms`, and `pins` are those of the owner's history.
 
     With `is_comparison`, the digest of a snapshot that both have follows instead.
     """
@@ -27,6 +29,8 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     holdings: dict[NodeId, tuple[SnapshotId, ...]] = {}
     in_use: tuple[SnapshotId, ...] = ()
     is_comparison: bool = False
+    taken_at_ms: WallMs | None = None
+    pins: tuple[Pin, ...] = ()
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""What the owner of a group does besides sending: mount the volumes, change them, and step down."""
+"""What the owner of a group does besides sending: mount the volumes, change or restore them, and step down."""
 
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -9,12 +9,13 @@ from msgspec.structs import replace
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_store import CopyStore
+from node.app_data.failover.snapshot_restore import SnapshotRestore
 from node.app_data.failover.start_gate import MountedVolumes
 from node.app_data.failover.volume_changes import VolumeChanges, wait_until_unused
 from node.app_data.failover.volume_mounts import VolumeMounts
 from node.app_data.volumes.transfer.context import failure_text
 from orca.errors import OrcaError
-from orca.model.failover import ChangeReport, CopyFault, CopyReport
+from orca.model.failover import ChangeReport, CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 
 RECHECK_S: Final = 15.0
@@ -26,8 +27,8 @@ UNMOUNTED_S: Final = 30.0
 class Ownership:
     """Runs while this node may serve the live data of one epoch.
 
-    `confirm` waits until the given standby, or else any that counts, has the data. `publish` is called when
-    `mounted` or the report has changed.
+    `confirm` waits until the given standby, or else any that counts, has the data. `keep` pins the present data
+    before a restore. `publish` is called when `mounted` or the report has changed.
     """
 
     def __init__(
@@ -37,6 +38,7 @@ class Ownership:
         mounts: VolumeMounts,
         *,
         confirm: Callable[[NodeId | None], Awaitable[None]],
+        keep: Callable[[], Awaitable[SnapshotId]],
         publish: Callable[[], None],
     ) -> None:
         self._shared, self._context, self._store, self._mounts = shared, shared.transfers, store, mounts
@@ -47,6 +49,9 @@ class Ownership:
         self._change: ChangeReport | None = None
         self._stepped_down_in = 0
         self._mounting = trio.Lock()
+        self._restore = SnapshotRestore(
+            shared=shared, store=store, mounts=mounts, mounting=self._mounting, keep=keep, confirm=lambda: confirm(None)
+        )
 
     def report(self, own: CopyReport, now: float) -> CopyReport:
         """Add the state of the volumes to the member's report."""
@@ -62,6 +67,7 @@ class Ownership:
             nursery.start_soon(self._keep_mounted)
             nursery.start_soon(self._whenever, lambda group: group.change, self._perform_change)
             nursery.start_soon(self._whenever, _stepping_down, self._step_down)
+            nursery.start_soon(self._whenever, self._restore.work, self._restore.perform)
 
     def _has_all_volumes(self) -> bool:
         return self.mounted is not None and self.mounted.volumes >= self._store.record.group.volume_ids

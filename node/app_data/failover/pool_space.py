@@ -10,6 +10,7 @@ HEADROOM_BYTES: Final = 1536 * MIB
 HOST_RESERVE_BYTES: Final = 512 * MIB
 """What a pool file leaves of its disk."""
 FULL_BYTES: Final = 128 * MIB
+LOW_BYTES: Final = 1024 * MIB
 
 
 class PoolSpace(NamedTuple):
@@ -29,6 +30,16 @@ class PoolSpace(NamedTuple):
     def is_full(self) -> bool:
         """Whether only its reserve is left."""
         return self.room == 0
+
+    @property
+    def is_low(self) -> bool:
+        """Whether history has to give way, before the projects run out of space."""
+        return self.room < min(LOW_BYTES, self.size // 4)
+
+    @property
+    def history_bytes(self) -> int:
+        """What the history of one project may take by default."""
+        return (self.size + self.spare) // 5
 
     @property
     def _reserve(self) -> int:

@@ -57,6 +57,7 @@ class Receiver:
         with trio.CancelScope() as self._current:
             async with self._lock:
                 await self.check_intact()
+                await self._store.update(lambda old: _with_pins(old, offer))
                 record = await self._respond(offer, stream)
                 if record.newest is None or record.newest < offer.snapshot:
                     await self._receive(offer, stream)
@@ -95,7 +96,12 @@ class Receiver:
                 if not (found.is_received and found.is_read_only):
                     raise ConflictError("the snapshot is incomplete")
                 kept = replace(offer, holdings={}, in_use=()) if store.pool.space.is_full else offer
-                await store.update(lambda old: self._accepted(old, offer, stream).with_received(kept, found.changed_in))
+
+                def with_received(old: CopyRecord) -> CopyRecord:
+                    current = self._accepted(old, offer, stream).with_current(old.newest, self.current_at_ms)
+                    return current.with_received(kept, found.changed_in)
+
+                await store.update(with_received)
         finally:
             os.close(descriptor)
         self._changed()
@@ -150,3 +156,9 @@ class Receiver:
         await self._store.update(lambda record: replace(record, damage=damage))
         self._damaged_at = trio.current_time()
         self._changed()
+
+
+def _with_pins(record: CopyRecord, offer: Offer) -> CopyRecord:
+    """Those of a snapshot that is yet to arrive are stored with it."""
+    pins = [pin for pin in offer.pins if record.newest is not None and pin.snapshot <= record.newest]
+    return replace(record, history=record.history.with_pins(pins))

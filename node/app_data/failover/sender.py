@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.failover import btrfs
-from node.app_data.failover.copy_record import common_parent
+from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import CopyStore, UnreadableCopyError
 from node.app_data.failover.messages import Offer, read_inventory
 from node.app_data.failover.shipping import Lane, Round, Shipping
@@ -31,6 +31,7 @@ from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
+from orca.model.units import WallMs
 
 RESPONSE_TIMEOUT_S: Final = 10.0
 STALL_TIMEOUT_S: Final = 600.0
@@ -83,6 +84,12 @@ class Sender:
         while not condition():
             await self._progress.wait(self._progress.count)
 
+    async def take_snapshot(self) -> None:
+        """Wait until the newest snapshot has all that was written so far. It may not have reached a standby."""
+        shipping = self.shipping
+        ticket = shipping.take_ticket(trio.current_time())
+        await self.wait_until(lambda: shipping.latest is not None and shipping.latest.tickets >= ticket)
+
     async def _sleep_until(self, due_at: Callable[[float], float]) -> None:
         while (wait_s := due_at(now := trio.current_time()) - now) > 0:
             await self._progress.wait(self._progress.count, wait_s)
@@ -111,17 +118,25 @@ class Sender:
             async with store.creating(snapshot) as path:
                 with store.pool.writing():
                     await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
-                await store.update(
-                    lambda record: record.with_taken(
-                        snapshot, at_ms, shipping.holdings(only_following=store.pool.space.is_full), shipping.in_use()
-                    )
-                )
+                await store.update(partial(self._with_taken, snapshot, at_ms, self._clock.wall()))
         if is_exact or not self._is_settled:
             self.has_nested_subvolumes = await on_disk(btrfs.has_nested_subvolumes, store.live)
         if self.has_nested_subvolumes:
             tickets = 0 if shipping.latest is None else shipping.latest.tickets
         assert store.record.newest is not None, "without a snapshot, the data counts as changed"
         shipping.end_round(Round(tickets, store.record.newest, at_ms))
+
+    def _with_taken(self, snapshot: SnapshotId, began_ms: WallMs, ended_ms: WallMs, record: CopyRecord) -> CopyRecord:
+        shipping = self.shipping
+        holdings = shipping.holdings(only_following=self._store.pool.space.is_full)
+        return self.with_current(record).with_taken(
+            snapshot, began_ms, holdings, shipping.in_use(), WallMs(ended_ms + 1)
+        )
+
+    def with_current(self, record: CopyRecord) -> CopyRecord:
+        """Return `record` with the last time at which its newest snapshot was found to have everything."""
+        latest = self.shipping.latest
+        return record if latest is None else record.with_current(latest.snapshot, latest.data_at_ms)
 
     async def _serve_standby(self, node: NodeId, lane: Lane) -> None:
         async with trio.open_nursery() as nursery:
@@ -145,7 +160,7 @@ class Sender:
                 if not await self._wait_for_turn(offer.snapshot):
                     return
                 is_incremental = self._rejections.get(node, 0) < WHOLE_AFTER_FAILURES
-                parent = common_parent(self._store.record.snapshots, lane.holdings) if is_incremental else None
+                parent = self._store.record.parent_for(lane.holdings) if is_incremental else None
                 try:
                     with self._reading(offer.snapshot):
                         await self._send(stream, lane, offer.snapshot, parent)

@@ -22,6 +22,8 @@ from orca.model.units import WallMs
 
 CHECK_S: Final = 2.0
 """The time between looks for writes that no response waits for."""
+HISTORY_CHECK_S: Final = 10.0
+"""The same without a standby, when snapshots only serve the history."""
 HEARTBEAT_S: Final = 15.0
 """The time between offers while nothing changes."""
 ROUNDS_PER_S: Final = 10.0
@@ -120,7 +122,8 @@ class Shipping:
         if self.is_outdated:
             return math.inf
         if not (self.has_new_tickets or self.needs_snapshot):
-            return self._began_at + CHECK_S if self.lanes else math.inf
+            alone_s = HISTORY_CHECK_S if self.group.settings.history.keep_s else math.inf
+            return self._began_at + (CHECK_S if self.lanes else alone_s)
         is_busy = self.latest is not None and not self.is_confirmed(self.latest.tickets)
         free_at = self._began_at + OVERLAP_AFTER_S if is_busy else -math.inf
         return max(now + self._budget.wait_s(now), free_at, self._gathered_at())
@@ -170,6 +173,7 @@ class Shipping:
 
     def offer_of(self, offered: Round, record: CopyRecord) -> Offer:
         """Return the message that describes a round."""
+        entry = record.history.entry_of(offered.snapshot)
         return Offer(
             project=self.group.project,
             group=self.group.id,
@@ -178,6 +182,8 @@ class Shipping:
             data_at_ms=offered.data_at_ms,
             holdings={**self.holdings(), record.node: record.snapshots},
             in_use=self.in_use(),
+            taken_at_ms=None if entry is None else entry.at_ms,
+            pins=record.history.pins,
         )
 
     def on_inventory(self, node: NodeId, inventory: Inventory, now: float) -> bool:

@@ -8,6 +8,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
+from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.failover import RecordSetAside
@@ -28,7 +29,7 @@ from node.runtime.volume_directory import VolumeDirectory
 from orca import safe_paths
 from orca.errors import ConflictError
 from orca.model.event import EventKind, Severity
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, ProjectName
 from orca.model.storage import local_volumes
 
 INCOMING: Final = ".incoming"
@@ -79,6 +80,20 @@ class VolumeMounts:
             if is_current and record is not None and record.fingerprint(self._context.node) == UNATTACHED:
                 await self._record(volume, await self._context.volumes.fingerprint(volume, storage_of(group, volume)))
 
+    async def switch_to_replacement(self) -> None:
+        """Make the store's replacement the live data, and record the volumes' new identities. Nothing may use them."""
+        store, group = self._store, self._store.record.group
+        await self.forget_unused()
+        await store.sync()
+        with trio.CancelScope(shield=True):
+            await store.unmount()
+            await on_disk(btrfs.exchange, store.replacement, store.live)
+        await store.sync()
+        await self.mount_all()
+        for volume in group.volumes:  # a nested directory that the snapshot lacks stays missing
+            if found := await self._context.volumes.fingerprint(volume, storage_of(group, volume)):
+                await self._record(volume, found, is_restored=True)
+
     async def clear_place(self, place: LocalVolume) -> None:
         """Set aside what is in a volume's place: its original, or whatever this host had there."""
         context, group, volume = self._context, self._store.record.group, place.ref
@@ -119,25 +134,25 @@ class VolumeMounts:
         """Keep a clone of each Docker volume that no replica uses, because `docker volume prune` would empty it."""
         context, group = self._context, self._store.record.group
         for volume in group.volumes:
-            live, clone = self._store.live / entry_name(volume), self._unused / entry_name(volume)
+            live, guard = self._store.live / entry_name(volume), self._unused / entry_name(volume)
             if storage_of(group, volume) is not Storage.DOCKER or volume.id in group.closed_ids:
                 continue
             is_used = _is_used(context.state, context.node, volume.id)
             has_data = await on_disk(lambda: VolumeDirectory(live).has_data())  # noqa: B023 - awaited at once
-            if not await on_disk(clone.exists):
+            if not await on_disk(guard.exists):
                 if has_data and not is_used:
-                    await _clone(live, clone)
+                    await clone(live, guard)
             elif not has_data and not self._restores.is_incomplete(group.project, entry_name(volume)):
                 await self._record(volume, EMPTIED)
-                await self._set_aside(clone, volume, "was emptied while no replica used it; what it had")
+                await self._set_aside(guard, volume, "was emptied while no replica used it; what it had")
             elif is_used:  # deleting it would delay the start
-                await on_disk(_remove, discarded := clone.with_name(f".{clone.name}"))
-                await on_disk(clone.rename, discarded)
+                await on_disk(_remove, discarded := guard.with_name(f".{guard.name}"))
+                await on_disk(guard.rename, discarded)
 
     async def forget_unused(self, kept: Collection[str] = ()) -> None:
         """Delete the clones of unused volumes, except for those named `kept`."""
-        for clone in await on_disk(lambda: [path for path in self._unused.glob("*") if path.name not in kept]):
-            await on_disk(_remove, clone)
+        for guard in await on_disk(lambda: [path for path in self._unused.glob("*") if path.name not in kept]):
+            await on_disk(_remove, guard)
 
     async def _mounted(self) -> set[str]:
         return {source.parts[0] for source, _ in await on_disk(bind_mounts_from, self._store.live)}
@@ -158,10 +173,19 @@ class VolumeMounts:
             )
         await on_disk(bind, source, place.directory.path)
 
-    async def _record(self, volume: VolumeRef, fingerprint: str) -> None:
-        context = self._context
+    async def _record(self, volume: VolumeRef, fingerprint: str, *, is_restored: bool = False) -> None:
+        context, record = self._context, self._context.state.volumes.get(volume.id)
+        if is_restored and record is not None and context.node not in record.lost:
+            if record.fingerprint(context.node) == fingerprint:
+                return
+            is_restored = False
         command = ConfirmVolume(
-            at_ms=context.clock.wall(), volume=volume.id, node=context.node, fingerprint=fingerprint, path=volume.path
+            at_ms=context.clock.wall(),
+            volume=volume.id,
+            node=context.node,
+            fingerprint=fingerprint,
+            path=volume.path,
+            replaces=context.node if is_restored and record is not None else None,
         )
         raise_if_rejected(await context.replica.propose(command))
 
@@ -169,7 +193,7 @@ class VolumeMounts:
         """Nothing can be renamed out of a subvolume, so this clones the files and then deletes them."""
         if await on_disk(lambda: VolumeDirectory(path).has_data()):
             draft = self._store.directory / "draft"
-            await _clone(path, draft / entry_name(volume))
+            await clone(path, draft / entry_name(volume))
             with trio.CancelScope(shield=True):  # or a second attempt would set it aside again
                 await on_disk(draft.rename, await on_disk(self._store.aside.announce, (volume,), reason))
                 await self._store.sync()
@@ -178,14 +202,16 @@ class VolumeMounts:
 
 
 def _is_used(state: ClusterState, node: NodeId, volume: str) -> bool:
-    """A service that is about to start counts, so that a takeover clones nothing."""
+    """A service that is about to start counts, so that a takeover or a restore clones nothing."""
+    if running_restore(state, ProjectName(volume.partition("/")[0])) is not None:
+        return True
     running = (record for record in state.services.values() if record.replicas and not record.spec.is_job)
     mounted = (one for record in running if not record.results for one in local_volumes(record.spec))
     return bool(allocations_using(state, node, (volume,))) or any(one.id == volume for one in mounted)
 
 
-async def _clone(source: Path, target: Path) -> None:
-    """The clone shares its blocks with the source, and appears only when it is complete."""
+async def clone(source: Path, target: Path) -> None:
+    """Copy a directory or file. The clone shares its blocks with the source, and appears only when it is complete."""
     draft = target.with_name(f".{target.name}")
     for path in (draft, target):
         await on_disk(_remove, path)

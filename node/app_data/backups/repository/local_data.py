@@ -1,14 +1,16 @@
 """Perform the requests of the repository's runner on this node's volumes and images."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, assert_never
 
+from consensus.state.backup_queries import is_restore_in_phase
 from consensus.state.cluster import ClusterState
 from node.app_data.backups.coverage import mounts_by_volume
 from node.app_data.backups.repository.peer_rpc import (
     CheckDestinations,
+    FindFiles,
     LoadImage,
     PrepareVolume,
     ReadImage,
@@ -24,7 +26,7 @@ from node.app_data.backups.tar_streams import checked_tar
 from node.app_data.backups.thread_streams import gzipped
 from node.app_data.backups.volumes import VolumeBackups
 from node.core.retained_revisions import retained_specs
-from orca.errors import NotFoundError, RuntimeUnavailableError
+from orca.errors import ConflictError, NotFoundError, RuntimeUnavailableError
 from orca.model.doctor import Finding
 from orca.model.ids import ProjectName
 from orca.model.image_pin import ImagePin, image_of, pin_of
@@ -46,9 +48,13 @@ class TrialRunner(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class LocalData:
-    """`check` returns the doctor's findings about this node's destinations."""
+    """`check` returns the doctor's findings about this node's destinations.
+
+    `fence` brings the state up to date, and keeps replicas from starting under an earlier one after a restart.
+    """
 
     state: Callable[[], ClusterState]
+    fence: Callable[[], Awaitable[None]]
     volumes: VolumeBackups
     docker: "DockerRuntime | None"
     reads: VolumeReads
@@ -65,7 +71,7 @@ class LocalData:
                 await self.volumes.create_empty(*_split(request.volume), request.storage)
             case WriteVolume():
                 await self._create_with_driver(request.volume)
-                async with aclosing(gzipped(pieces)) as packed:
+                async with aclosing(self._while_wanted(request, pieces)) as wanted, aclosing(gzipped(wanted)) as packed:
                     await self.volumes.restore(
                         *_split(request.volume),
                         packed,
@@ -73,6 +79,8 @@ class LocalData:
                         create=request.storage,
                         old_node=request.source,
                     )
+            case FindFiles():
+                return Result(files=int(await self.volumes.has_files(*_split(request.volume))))
             case ReadImage():
                 await self._read_image(*self._image(request.digest), send)
             case LoadImage():
@@ -84,6 +92,15 @@ class LocalData:
             case _:
                 assert_never(request)
         return Result()
+
+    async def _while_wanted(self, request: WriteVolume, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+        """A runner that has hung may send its data long after another has finished the restore."""
+        async for piece in pieces:
+            yield piece
+        if request.restore is not None:
+            await self.fence()
+            if not is_restore_in_phase(self.state(), _split(request.volume)[0], *request.restore):
+                raise ConflictError("the restore has ended or advanced meanwhile")
 
     @property
     def _engine(self) -> "DockerRuntime":

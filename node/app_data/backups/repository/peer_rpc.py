@@ -19,6 +19,7 @@ from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError
+from orca.model._restore import RestorePhase
 from orca.model.doctor import Finding
 from orca.model.ids import LogIndex, NodeId, ServiceId
 from orca.model.roles_and_ca_states import NodeRole
@@ -49,12 +50,22 @@ class PrepareVolume(_Message, frozen=True, tag="prepare_volume"):
 
 
 class WriteVolume(_Message, frozen=True, tag="write_volume"):
-    """Restores a volume from the input. In a restored cluster, `source` is the node that had it."""
+    """Restores a volume from the input. In a restored cluster, `source` is the node that had it.
+
+    With `restore`, nothing is replaced unless that restore of the volume's project is still in that phase.
+    """
 
     volume: str
     storage: str | None
     overwrite: bool
     source: NodeId | None = None
+    restore: tuple[str, RestorePhase] | None = None
+
+
+class FindFiles(_Message, frozen=True, tag="find_files"):
+    """Asks whether a volume has any files."""
+
+    volume: str
 
 
 class ReadImage(_Message, frozen=True, tag="read_image"):
@@ -100,7 +111,9 @@ class Result(_Message, frozen=True):
     """The databases, as `<volume>:<path>`, about whose integrity the `note` of a trial reports."""
 
 
-Request: TypeAlias = ReadVolume | PrepareVolume | WriteVolume | ReadImage | LoadImage | RunTrial | CheckDestinations
+Request: TypeAlias = (
+    ReadVolume | PrepareVolume | WriteVolume | FindFiles | ReadImage | LoadImage | RunTrial | CheckDestinations
+)
 Handle: TypeAlias = Callable[[Request, AsyncIterator[bytes], Send], Awaitable[Result]]
 Produce: TypeAlias = Callable[[Send], Awaitable[None]]
 read_request: Final = reader(msgspec.msgpack.Decoder(tuple[LogIndex, Request]), "backup request")

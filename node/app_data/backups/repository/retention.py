@@ -1,6 +1,6 @@
 """Decide which snapshots to delete from the repository. No I/O."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from consensus.state.repository_records import RepositorySettings
@@ -10,8 +10,13 @@ _DAY_MS: Final = 86_400_000
 _MONDAY_MS: Final = 4 * _DAY_MS
 
 
-def expired(catalog: Catalog, latest: Manifest, settings: RepositorySettings, verified: str) -> list[str]:
-    """Return the snapshots that the writer of `latest` made and no kept backup, of any writer, needs."""
+def expired(
+    catalog: Catalog, latest: Manifest, settings: RepositorySettings, verified: str, spared: Collection[str] = ()
+) -> list[str]:
+    """Return the snapshots that the writer of `latest` made and no kept backup, of any writer, needs.
+
+    The parts in `spared` stay in any case.
+    """
     own = [one for one in catalog.backups if one.writer == latest.writer]
     complete = [one for one in own if one.is_complete]
     # Complete backups are also counted by themselves, so that failing ones cannot push them out.
@@ -19,7 +24,7 @@ def expired(catalog: Catalog, latest: Manifest, settings: RepositorySettings, ve
     last_with_files = {(part.name, part.copy): one.id for one in reversed(own) for part in one.parts if part.files}
     kept.update(last_with_files.values())
     gone = {one.id for one in own} - kept
-    needed = {part.id for one in catalog.backups if one.id not in gone for part in one.parts}
+    needed = {part.id for one in catalog.backups if one.id not in gone for part in one.parts}.union(spared)
     parts = [one.id for one in catalog.uploads if one.writer == latest.writer and one.at_ms <= latest.at_ms]
     return [catalog.snapshots[one] for one in (*sorted(gone), *parts) if one not in needed]
 

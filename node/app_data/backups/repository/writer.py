@@ -8,6 +8,7 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
+from consensus.state.backup_queries import needed_sources
 from consensus.state.repository_records import CopyStatus
 from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.archive_contents import PreparedBackup, write
@@ -76,6 +77,10 @@ class BackupWriter:
         await self._record(backup, copies)
         await self._prune(backup, catalog)
         return backup, catalog
+
+    async def store_alone(self, volume: str, node: NodeId) -> Part:
+        """Store a volume that is part of no backup. The next one deletes it, unless a restore needs it."""
+        return await self._store(node, ReadVolume(volume=volume), VOLUME, volume)
 
     def _origin(self) -> Origin:
         session = self._session
@@ -197,7 +202,8 @@ class BackupWriter:
     async def _prune(self, backup: Manifest, catalog: Catalog) -> None:
         record, failure = self._session.record, ""
         try:
-            if snapshots := expired(catalog, backup, record.settings, record.status.verified_backup):
+            spared = {source.part for source in needed_sources(self._session.state, self._session.now_ms())}
+            if snapshots := expired(catalog, backup, record.settings, record.status.verified_backup, spared):
                 await self._session.restic.delete(snapshots)
         except OrcaError as error:
             failure = reason_of(error)

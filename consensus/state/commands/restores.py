@@ -1,0 +1,60 @@
+"""Commands about the restore of a whole project."""
+
+from typing import ClassVar, TypeAlias
+
+import msgspec
+
+from consensus.state.commands.base import Change, SystemCommand
+from consensus.state.restore_records import ServiceGoal
+from orca.model._restore import RestorePhase, VolumeSource
+from orca.model.ids import ProjectName, ServiceId
+
+
+class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):
+    """Stop the project, replace its volumes with `sources`, and start it with `goals`. Its request ID names it.
+
+    It is rejected unless the project is still at `release`.
+    """
+
+    since: ClassVar[int] = 4
+
+    project: ProjectName
+    sources: tuple[VolumeSource, ...]
+    goals: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
+    release: int = 0
+
+
+class CancelRestore(Change, frozen=True, kw_only=True, tag="cancel_restore"):
+    """End a restore with the data from before it. If putting that back has failed, end it with the services stopped."""
+
+    since: ClassVar[int] = 4
+
+    project: ProjectName
+
+
+class ForgetReplacedData(Change, frozen=True, kw_only=True, tag="forget_replaced_data"):
+    """Give up the data that the project's restores have replaced."""
+
+    since: ClassVar[int] = 4
+
+    project: ProjectName
+
+
+class ReportRestore(SystemCommand, frozen=True, kw_only=True, tag="report_restore"):
+    """The sources with the keys `finished` need no more work in `phase`, or that has ended in a `failure`.
+
+    If it concerns data in a pool, `epoch` is the ownership under which the work was done and confirmed.
+    """
+
+    since: ClassVar[int] = 4
+
+    project: ProjectName
+    restore: str
+    phase: RestorePhase
+    finished: tuple[str, ...] = ()
+    kept: tuple[VolumeSource, ...] = ()
+    epoch: int | None = None
+    failure: str = ""
+
+
+RestoreCommand: TypeAlias = RestoreProject | CancelRestore | ForgetReplacedData | ReportRestore

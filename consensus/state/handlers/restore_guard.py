@@ -1,0 +1,64 @@
+"""Keep other commands from changing a project while it is being restored."""
+
+from msgspec.structs import replace
+
+from consensus.state.backup_queries import running_restore
+from consensus.state.cluster import ClusterState
+from consensus.state.commands import (
+    Command,
+    PutServices,
+    RemoveService,
+    RestartService,
+    RollbackService,
+    ScaleService,
+    StartService,
+    StopService,
+)
+from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
+from consensus.state.handlers.results_and_validation import CommandRejected
+from consensus.state.releases import services_of
+from orca.model.ids import ProjectName
+from orca.model.job_derivation import is_run
+
+
+def check_not_restoring(state: ClusterState, command: Command) -> None:
+    """Reject a change to the services of a project that is being restored. A new copy can still be removed."""
+    for project in _changed_projects(state, command) if state.restores else ():
+        restore = running_restore(state, project)
+        if restore is not None and not (restore.is_copy and isinstance(command, RemoveService | RemoveServices)):
+            raise CommandRejected(
+                "conflict", f"{project} is being restored; wait for that, or run `orca restore {project} --cancel`"
+            )
+
+
+def settle_restores(state: ClusterState, command: Command) -> None:
+    """Forget what no longer applies after services were removed. Their volumes may stay, and so does replaced data."""
+    if not state.restores or not isinstance(command, PutServices | RemoveService | RemoveServices):
+        return
+    for project, restore in list(state.restores.items()):
+        replaced = tuple(
+            replace(data, services={name: goal for name, goal in data.services.items() if name in state.services})
+            for data in restore.replaced
+            if command.at_ms < data.until_ms
+        )
+        if not replaced and not services_of(state, project):
+            del state.restores[project]
+        elif replaced != restore.replaced:
+            state.restores[project] = replace(restore, replaced=replaced)
+
+
+def _changed_projects(state: ClusterState, command: Command) -> list[ProjectName]:
+    match command:
+        case PutServices():
+            return [*(entry.spec.project for entry in command.entries), *command.prune_projects]
+        case RollbackProject():
+            return [command.project]
+        case RemoveServices():
+            specs = (state.services[service].spec for service in command.services if service in state.services)
+            return [*(spec.project for spec in specs if not is_run(spec)), *filter(None, [command.project])]
+        case StartService() | StopService() | RestartService() | RollbackService() | ScaleService() | RemoveService():
+            record = state.services.get(command.service)
+            is_cleanup = isinstance(command, StopService | RemoveService) and record is not None and is_run(record.spec)
+            return [] if record is None or is_cleanup else [record.spec.project]
+        case _:
+            return []

@@ -1,0 +1,257 @@
+"""Restore a whole project: stop it, keep its data, replace that, and start it again.
+
+The first entry stops the services, and nothing of the project is placed until the last. In between, the nodes that have
+the data do each phase's work and report it. All work can be repeated, so another node goes on after a failure. No data
+is replaced until all of it is kept. If replacing fails, the kept data is put back before anything starts.
+
+The services return to their earlier revisions in the last entry. The code that damaged the data never runs on the
+restored data, and a restore that fails changes no revision.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final, assert_never
+
+from msgspec.structs import replace
+
+from consensus.state.backup_queries import cluster_restore_hold, is_restore_in_phase, running_restore
+from consensus.state.cluster import ClusterState
+from consensus.state.commands.base import Change
+from consensus.state.commands.restores import (
+    CancelRestore,
+    ForgetReplacedData,
+    ReportRestore,
+    RestoreCommand,
+    RestoreProject,
+)
+from consensus.state.handlers.deploy_jobs import end_jobs, set_waits
+from consensus.state.handlers.deploy_order import set_marks, subjects_of
+from consensus.state.handlers.results_and_validation import (
+    NOTHING,
+    CommandRejected,
+    HandlerResult,
+    check_text,
+    touch_plans,
+)
+from consensus.state.handlers.revisions import deadline_of, set_stopped
+from consensus.state.handlers.rollbacks import return_stopped, revisions_for_goals
+from consensus.state.records import ServiceRecord
+from consensus.state.releases import services_of
+from consensus.state.restore_records import ProjectRestore, ReplacedData, ServiceGoal
+from consensus.state.transfer_queries import active_moves
+from orca.model._restore import RestorePhase, SourceKind, VolumeSource
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import ProjectName, RequestId, ServiceId, StateRevision
+from orca.model.units import WallMs
+
+REPLACED_MAX: Final = 100
+FAILURE_MAX: Final = 1_000
+
+
+def apply_restore(state: ClusterState, at: StateRevision, command: RestoreCommand) -> HandlerResult:
+    """Apply a command about the restore of a project."""
+    check_text("the project", command.project)
+    match command:
+        case RestoreProject():
+            _begin(state, at, command)
+        case ReportRestore():
+            _report(state, command)
+        case CancelRestore():
+            _cancel(state, command)
+        case ForgetReplacedData():
+            if not (restore := state.restores.get(command.project)) or not restore.replaced:
+                raise CommandRejected("not_found", f"no replaced data of {command.project} is kept")
+            state.restores[command.project] = replace(restore, replaced=())
+        case _:
+            assert_never(command)
+    touch_plans(state, at)
+    return NOTHING
+
+
+def begin_copy(state: ClusterState, project: ProjectName, sources: Sequence[VolumeSource], command: Change) -> None:
+    """Hold the services of a new project until its volumes have `sources`. If that fails, they are stopped."""
+    state.restores[project] = ProjectRestore(
+        id=command.request_id,
+        phase=RestorePhase.REPLACING if sources else RestorePhase.DONE,
+        began_at_ms=command.at_ms,
+        actor=command.actor,
+        sources=tuple(sources),
+        is_copy=True,
+    )
+
+
+def abandon_restores(state: ClusterState, at_ms: WallMs) -> None:
+    """In a restored cluster, no pool is left, and a backup that was made during a restore may have a part of it."""
+    for project, restore in list(state.restores.items()):
+        if not restore.phase.has_ended:
+            failure = "the cluster was restored from a backup that was made meanwhile"
+            goals = restore.before if restore.phase is RestorePhase.KEEPING else None
+            _end(state, project, replace(restore, phase=RestorePhase.FAILED, failure=failure), goals, at_ms)
+        state.restores[project] = replace(state.restores[project], replaced=())
+
+
+def restore_conflict(state: ClusterState, project: ProjectName, volumes: Sequence[str]) -> str:
+    """Return why `volumes` of `project` cannot be restored at the moment; empty if they can."""
+    services, group = services_of(state, project), state.failover.get(project)
+    if (running := running_restore(state, project)) is not None and not running.is_stuck:
+        return f"{project} is being restored already; wait for that, or run `orca restore {project} --cancel`"
+    if hold := next(filter(None, (cluster_restore_hold(state, record.id) for record in services)), ""):
+        return hold
+    if active_moves(state, volumes) or (group is not None and group.change is not None):
+        return f"volumes of {project} are being moved; try again when `orca status` no longer says so"
+    return ""
+
+
+def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> None:
+    project, earlier = command.project, state.restores.get(command.project)
+    _check_request(state, command)
+    if earlier is not None and not earlier.phase.has_ended:  # it is stuck, and the present data is a mixture
+        before, replaced = earlier.before, (*earlier.replaced, _replaced_by(earlier))
+    else:
+        before = {record.id: _present_goal(record) for record in services_of(state, project)}
+        replaced = () if earlier is None else earlier.replaced
+    replaced = tuple(data for data in replaced if command.at_ms < data.until_ms)
+    if len(replaced) >= REPLACED_MAX:
+        raise CommandRejected(
+            "conflict", f"{project} keeps the data of {REPLACED_MAX} restores; see `orca restore {project} --forget`"
+        )
+    revisions_for_goals(state, before | command.goals)
+    set_marks(state, at, subjects_of((), (project,)), "restore", command)
+    _stop_project(state, project, command.at_ms)
+    state.restores[project] = ProjectRestore(
+        id=command.request_id,
+        phase=RestorePhase.KEEPING,
+        began_at_ms=command.at_ms,
+        actor=command.actor,
+        sources=command.sources,
+        before=before,
+        goals=command.goals,
+        replaced=replaced,
+    )
+
+
+def _check_request(state: ClusterState, command: RestoreProject) -> None:
+    project, sources = command.project, command.sources
+    services = {record.id for record in services_of(state, project)}
+    if not services:
+        raise CommandRejected("not_found", f"there is no project {project}")
+    if reason := restore_conflict(state, project, [source.volume for source in sources]):
+        raise CommandRejected("conflict", reason)
+    release = state.releases[project].number if project in state.releases else 0
+    if release != command.release or not services.issuperset(command.goals):
+        raise CommandRejected("conflict", f"{project} was deployed or rolled back meanwhile; nothing was changed")
+    if not sources or len({source.key for source in sources}) != len(sources):
+        raise CommandRejected("invalid_request", "a restore needs exactly one source for each of its volumes")
+    group = state.failover.get(project)
+    for source in sources:
+        if source.volume not in state.volumes or not source.volume.startswith(f"{project}/"):
+            raise CommandRejected("not_found", f"{project} has no volume {source.volume[:120]!r}")
+        is_pooled = group is not None and group.id == source.group and source.volume in group.volume_ids
+        if source.kind is SourceKind.SNAPSHOT and not is_pooled:
+            raise CommandRejected("conflict", f"volume {source.volume} has left the pool that has its snapshots")
+
+
+def _present_goal(record: ServiceRecord) -> ServiceGoal:
+    """A revision that has failed, or still waits for its migration, must not start in place of the one that serves."""
+    is_waiting = record.rollout.waits_for is not None
+    if record.base is not None and (is_waiting or record.rollout.state is RolloutState.FAILED):
+        return ServiceGoal(revision=record.base.revision, is_running=not record.is_stopped)
+    return ServiceGoal(revision=record.current.revision, is_running=not (record.is_stopped or is_waiting))
+
+
+def _stop_project(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
+    """What has finished stays so, and does not run again. A run that is interrupted is not repeated either."""
+    for record in services_of(state, project):
+        end_jobs(state, record)
+        set_waits(state, record.id, ())
+    for record in [record for record in state.services.values() if record.spec.project == project]:
+        results = sum(result.template == record.current.template for result in record.results)
+        if not record.is_stopped and not 0 < record.replicas <= results:
+            set_stopped(state, record.id, at_ms, is_stopped=True)
+
+
+def _report(state: ClusterState, command: ReportRestore) -> None:
+    project, group = command.project, state.failover.get(command.project)
+    if not is_restore_in_phase(state, project, command.restore, command.phase):
+        raise CommandRejected("conflict", "the restore has ended or advanced meanwhile")
+    if command.epoch is not None and (group is None or group.epoch != command.epoch):
+        raise CommandRejected("conflict", "the volumes have another owner by now")
+    restore = state.restores[project]
+    pending = {source.key for source in restore.pending}.intersection(command.finished)
+    if not pending:
+        return
+    if command.failure:
+        _fail(state, project, restore, command.failure[:FAILURE_MAX], command.at_ms)
+        return
+    kept = [source for source in command.kept if source.key in pending and restore.phase is RestorePhase.KEEPING]
+    advanced = replace(restore, finished=(*restore.finished, *sorted(pending)), kept=(*restore.kept, *kept))
+    _advance(state, project, advanced, command.at_ms)
+
+
+def _advance(state: ClusterState, project: ProjectName, restore: ProjectRestore, at_ms: WallMs) -> None:
+    if restore.pending:
+        state.restores[project] = restore
+    elif restore.phase is RestorePhase.KEEPING:
+        state.restores[project] = replace(restore, phase=RestorePhase.REPLACING, finished=())
+    elif restore.phase is RestorePhase.REVERTING:
+        _end(state, project, replace(restore, phase=RestorePhase.FAILED, is_stuck=False), restore.before, at_ms)
+    else:
+        replaced = (*restore.replaced, _replaced_by(restore)) if restore.kept else restore.replaced
+        done = replace(restore, phase=RestorePhase.DONE, replaced=replaced)
+        _end(state, project, done, restore.before | restore.goals, at_ms)
+
+
+def _replaced_by(restore: ProjectRestore) -> ReplacedData:
+    services = {service: goal for service, goal in restore.before.items() if service in restore.goals}
+    return ReplacedData(at_ms=restore.began_at_ms, sources=restore.kept, services=services)
+
+
+def _fail(state: ClusterState, project: ProjectName, restore: ProjectRestore, failure: str, at_ms: WallMs) -> None:
+    if restore.phase is RestorePhase.REVERTING:
+        cause = restore.failure.partition("\n")[0]
+        failure = f"{cause}\nthe earlier data cannot be put back: {failure}"
+        state.restores[project] = replace(restore, failure=failure, is_stuck=True)
+    elif restore.is_copy or restore.phase is RestorePhase.KEEPING:
+        failed = replace(restore, phase=RestorePhase.FAILED, failure=failure)
+        _end(state, project, failed, None if restore.is_copy else restore.before, at_ms)
+    else:
+        _advance(state, project, replace(restore, phase=RestorePhase.REVERTING, failure=failure, finished=()), at_ms)
+
+
+def _cancel(state: ClusterState, command: CancelRestore) -> None:
+    project = command.project
+    if (restore := running_restore(state, project)) is None:
+        raise CommandRejected("not_found", f"{project} is not being restored")
+    if restore.phase is not RestorePhase.REVERTING:
+        _fail(state, project, restore, f"it was cancelled by {command.actor or 'a user'}", command.at_ms)
+        return
+    failure = f"{restore.failure}\nit was given up with a part of the data replaced, so the services stay stopped"
+    replaced = (*restore.replaced, replace(_replaced_by(restore), services=restore.before))
+    ended = replace(restore, phase=RestorePhase.FAILED, failure=failure, is_stuck=False, replaced=replaced)
+    _end(state, project, ended, None, command.at_ms)
+
+
+def _end(
+    state: ClusterState,
+    project: ProjectName,
+    restore: ProjectRestore,
+    goals: Mapping[ServiceId, ServiceGoal] | None,
+    at_ms: WallMs,
+) -> None:
+    """Give the services `goals`, or stop them all for None."""
+    present = {service: goal for service, goal in (goals or {}).items() if service in state.services}
+    try:
+        revisions = revisions_for_goals(state, present)
+    except CommandRejected as refusal:  # another project has taken a route meanwhile, for example
+        failure = f"{restore.failure}\nthe services stay stopped: {refusal.message}".strip()
+        restore, goals, present, revisions = replace(restore, failure=failure), None, {}, []
+    if goals is None:
+        _stop_project(state, project, at_ms)
+    return_stopped(state, revisions, Change(request_id=RequestId(restore.id), at_ms=at_ms, actor=restore.actor))
+    for service, goal in present.items():
+        if state.services[service].is_stopped == goal.is_running and (goal.is_running or service in restore.goals):
+            set_stopped(state, service, at_ms, is_stopped=not goal.is_running)
+    for record in [record for record in state.services.values() if record.spec.project == project]:
+        if record.rollout.state is RolloutState.PROGRESSING:  # the time that it was held does not count
+            rollout = replace(record.rollout, deadline_at_ms=deadline_of(record.spec, at_ms))
+            state.services[record.id] = replace(record, rollout=rollout)
+    state.restores[project] = replace(restore, finished=())

@@ -1,0 +1,70 @@
+"""The records of a project's restores. They exist since schema 4; `handlers.restores` has their rules."""
+
+import msgspec
+
+from consensus.state.records import Record
+from orca.model._restore import UNDO_MS, RestorePhase, SourceKind, VolumeSource
+from orca.model.ids import ServiceId, SpecRevision
+from orca.model.units import WallMs
+
+
+class ServiceGoal(Record, frozen=True, kw_only=True):
+    """The revision that a service has at the end of a restore, and whether it runs."""
+
+    revision: SpecRevision
+    is_running: bool
+
+
+class ReplacedData(Record, frozen=True, kw_only=True):
+    """What a restore has replaced at `at_ms`: the data, and the revisions of the `services` that it changed."""
+
+    at_ms: WallMs
+    sources: tuple[VolumeSource, ...]
+    services: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
+
+    @property
+    def until_ms(self) -> WallMs:
+        """When it may be deleted."""
+        return WallMs(self.at_ms + UNDO_MS)
+
+
+class ProjectRestore(Record, frozen=True, kw_only=True):
+    """A project's latest restore. With `is_copy` it gives a new project its first data, and keeps nothing.
+
+    `kept` has the data from before it, and `finished` the keys of the sources that need no more work in this phase.
+    The services return to `before`, or on success to `goals`. `replaced` has the restores that succeeded, oldest first.
+    """
+
+    id: str
+    phase: RestorePhase
+    began_at_ms: WallMs
+    actor: str
+    sources: tuple[VolumeSource, ...]
+    is_copy: bool = False
+    kept: tuple[VolumeSource, ...] = ()
+    finished: tuple[str, ...] = ()
+    before: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
+    goals: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
+    failure: str = ""
+    is_stuck: bool = False
+    """Whether putting the kept data back has failed. That is tried again."""
+    replaced: tuple[ReplacedData, ...] = ()
+
+    @property
+    def work(self) -> tuple[VolumeSource, ...]:
+        """All that the present phase has to keep or write."""
+        return () if self.phase.has_ended else self.kept if self.phase is RestorePhase.REVERTING else self.sources
+
+    @property
+    def pending(self) -> tuple[VolumeSource, ...]:
+        """The part of `work` that is left."""
+        return tuple(source for source in self.work if source.key not in self.finished)
+
+    def needed(self, now_ms: WallMs) -> list[VolumeSource]:
+        """Return the snapshots and backups that must not be deleted."""
+        running = () if self.phase.has_ended else (*self.sources, *self.kept)
+        return [*running, *(source for data in self.replaced if now_ms < data.until_ms for source in data.sources)]
+
+    def waits_for_pool(self) -> bool:
+        """Return whether snapshots are still to be restored. They replace the whole subvolume, so they come first."""
+        return any(source.kind is SourceKind.SNAPSHOT for source in self.pending)

@@ -1,0 +1,41 @@
+"""Assemble the components that find the earlier data of projects, and restore it from the repository."""
+
+from node.app_data.backup_setup import Backups
+from node.app_data.failover_setup import Failover
+from node.app_data.restores.events import restore_events
+from node.app_data.restores.repository_driver import RepositoryDriver
+from node.app_data.restores.sources import SourceFinder
+from node.cluster.setup import ClusterServices
+from node.core.wakeup import Wakeup
+from node.feature import Feature, NodeContext
+
+
+class Restores:
+    """The owner of a pool does its part of a restore by itself."""
+
+    def __init__(self, node: NodeContext, cluster: ClusterServices, backups: Backups, failover: Failover) -> None:
+        self._node, self._replica, self._changed = node, cluster.replica, Wakeup()
+        cluster.changes.on_state.subscribe(self._changed.notify)
+        backups.fence = failover.fence
+        self.sources = SourceFinder(
+            state=lambda: cluster.replica.state, clock=node.clock, history=failover.history, repository=backups.sources
+        )
+        self._driver = RepositoryDriver(
+            runner=backups.runner,
+            sources=backups.sources,
+            observed=node.observed,
+            is_executor=lambda: backups.operations.executor() is None,
+            confirm=failover.confirm,
+            changed=self._changed,
+        )
+
+    def feature(self) -> Feature:
+        """Return the tasks."""
+        return Feature(tasks={"project restores": self._driver.run, "restore events": self._record_events})
+
+    async def _record_events(self) -> None:
+        while True:
+            heard, before = self._changed.count, dict(self._replica.state.restores)
+            await self._changed.wait(heard)
+            for draft in restore_events(before, self._replica.state) if before and self._replica.is_leader else ():
+                self._node.record.add(draft)

@@ -1,0 +1,138 @@
+"""Find the latest data that a project's volumes had at a given time, in its pool or in the repository."""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.state.backup_queries import copy_name
+from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.volume_groups import is_inside
+from node.app_data.backups.coverage import holders, mounts_by_volume
+from node.app_data.failover.history_rpc import FindSnapshot, FoundSnapshot, HistoryRpc, PinForRelease
+from node.app_data.restores.repository_sources import RepositorySources, WantedVolume
+from orca.clock_rng_ids import Clock
+from orca.errors import NotAvailableError, OrcaError
+from orca.model._restore import SourceKind, VolumeSource
+from orca.model.ids import ProjectName
+from orca.model.units import WallMs
+
+SAME_INSTANT_MS: Final = 15_000
+"""A snapshot is faster, and has all volumes from one instant. The repository's data must be this much later."""
+RELEASE_TIMEOUT_S: Final = 5.0
+SNAPSHOTS, REPOSITORY = "snapshots", "repository"
+
+
+class FoundSources(NamedTuple):
+    """`missing` has the volumes of which no data from that time exists. `warnings` name what could not be searched."""
+
+    sources: tuple[VolumeSource, ...]
+    missing: tuple[WantedVolume, ...]
+    warnings: tuple[str, ...] = ()
+
+
+def volumes_to_restore(state: ClusterState, project: ProjectName) -> list[WantedVolume]:
+    """Return each copy of the data that the project's services write. A bind inside another is a part of that."""
+    written = [
+        state.volumes[name]
+        for name, users in sorted(mounts_by_volume(state).items())
+        if name in state.volumes and name.startswith(f"{project}/")
+        if any(not user.volume.mount.read_only and user.volume.mount.is_data for user in users)
+    ]
+    found = []
+    for record in written:
+        if not any(other.path != record.path and is_inside(record.path, other.path) for other in written):
+            nodes = holders(state, record)
+            found += [
+                WantedVolume(record.id, record.id, copy_name(state, record, node), node if len(nodes) > 1 else None)
+                for node in nodes
+            ]
+    return found
+
+
+@dataclass(frozen=True, kw_only=True)
+class SourceFinder:
+    """Only a node that can read the repository's credentials finds what is in it."""
+
+    state: Callable[[], ClusterState]
+    clock: Clock
+    history: HistoryRpc
+    repository: RepositorySources
+
+    async def find(
+        self,
+        origin: ProjectName,
+        wanted: Sequence[WantedVolume],
+        at_ms: WallMs | None,
+        *,
+        release: int = 0,
+        only: str = "",
+    ) -> FoundSources:
+        """Return the best source of each volume: the latest with nothing from after `at_ms`, or else of now.
+
+        If `release` is set, it began at `at_ms`. `only` is `SNAPSHOTS` or `REPOSITORY`. A snapshot that is found stays
+        for an hour. Raises OrcaError if a place that a volume depends on cannot be searched.
+        """
+        state, wanted_ms = self.state(), self.clock.wall() if at_ms is None else at_ms
+        group, best, warnings = state.failover.get(origin), dict[WantedVolume, VolumeSource](), list[str]()
+        if group is not None and group.volumes and only != REPOSITORY:
+            found = await self.ask_owner(group, FindSnapshot(group=group.id, at_ms=at_ms, release=release))
+            best = {} if found is None else _in_snapshot(group, found, wanted)
+        doubtful = [one for one in wanted if one not in best or wanted_ms - best[one].at_ms > SAME_INSTANT_MS]
+        if doubtful and state.known_backups.repository is not None and only != SNAPSHOTS:
+            try:
+                stored = {source.key: source for source in await self.repository.find(doubtful, wanted_ms)}
+            except OrcaError as error:
+                if not all(one in best for one in doubtful):
+                    raise
+                stored, warnings = {}, [f"the repository may have later data, but cannot be read: {error.message}"]
+            for one in doubtful:
+                source = stored.get(one.key)
+                if source is not None and (one not in best or source.at_ms - best[one].at_ms > SAME_INSTANT_MS):
+                    best[one] = source
+        sources = tuple(best[one] for one in wanted if one in best)
+        return FoundSources(sources, tuple(one for one in wanted if one not in best), tuple(warnings))
+
+    async def ask_owner(self, group: FailoverGroup, query: FindSnapshot) -> FoundSnapshot | None:
+        """Return the owner's response. Raises NotAvailableError."""
+        try:
+            return (await self.history.call(group.owner, query)).found
+        except OrcaError as error:
+            message = f"cannot search the snapshots of {group.project}: {error.message}"
+            raise NotAvailableError(message, hint="see `orca status`, and try again") from error
+
+    async def snapshot_before_release(self, projects: Collection[ProjectName]) -> tuple[str, ...]:
+        """Pin the present data of those `projects` that keep history, and return warnings. It fails no deploy."""
+        warnings = []
+        for group in filter(None, map(self.state().failover.get, sorted(projects))):
+            if not group.volumes or not group.settings.history.keep_s:
+                continue
+            reason = f"its owner did not respond within {RELEASE_TIMEOUT_S:g} s"
+            with trio.move_on_after(RELEASE_TIMEOUT_S):
+                try:
+                    await self.history.call(group.owner, PinForRelease(group=group.id))
+                    continue
+                except OrcaError as error:
+                    reason = error.message
+            warnings.append(f"no snapshot of {group.project} was taken before this change: {reason}")
+        return tuple(warnings)
+
+
+def _in_snapshot(
+    group: FailoverGroup, found: FoundSnapshot, wanted: Sequence[WantedVolume]
+) -> dict[WantedVolume, VolumeSource]:
+    return {
+        one: VolumeSource(
+            volume=one.volume,
+            origin=one.origin,
+            kind=SourceKind.SNAPSHOT,
+            at_ms=found.at_ms,
+            node=one.node,
+            group=group.id,
+            snapshot=found.snapshot,
+        )
+        for one in wanted
+        if one.origin in group.volume_ids and one.origin.partition("/")[2] in found.entries
+    }

@@ -1,0 +1,113 @@
+"""Restore a project to an earlier time: `/v1/projects/{project}/restore`."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import msgspec
+
+from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.services.restores.operations import RestoreOperations
+from orca.client._restores import PLAN_TIMEOUT_S, RestoreClient
+from orca.model._restore import RestorePlan, RestoreReply, RestoreRequest
+from orca.model.core_api_view import ChangeRequest
+from orca.model.ids import NodeId, ProjectName
+
+_PROJECT: Final = {"project": "the project's name"}
+
+
+class RestoreQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The query of a project's restore."""
+
+    snapshots: Annotated[bool, msgspec.Meta(description="Also list the project's snapshots")] = False
+
+
+@dataclass(frozen=True)
+class RestoreEndpoints:
+    """`repository_reader` returns the node that has to search the repository; None for this one."""
+
+    operations: RestoreOperations
+    repository_reader: Callable[[], NodeId | None]
+
+    @route(
+        "GET",
+        "/v1/projects/{project}/restore",
+        Permission(VIEWER, Scope.PATH),
+        summary="Show a project's latest restore, and its snapshots",
+        tag="backups",
+        reply=RestoreReply,
+        query=RestoreQuery,
+        errors=CHANGE_ERRORS,
+        variables=_PROJECT,
+    )
+    async def show_restore(self, call: Call[RestoreQuery, NoBody]) -> RestoreReply:
+        return await self.operations.show(ProjectName(call.path["project"]), with_snapshots=call.query.snapshots)
+
+    @route(
+        "POST",
+        "/v1/projects/{project}/restore/plan",
+        Permission(DEPLOYER, Scope.PATH),
+        summary="Show what a restore of a project would do",
+        tag="backups",
+        reply=RestorePlan,
+        body=BodyKind.JSON,
+        request=RestoreRequest,
+        errors=CHANGE_ERRORS,
+        variables=_PROJECT,
+    )
+    async def plan_restore(self, call: Call[NoQuery, RestoreRequest]) -> RestorePlan:
+        project = ProjectName(call.path["project"])
+        if call.far is not None and (node := self.repository_reader()) is not None:
+            async with call.far.client(node, call.caller, answer_s=PLAN_TIMEOUT_S) as client:
+                return await RestoreClient(client).plan(project, call.body)
+        return await self.operations.plan(project, call.body, call.author)
+
+    @route(
+        "POST",
+        "/v1/projects/{project}/restore",
+        Permission(DEPLOYER, Scope.PATH, action="restore_project"),
+        summary="Begin to restore a project to an earlier time, or to undo that",
+        tag="backups",
+        reply=RestoreReply,
+        body=BodyKind.JSON,
+        request=RestoreRequest,
+        errors=CHANGE_ERRORS,
+        variables=_PROJECT,
+    )
+    async def restore_project(self, call: Call[NoQuery, RestoreRequest]) -> RestoreReply:
+        project = ProjectName(call.path["project"])
+        if call.far is not None and (node := self.repository_reader()) is not None:
+            async with call.far.client(node, call.caller, answer_s=PLAN_TIMEOUT_S) as client:
+                return await RestoreClient(client).begin(project, call.body)
+        return await self.operations.restore(project, call.body, call.author)
+
+    @route(
+        "POST",
+        "/v1/projects/{project}/restore/cancel",
+        Permission(DEPLOYER, Scope.PATH, action="cancel_restore"),
+        summary="End a project's running restore with the data from before it",
+        tag="backups",
+        reply=RestoreReply,
+        body=BodyKind.JSON_OR_EMPTY,
+        request=ChangeRequest,
+        errors=CHANGE_ERRORS,
+        variables=_PROJECT,
+    )
+    async def cancel_project_restore(self, call: Call[NoQuery, ChangeRequest]) -> RestoreReply:
+        return await self.operations.cancel(ProjectName(call.path["project"]), call.body.request_id, call.author)
+
+    @route(
+        "POST",
+        "/v1/projects/{project}/restore/forget",
+        Permission(DEPLOYER, Scope.PATH, action="forget_replaced_data"),
+        summary="Give up the data that a project's restores have replaced",
+        tag="backups",
+        reply=RestoreReply,
+        body=BodyKind.JSON_OR_EMPTY,
+        request=ChangeRequest,
+        errors=CHANGE_ERRORS,
+        variables=_PROJECT,
+    )
+    async def forget_replaced_data(self, call: Call[NoQuery, ChangeRequest]) -> RestoreReply:
+        return await self.operations.forget(ProjectName(call.path["project"]), call.body.request_id, call.author)
