@@ -1,7 +1,7 @@
 """Decide which earlier snapshots a member keeps, and which one has the data of a given time. No I/O.
 
-Time is divided into periods that get longer with age, and the last snapshot of each stays. A *pin* keeps one beyond
-that. Every member thins its own snapshots, so a standby that takes over brings its history along.
+Time is divided into periods that get longer with age, and the last snapshot of each stays, as does the very first. A
+*pin* keeps one beyond that. Every member thins its own, so a standby that takes over brings its history along.
 """
 
 from collections.abc import Collection, Iterable
@@ -103,7 +103,7 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         for entry, following in pairwise(self.entries) if keep_s else ():
             period_ms = next((length for age, length in _PERIODS if now_ms - following.at_ms < age), _DAY_MS)
             is_last = entry.at_ms // period_ms != following.at_ms // period_ms
-            if is_last and now_ms - following.at_ms < keep_s * 1000:
+            if (is_last or entry is self.entries[0]) and now_ms - following.at_ms < keep_s * 1000:
                 kept.add(entry.snapshot)
         return History(entries=tuple(entry for entry in self.entries if entry.snapshot in kept), pins=pins)
 

@@ -86,7 +86,9 @@ class Sender:
 
     async def take_snapshot(self) -> None:
         """Wait until the newest snapshot has all that was written so far. It may not have reached a standby."""
-        shipping = self.shipping
+        shipping, record = self.shipping, self._store.record
+        if record.newest is not None and record.history.entry_of(record.newest) is None:
+            shipping.supersede(record.newest)
         ticket = shipping.take_ticket(trio.current_time())
         await self.wait_until(lambda: shipping.latest is not None and shipping.latest.tickets >= ticket)
 
@@ -129,9 +131,8 @@ class Sender:
     def _with_taken(self, snapshot: SnapshotId, began_ms: WallMs, ended_ms: WallMs, record: CopyRecord) -> CopyRecord:
         shipping = self.shipping
         holdings = shipping.holdings(only_following=self._store.pool.space.is_full)
-        return self.with_current(record).with_taken(
-            snapshot, began_ms, holdings, shipping.in_use(), WallMs(ended_ms + 1)
-        )
+        taken_at_ms = WallMs(ended_ms + 1) if record.group.volumes or record.group.closed_ids else None
+        return self.with_current(record).with_taken(snapshot, began_ms, holdings, shipping.in_use(), taken_at_ms)
 
     def with_current(self, record: CopyRecord) -> CopyRecord:
         """Return `record` with the last time at which its newest snapshot was found to have everything."""

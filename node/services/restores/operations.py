@@ -158,7 +158,7 @@ class RestoreOperations:
             raise _missing_error(project, missing, at_ms, has_others=len(missing) < len(wanted))
         sources = tuple(best[one.key] for one in wanted)
         code_at_ms = at_ms if release else max((source.at_ms for source in sources), default=at_ms)
-        goals = {} if request.keeps_release else goals_at(services, code_at_ms)
+        goals = {} if request.keeps_release else goals_at(services, state.restores.get(project), code_at_ms)
         return _Choice(at_ms, sources, goals, release_at(services, code_at_ms), found.warnings)
 
     async def _undo(self, project: ProjectName, skipped: frozenset[str]) -> _Choice:

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.releases import release_number
-from consensus.state.restore_records import ServiceGoal
+from consensus.state.restore_records import ProjectRestore, ServiceGoal
 from orca.errors import ConflictError, NotFoundError
 from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.units import WallMs
@@ -28,20 +28,35 @@ def release_at(services: Sequence[ServiceRecord], at_ms: WallMs) -> int:
     return max(map(release_number, earlier), default=0)
 
 
-def goals_at(services: Sequence[ServiceRecord], at_ms: WallMs) -> dict[ServiceId, ServiceGoal]:
+def goals_at(
+    services: Sequence[ServiceRecord], restore: ProjectRestore | None, at_ms: WallMs
+) -> dict[ServiceId, ServiceGoal]:
     """Return the goals of the services whose code has changed since `at_ms`. Raises ConflictError.
 
-    One that did not run then is stopped. One that a user has stopped stays so.
+    One that did not run then is stopped. One that a user has stopped stays so, unlike one that a restore has stopped.
+    Nothing is known of the code of a project that has been removed and deployed again.
     """
-    goals = {}
+    if all(record.created_at_ms > at_ms for record in services):
+        return {}
+    goals, interrupted = {}, set() if restore is None else _stopped_by_restores(restore, at_ms)
     for record in services:
         if (number := _revision_at(record, at_ms)) is None:
             goals[record.id] = ServiceGoal(revision=record.current.revision, is_running=False)
         elif (revision := record.find(number)) is None:
             raise ConflictError(f"the revision that {display_name(record.id)} ran is no longer kept", hint=KEEP_RELEASE)
         elif _differs(revision, record.current):
-            goals[record.id] = ServiceGoal(revision=number, is_running=not record.is_stopped)
+            goals[record.id] = ServiceGoal(
+                revision=number, is_running=not record.is_stopped or record.id in interrupted
+            )
+        elif record.is_stopped and record.id in interrupted:
+            goals[record.id] = ServiceGoal(revision=record.current.revision, is_running=True)
     return goals
+
+
+def _stopped_by_restores(restore: ProjectRestore, at_ms: WallMs) -> set[ServiceId]:
+    earlier = [data.services for data in restore.replaced if data.at_ms > at_ms]
+    earlier += [] if restore.phase.has_ended else [restore.before]
+    return {service for goals in earlier for service, goal in goals.items() if goal.is_running}
 
 
 def _revision_at(record: ServiceRecord, at_ms: WallMs) -> SpecRevision | None:

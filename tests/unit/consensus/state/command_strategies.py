@@ -116,6 +116,7 @@ from consensus.state.commands.public_address import (
     RemoveZone,
     ReportZone,
 )
+from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.volume_transfers import (
@@ -138,6 +139,7 @@ from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.records import TunnelEndpoint
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
 from consensus.state.transfer_records import VolumeRef
+from orca.model._restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
 from orca.model.custom_alert_rule import OwnRule
@@ -562,6 +564,7 @@ OF_GROUP: list[Drawn] = [
 ]
 
 VOLUMES = mostly(st.just("default/data"), "default/other")
+SOURCES = st.builds(VolumeSource, volume=VOLUMES, origin=VOLUMES, kind=st.sampled_from(SourceKind), at_ms=TIMES)
 RESERVATIONS = few(st.builds(Reservation, volume=VOLUMES, path=TEXTS, nodes=few(NODES), engine_name=st.none() | TEXTS))
 OF_VOLUMES: list[Drawn] = [
     st.builds(ReserveVolumes, reservations=RESERVATIONS, at_ms=TIMES),
@@ -569,6 +572,17 @@ OF_VOLUMES: list[Drawn] = [
     st.builds(ReportMissingVolume, volume=VOLUMES, allocation=ALLOCATION_IDS, at_ms=TIMES),
     st.builds(SwitchPrimary, service=SERVICES, node=NODES, **STAMP),
     st.builds(ResetReplication, service=SERVICES, node=NODES, **STAMP),
+    st.builds(RestoreProject, project=PROJECTS, sources=st.lists(SOURCES, max_size=2).map(tuple), **STAMP),
+    st.builds(CancelRestore, project=PROJECTS, **STAMP),
+    st.builds(ForgetReplacedData, project=PROJECTS, **STAMP),
+    st.builds(
+        ReportRestore,
+        project=PROJECTS,
+        restore=st.just("r"),
+        phase=st.sampled_from(RestorePhase),
+        finished=st.lists(VOLUMES, max_size=2).map(tuple),
+        at_ms=TIMES,
+    ),
     st.builds(SwitchProject, project=PROJECTS, node=NODES, accepts_loss=st.booleans(), **STAMP),
     st.builds(
         RecordSetAside,

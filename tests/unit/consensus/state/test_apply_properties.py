@@ -38,6 +38,7 @@ from consensus.state.commands.backups import (
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
+from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
 from consensus.state.handlers.quotas import ResourceUsage, project_usage
@@ -46,12 +47,14 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from orca.errors import error_classes
+from orca.model._restore import SourceKind, VolumeSource
 from orca.model.ids import LogIndex, ProjectName
 from orca.model.image_pin import ImagePin
 from orca.model.rollout_settings import DeployStrategy
 from tests.support.consensus.desired_state import image
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.example_counts import examples
+from tests.support.node.restores import RestoreWorld
 from tests.support.paths import ROOT
 from tests.support.postgres_site import Site, database
 from tests.unit.consensus.state.command_adapter import on_present_state
@@ -242,10 +245,18 @@ def applied_to_scheduled_states() -> list[type]:
         world.put(app("api", volume="", env={"VERSION": version}, deploy={"strategy": DeployStrategy.CANARY}))
         world.run()
     world.order(PromoteService, service="shop/api")
+    source = VolumeSource(volume="shop/data", origin="shop/data", kind=SourceKind.BACKUP, at_ms=1)
+    restored = RestoreWorld.running()
+    for _ in range(2):
+        restored.order(RestoreProject, project="shop", sources=(source,), release=1)
+        assert not restored.report_work().error
+        restored.order(CancelRestore, project="shop") if restored.restore.replaced else restored.report_work()
+    restored.order(ForgetReplacedData, project="shop")
+    restores = [RestoreProject, ReportRestore, CancelRestore, ForgetReplacedData]
     site = Site(3)
     assert not site.command(SwitchPrimary, service=database().id, node=site.standbys[0])
     assert not site.command(ResetReplication, service=database().id, node=site.standbys[0])
-    return [SwitchProject, PromoteService, SwitchPrimary, ResetReplication]
+    return [SwitchProject, PromoteService, SwitchPrimary, ResetReplication, *restores]
 
 
 def test_every_command_kind_is_generated_and_applied() -> None:

@@ -1,0 +1,99 @@
+"""A cluster whose pool and repository only say what they have, for planning and following restores."""
+
+from types import SimpleNamespace
+
+from msgspec.structs import replace
+
+from consensus.state.commands import ConfirmVolume
+from consensus.state.commands.restores import ReportRestore
+from node.app_data.failover.history_rpc import FoundSnapshot, HistoryReply
+from node.app_data.restores.sources import SourceFinder
+from node.services.restores.operations import RestoreOperations
+from orca.model._restore import RestorePhase, RestoreRequest, SourceKind, VolumeSource
+from orca.model.failover import SnapshotId
+from orca.model.roles_and_ca_states import Author
+from tests.support.consensus.scheduler.failover_world import FailoverWorld
+
+ANN = Author(actor="ann")
+KEPT = SnapshotId(9, 9)
+
+
+class RestoreWorld(FailoverWorld):
+    """`snapshots` has the time of each snapshot, and `stored` that of each volume's backup. Either can be an error."""
+
+    @classmethod
+    def running(cls, *specs, **options):
+        world = super().running(*specs, **options)
+        world.snapshots, world.stored = [world.at_ms], {}
+        for volume in list(world.state.volumes.values()):
+            for node in {home.node for home in volume.homes}:
+                world.apply(ConfirmVolume(at_ms=world.at_ms, volume=volume.id, node=node, fingerprint="inode=1"))
+        sources = SourceFinder(
+            state=lambda: world.state,
+            clock=world,
+            history=SimpleNamespace(call=world._ask_owner),
+            repository=SimpleNamespace(find=world._search_repository),
+        )
+        world.operations = RestoreOperations(
+            replica=world, proposer=world.proposer, sources=sources, check_revisions=lambda *_: None
+        )
+        return world
+
+    @property
+    def restore(self):
+        return self.state.restores["shop"]
+
+    async def read_barrier(self):
+        """The state is always current."""
+
+    async def _ask_owner(self, _node, query):
+        if isinstance(self.snapshots, Exception):
+            raise self.snapshots
+        entries = tuple(volume.id.partition("/")[2] for volume in self.group.volumes)
+        if query.snapshot is not None:
+            return HistoryReply(found=FoundSnapshot(snapshot=query.snapshot, at_ms=0, entries=entries))
+        at_ms = max((taken for taken in self.snapshots if taken <= query.at_ms), default=None)
+        return HistoryReply(found=at_ms and FoundSnapshot(snapshot=SnapshotId(1, at_ms), at_ms=at_ms, entries=entries))
+
+    async def _search_repository(self, wanted, at_ms):
+        if isinstance(self.stored, Exception):
+            raise self.stored
+        found = [(one, self.stored[one.origin]) for one in wanted if self.stored.get(one.origin, at_ms + 1) <= at_ms]
+        return [
+            VolumeSource(volume=one.volume, origin=one.origin, kind=SourceKind.BACKUP, at_ms=made, part="p")
+            for one, made in found
+        ]
+
+    async def plan_restore(self, **request):
+        return await self.operations.plan("shop", RestoreRequest(**request), ANN)
+
+    async def begin(self, **request):
+        await self.operations.restore("shop", RestoreRequest(**request), ANN)
+        self.run()
+
+    def report_work(self, sources=None, **fields):
+        """Report that the present phase is done for `sources`, by default all. Return the outcome."""
+        restore, sources = self.restore, self.restore.pending if sources is None else sources
+        kept = [replace(one, snapshot=KEPT, at_ms=self.at_ms) if one.snapshot else one for one in sources]
+        report = ReportRestore(
+            at_ms=self.at_ms,
+            project="shop",
+            restore=restore.id,
+            phase=restore.phase,
+            finished=tuple(source.key for source in sources),
+            kept=tuple(kept) if restore.phase is RestorePhase.KEEPING else (),
+        )
+        outcome = self.apply(replace(report, **fields))
+        self.run()
+        return outcome
+
+    async def complete(self, **request):
+        await self.begin(**request)
+        self.report_work()
+        self.report_work()
+        assert (self.restore.phase, self.restore.failure) == (RestorePhase.DONE, "")
+
+    def running_code(self):
+        """Return the `VERSION` that the replicas of each running service have."""
+        wanted = [one for one in self.state.allocations.values() if one.desired.value == "running"]
+        return {self.state.spec_of(one).name: self.state.spec_of(one).env.get("VERSION") for one in wanted}
