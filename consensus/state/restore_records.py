@@ -31,8 +31,9 @@ class ReplacedData(Record, frozen=True, kw_only=True):
 class ProjectRestore(Record, frozen=True, kw_only=True):
     """A project's latest restore. With `is_copy` it gives a new project its first data, and keeps nothing.
 
-    `kept` has the data from before it, and `finished` the keys of the sources that need no more work in this phase.
-    The services return to `before`, or on success to `goals`. `replaced` has the restores that succeeded, oldest first.
+    `kept` has the data from before it, complete at `kept_at_ms`. `finished` has the keys of the sources that need no
+    more work in this phase. The services return to `before`, or on success to `goals`. `replaced` has what the restores
+    so far have replaced, oldest first.
     """
 
     id: str
@@ -42,6 +43,7 @@ class ProjectRestore(Record, frozen=True, kw_only=True):
     sources: tuple[VolumeSource, ...]
     is_copy: bool = False
     kept: tuple[VolumeSource, ...] = ()
+    kept_at_ms: WallMs | None = None
     finished: tuple[str, ...] = ()
     before: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
     goals: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)

@@ -62,7 +62,7 @@ class RestorePhase(enum.Enum):
 class RestoreRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Returns a project to `at_ms`, to the moment before release `before_release`, or to before its last restore.
 
-    Release 0 means the last. The volumes in `skip` stay as they are, and so does the code with `keeps_release`.
+    Release 0 means the last deploy. The volumes in `skip` stay as they are, and so does the code with `keeps_release`.
     `source` is `snapshots` or `repository`; by default the one with the latest data. If `plan` is set, the restore is
     rejected unless it would do just what the plan with that digest showed.
     """

@@ -15,8 +15,10 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from node.app_data.failover import btrfs
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import CopyStore
+from node.app_data.failover.history_keeper import HistoryKeeper
 from node.app_data.failover.messages import Inventory, read_offer
 from node.app_data.failover.mount_table import read_mounts, unbind
 from node.app_data.failover.pool import PoolLocation
@@ -30,7 +32,8 @@ from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import ConflictError, OrcaError
-from orca.model.failover import NO_SNAPSHOT, FailoverSpec
+from orca.model._restore import VolumeSource
+from orca.model.failover import NO_SNAPSHOT, FailoverSpec, HistorySpec, SnapshotId
 
 SMALL = 256 * MIB
 WAIT_S = 60
@@ -343,3 +346,49 @@ async def test_local_comparison_sees_a_change_that_keeps_size_and_time(tmp_path)
     os.utime(source / "file", ns=(times.st_atime_ns, times.st_mtime_ns))
     compared = await copy_locally(source, target, ("--checksum", "--dry-run", "--itemize-changes"), file="")
     assert (compared.output.split()[-1], (target / "file").read_text()) == ("file", "old")
+
+
+async def test_standby_follows_a_return_to_an_earlier_snapshot_although_no_file_was_written(directory):
+    async with shipping_pair(directory) as pair:
+        owner = pair.owner
+        (owner.live / "posts").write_bytes(posts := os.urandom(MIB))
+        await pair.confirm()
+        run("btrfs", "subvolume", "snapshot", owner.path_of(owner.record.newest), owner.replacement)
+        (owner.live / "posts").unlink()
+        (owner.live / "spam").write_bytes(os.urandom(MIB))
+        await pair.confirm()
+
+        btrfs.exchange(owner.replacement, owner.live)
+        await pair.confirm()
+
+        assert {path.name: path.read_bytes() for path in pair.copy.iterdir()} == {"posts": posts}
+        (owner.live / "new").write_text("its inode number was that of the spam")
+        await pair.confirm()
+        assert await owner.digest(owner.record.newest) == await pair.standby.digest(owner.record.newest)
+
+
+@pytest.mark.parametrize(("needed", "expected"), [((), [4, 5, 6]), ((1,), [1, 5, 6])])
+async def test_history_beyond_its_budget_loses_the_oldest_snapshots_that_no_restore_needs(directory, needed, expected):
+    settings = FailoverSpec(history=HistorySpec(bytes_max=15 * MIB))
+    group = FailoverGroup(id="g", project="shop", settings=settings, members=("owner",), owner="owner")
+    pool = await PoolLocation(directory / "owner", "", SMALL).open()
+    store = CopyStore(pool, SetAsideArea(pool.root, SystemIds()), CopyRecord(node="owner", group=group, has_live=True))
+    await store.create()
+    await store.make_live(NO_SNAPSHOT)
+    (store.live / "unchanged").write_bytes(os.urandom(20 * MIB))
+    for number in range(1, 7):
+        (store.live / "a table").write_bytes(os.urandom(10 * MIB))
+        run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
+        await store.update(lambda record: record.with_taken(snapshot, 0, {}, (), number * 10_000))  # noqa: B023
+    await pool.maintain()
+    kept = [VolumeSource(volume="", origin="", kind="", at_ms=0, group="g", snapshot=SnapshotId(1, n)) for n in needed]
+    context = SimpleNamespace(
+        clock=SimpleNamespace(wall=lambda: 70_000),
+        replica=SimpleNamespace(read_barrier=trio.lowlevel.checkpoint),
+        state=SimpleNamespace(restores={"shop": SimpleNamespace(needed=lambda _now: kept)}),
+    )
+
+    await HistoryKeeper(context, store, tuple, lambda: None).maintain()
+    await store.collect_garbage()
+
+    assert sorted(path.name for path in store.snapshots.iterdir()) == [f"1-{number}" for number in expected]

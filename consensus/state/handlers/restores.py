@@ -191,7 +191,7 @@ def _advance(state: ClusterState, project: ProjectName, restore: ProjectRestore,
     if restore.pending:
         state.restores[project] = restore
     elif restore.phase is RestorePhase.KEEPING:
-        state.restores[project] = replace(restore, phase=RestorePhase.REPLACING, finished=())
+        state.restores[project] = replace(restore, phase=RestorePhase.REPLACING, finished=(), kept_at_ms=at_ms)
     elif restore.phase is RestorePhase.REVERTING:
         _end(state, project, replace(restore, phase=RestorePhase.FAILED, is_stuck=False), restore.before, at_ms)
     else:
@@ -246,7 +246,9 @@ def _end(
         restore, goals, present, revisions = replace(restore, failure=failure), None, {}, []
     if goals is None:
         _stop_project(state, project, at_ms)
-    return_stopped(state, revisions, Change(request_id=RequestId(restore.id), at_ms=at_ms, actor=restore.actor))
+    # The code counts as changed when the data began to, so that a later restore pairs each snapshot with its own code.
+    change = Change(request_id=RequestId(restore.id), at_ms=restore.kept_at_ms or at_ms, actor=restore.actor)
+    return_stopped(state, revisions, change)
     for service, goal in present.items():
         if state.services[service].is_stopped == goal.is_running and (goal.is_running or service in restore.goals):
             set_stopped(state, service, at_ms, is_stopped=not goal.is_running)

@@ -159,6 +159,7 @@ class Member:
             await store.set_live_aside("is no longer current on its node; what that had")
         if not record.has_live:
             await self.mounts.forget_unused()
+            await store.delete_replacement()
         if (source := record.live_source(mount)) is not None:
             await store.make_live(source)
             await store.update(lambda record: replace(record, has_live=True, seal=0))

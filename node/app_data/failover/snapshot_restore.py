@@ -94,9 +94,10 @@ class SnapshotRestore:
                 return await self._keep(group, work)
             await self._replace(group, work)
             await self.confirm()
-            await self.store.delete_replacement()
         except OrcaError as error:
             return f"on {self.shared.transfers.name}: {failure_text(error)}"
+        with suppress(OrcaError):  # it only takes space, until the next restore or takeover
+            await self.store.delete_replacement()
         return ()
 
     async def _report(self, group: FailoverGroup, work: PoolWork, result: tuple[VolumeSource, ...] | str) -> None:

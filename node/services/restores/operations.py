@@ -22,7 +22,7 @@ from node.app_data.restores.repository_sources import WantedVolume
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import Proposer
-from node.services.restores.release_choice import KEEP_RELEASE, goals_at, release_at, release_began_at
+from node.services.restores.release_choice import KEEP_RELEASE, goals_at, last_deploy, release_at, release_began_at
 from node.services.restores.views import label_of, restore_points, restore_reply
 from orca.backup_times import format_time
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError, UpgradePendingError
@@ -116,9 +116,7 @@ class RestoreOperations:
             raise ConflictError(reason)
         skipped = _skipped(project, request.skip, volumes)
         wanted = [one for one in volumes if one.volume not in skipped]
-        choice = await (
-            self._undo(project, skipped) if request.is_undo else self._at(project, request, wanted, present)
-        )
+        choice = await (self._undo(project, skipped) if request.is_undo else self._at(project, request, wanted))
         if not choice.sources:
             raise InvalidRequestError(f"{project} has no volume to restore")
         goals = {} if request.keeps_release else choice.goals
@@ -138,13 +136,11 @@ class RestoreOperations:
         )
         return plan, goals
 
-    async def _at(
-        self, project: ProjectName, request: RestoreRequest, wanted: Sequence[WantedVolume], present: int
-    ) -> _Choice:
+    async def _at(self, project: ProjectName, request: RestoreRequest, wanted: Sequence[WantedVolume]) -> _Choice:
         state, now_ms, release = self.proposer.state, self.proposer.clock.wall(), 0
         services = services_of(state, project)
         if (at_ms := request.at_ms) is None:
-            release = request.before_release or present
+            release = request.before_release or last_deploy(services)
             at_ms = WallMs(release_began_at(services, release) - 1)
         elif not 0 <= at_ms <= now_ms + CLOCK_SKEW_MS:
             raise InvalidRequestError(f"that time has yet to come; the cluster's time is {format_time(now_ms)}")

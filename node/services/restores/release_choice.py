@@ -13,12 +13,21 @@ from orca.model.units import WallMs
 KEEP_RELEASE = "to restore only the data, under the present code, add --keep-release"
 
 
+def last_deploy(services: Sequence[ServiceRecord]) -> int:
+    """Return the last release that a deploy made, and not a rollback or a restore; 0 if none is on record."""
+    deployed = (revision for record in services for revision in record.revisions if revision.cause == "deploy")
+    return max(map(release_number, deployed), default=0)
+
+
 def release_began_at(services: Sequence[ServiceRecord], release: int) -> WallMs:
     """Return when `release` was committed. Raises NotFoundError."""
     revisions = [revision for record in services for revision in record.revisions]
     if not (times := [revision.at_ms for revision in revisions if release_number(revision) == release > 0]):
         known = ", ".join(map(str, sorted({*map(release_number, revisions)} - {0}))) or "none"
-        raise NotFoundError(f"deploy {release} is not on record; these are: {known}", hint="use --at TIME")
+        raise NotFoundError(
+            f"{f'deploy {release}' if release else 'the last deploy'} is not on record; these are: {known}",
+            hint="use --at TIME",
+        )
     return min(times)
 
 

@@ -75,6 +75,24 @@ async def test_undo_brings_back_the_kept_data_and_the_later_code_and_can_be_undo
     assert world.running_code() == OLD
 
 
+async def test_repeating_the_command_returns_to_the_same_data_and_code():
+    world = released()
+    first = await world.plan_restore(before_release=0)
+    await world.complete(before_release=0)
+    await world.complete(before_release=0)
+    assert (world.restore.sources, world.running_code()) == (first.sources, OLD)
+
+
+async def test_the_first_snapshot_of_restored_data_belongs_to_the_restored_code():
+    world = released()
+    await world.begin(before_release=0)
+    world.report_work()
+    world.snapshots.append(world.at_ms - 1)
+    world.report_work()
+    await world.complete(at_ms=world.at_ms)
+    assert world.running_code() == OLD
+
+
 async def test_keep_release_restores_only_the_data():
     world = released()
     await world.complete(before_release=0, keeps_release=True)
