@@ -137,10 +137,12 @@ async def _follow(
         if unhealthy := (await wait_for_services(client, status)).error():
             hint = f"see `orca logs {project}/`; `orca restore {project} --undo` brings back the replaced data"
             raise type(unhealthy)(f"the data is restored, but {unhealthy.message}", hint=hint)
+    reply = await RestoreClient(client).show(project)
     if console.as_json:
-        console.data(await RestoreClient(client).show(project))
+        console.data(reply)
     elif not is_detached:
-        console.line(f"{project} runs again; `orca restore {project} --undo` brings back the replaced data", "green")
+        undo = f"; `orca restore {project} --undo` brings back the replaced data" if reply.undo_until_ms else ""
+        console.line(f"{project} {'runs again' if status.services else 'stays stopped'}{undo}", "green")
     return 0
 
 

@@ -195,7 +195,7 @@ def _advance(state: ClusterState, project: ProjectName, restore: ProjectRestore,
     elif restore.phase is RestorePhase.REVERTING:
         _end(state, project, replace(restore, phase=RestorePhase.FAILED, is_stuck=False), restore.before, at_ms)
     else:
-        replaced = (*restore.replaced, _replaced_by(restore)) if restore.kept else restore.replaced
+        replaced = () if restore.is_copy else (*restore.replaced, _replaced_by(restore))
         done = replace(restore, phase=RestorePhase.DONE, replaced=replaced)
         _end(state, project, done, restore.before | restore.goals, at_ms)
 

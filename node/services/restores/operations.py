@@ -162,6 +162,10 @@ class RestoreOperations:
         if not (replaced := _replaced(state, project, self.proposer.clock.wall())):
             raise NotFoundError(f"{project} has no restore of the last 7 days to undo", hint="use --at TIME")
         last, group = replaced[-1], state.failover.get(project)
+        if not last.sources:
+            raise NotFoundError(
+                f"the last restore of {project} replaced only empty or lost volumes", hint="use --at TIME"
+            )
         sources = tuple(source for source in last.sources if source.volume not in skipped)
         if (pooled := next((source for source in sources if source.snapshot), None)) is not None:
             query = FindSnapshot(group=pooled.group, snapshot=pooled.snapshot)

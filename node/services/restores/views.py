@@ -22,7 +22,7 @@ def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> 
         failure=restore.failure,
         is_stuck=restore.is_stuck,
     )
-    until_ms = next((data.until_ms for data in restore.replaced[-1:] if now_ms < data.until_ms), None)
+    until_ms = next((data.until_ms for data in restore.replaced[-1:] if data.sources and now_ms < data.until_ms), None)
     return RestoreReply(project=project, restore=status, undo_until_ms=until_ms)
 
 

@@ -93,6 +93,16 @@ async def test_the_first_snapshot_of_restored_data_belongs_to_the_restored_code(
     assert world.running_code() == OLD
 
 
+async def test_undo_does_not_skip_a_restore_that_had_nothing_to_keep():
+    world = released()
+    await world.complete(before_release=0)
+    await world.begin(before_release=0)
+    world.report_work(kept=())
+    world.report_work()
+    with pytest.raises(NotFoundError, match="replaced only empty or lost volumes"):
+        await world.begin(is_undo=True)
+
+
 async def test_keep_release_restores_only_the_data():
     world = released()
     await world.complete(before_release=0, keeps_release=True)
