@@ -65,11 +65,10 @@ class Agent:
     def __init__(
         self, config: NodeConfig, directory: DataDirectory, log: FileLogStore, started: StartupTrust, stop: trio.Event
     ) -> None:
-        self._stop = stop
+        self._stop, self._api_url = stop, ""
         context = self._context = self._build_context(config, directory, log.environment, started.identity)
         clock = context.clock
         self._started_at_ms = clock.wall()
-        self._api_url = ""
         cluster = ClusterServices(context, log, started, own_facts(context.identity, config), stop.set)
         self._cluster: ClusterServices = cluster
         egress = self._egress = Egress(config, lambda: cluster.replica.state)

@@ -72,11 +72,12 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         CauseKind: "engine-down network-blocked node-down",
     },
     (0, 3): {
-        AlertRule: "ca-expires firewall-broken no-subnet node-undialable "
+        AlertRule: "ca-expires firewall-broken no-subnet node-undialable restore-stalled "
         "database-degraded database-down database-unmonitored failover-degraded failover-down",
         EventKind: "database.failed_over database.switched_over database.down database.up database.degraded "
         "database.protected database.unmonitored database.monitored failover.took_over failover.switched_over "
-        "failover.down failover.up failover.degraded failover.protected restore.finished restore.failed",
+        "failover.down failover.up failover.degraded failover.protected "
+        "restore.finished restore.failed restore.stalled restore.resumed",
     },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {

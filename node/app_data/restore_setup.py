@@ -1,13 +1,20 @@
 """Assemble the components that find the earlier data of projects, and restore it from the repository."""
 
+import math
+from typing import Final
+
+import trio
+
 from node.app_data.backup_setup import Backups
 from node.app_data.failover_setup import Failover
-from node.app_data.restores.events import restore_events
+from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import RepositoryDriver
 from node.app_data.restores.sources import SourceFinder
 from node.cluster.setup import ClusterServices
 from node.core.wakeup import Wakeup
 from node.feature import Feature, NodeContext
+
+_CHECK_S: Final = 5.0
 
 
 class Restores:
@@ -34,8 +41,10 @@ class Restores:
         return Feature(tasks={"project restores": self._driver.run, "restore events": self._record_events})
 
     async def _record_events(self) -> None:
+        events, replica = RestoreEvents(self._node.events.retained), self._replica
         while True:
-            heard, before = self._changed.count, dict(self._replica.state.restores)
-            await self._changed.wait(heard)
-            for draft in restore_events(before, self._replica.state) if before and self._replica.is_leader else ():
+            heard = self._changed.count
+            for draft in events.step(replica.state, trio.current_time(), is_leader=replica.is_leader):
                 self._node.record.add(draft)
+            is_running = any(not restore.phase.has_ended for restore in replica.state.restores.values())
+            await self._changed.wait(heard, _CHECK_S if is_running else math.inf)

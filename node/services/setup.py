@@ -62,12 +62,10 @@ class Services:
         sources: SourceFinder,
     ) -> None:
         self._apply_routes = apply_routes
-        self._context = context
-        self._cluster = cluster
-        self._registries = workloads.registries
+        self._context, self._cluster = context, cluster
+        self._registries, self._egress = workloads.registries, workloads.egress
         self._losses = LossPredictor(context, cluster, workloads.images.peers)
-        self._egress = workloads.egress
-        clock, replica, observed, decided = context.clock, cluster.replica, context.observed, cluster.changes.decided
+        clock, replica, observed = context.clock, cluster.replica, context.observed
         self._locks = Locks(cluster.proposer, cluster.reader)
         credentials = cluster.secrets.credentials
         self.queries = ServiceQueries(
@@ -116,6 +114,11 @@ class Services:
         self._autoscaler = Autoscaler(
             replica, clock, measure_with(monitoring.series), lambda: observed.statuses, cluster.other_nodes
         )
+        self._build_job_triggers(monitoring, retention)
+
+    def _build_job_triggers(self, monitoring: Monitoring, retention: NewRetention) -> None:
+        context, cluster = self._context, self._cluster
+        clock, replica, observed, decided = context.clock, cluster.replica, context.observed, cluster.changes.decided
         self._cron = CronScheduler(clock, replica, lambda: observed.statuses, changed=decided, events=context.events)
         new_feed = partial(EventFeed, monitoring.events, retention)
         self._event_jobs = EventListener(

@@ -1,7 +1,7 @@
 """Build the workloads feature: local replicas with their images, storage, GPUs, logs and exec."""
 
 import os
-from functools import partial
+from functools import cached_property, partial
 
 import trio
 
@@ -15,6 +15,7 @@ from node.app_data.volumes.bind_path_inspection import PathSurvey
 from node.app_data.volumes.compose_adoption import ComposeAdoption
 from node.app_data.volumes.mounts import Mounts
 from node.app_data.volumes.previous_writers import PreviousWriters
+from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_monitor import VolumeMonitor
 from node.cluster.replication.legacy_image_sharing import share_images
 from node.cluster.setup import ClusterServices
@@ -141,13 +142,21 @@ class Workloads:
             restores=restores,
             fetch=cluster.blob_sharing.ensure,
         )
+
+    @cached_property
+    def _transfers(self) -> TransferContext:
+        runtimes = self._runtimes
+        return transfer_context(self._context, self._cluster, runtimes.docker, runtimes.volumes, self._runner.ownership)
+
+    @cached_property
+    def failover(self) -> Failover:
+        """This node's copies of the projects that fail over or keep history."""
         runner = self._runner
-        self._transfers = transfer_context(context, cluster, runtimes.docker, runtimes.volumes, runner.ownership)
-        self.failover = Failover(
-            context,
-            cluster,
+        return Failover(
+            self._context,
+            self._cluster,
             self._transfers,
-            restores=restores,
+            restores=self._restores,
             ownership=runner.ownership,
             gate=runner.failover,
             gate_changed=runner.reassign,

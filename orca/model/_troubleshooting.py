@@ -29,7 +29,7 @@ _RULES_BY_SECTION: Final = {
         AlertRule.FIREWALL_BROKEN,
         AlertRule.NO_SUBNET,
     ),
-    "data-is-missing": (AlertRule.VOLUME_LOST,),
+    "data-is-missing": (AlertRule.VOLUME_LOST, AlertRule.RESTORE_STALLED),
     "writes-hang-or-fail": (AlertRule.DATABASE_DOWN, AlertRule.FAILOVER_DOWN),
     "data-is-not-protected": (
         AlertRule.DATABASE_DEGRADED,

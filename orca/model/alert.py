@@ -57,6 +57,7 @@ class AlertRule(OpenEnum):
     FAILOVER_DOWN = "failover-down"
     FAILOVER_DEGRADED = "failover-degraded"
     RELAY_FULL = "relay-full"
+    RESTORE_STALLED = "restore-stalled"
     RUN_OVERDUE = "run-overdue"
     RUN_TIMED_OUT = "run-timed-out"
     SERVICE_BLOCKED = "service-blocked"

@@ -102,6 +102,8 @@ class EventKind(OpenEnum):
     FAILOVER_PROTECTED = "failover.protected"
     RESTORE_FINISHED = "restore.finished"
     RESTORE_FAILED = "restore.failed"
+    RESTORE_STALLED = "restore.stalled"
+    RESTORE_RESUMED = "restore.resumed"
 
 
 CLUSTER_KINDS = frozenset(

@@ -1,4 +1,4 @@
-"""WordPress, Django and Isso on three hosts, with visitors, through releases and then through failovers."""
+"""WordPress, Django and Isso on three hosts, with visitors, through releases, failovers and restores."""
 
 import contextlib
 import os
@@ -20,6 +20,7 @@ from tests.support.apps.failover import (
     wait_for_protection,
 )
 from tests.support.apps.images import push_app_images
+from tests.support.apps.restores import destroy_a_column_and_restore, lose_posts_and_restore_through_a_power_cut
 from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -328,6 +329,17 @@ def test_failover_projects_stay_when_the_owners_daemon_restarts(cluster, sites, 
     with visited(sites):
         restart_daemon(wait_for_protection(docs))
     assert (ownerships(sites), cluster.container_starts()) == (before, containers)
+
+
+def test_restore_brings_back_a_column_that_a_migration_destroyed_and_is_undone(cluster, sites, docs):
+    destroy_a_column_and_restore(docs)
+    docs.check_integrity()
+
+
+def test_restore_brings_back_posts_and_uploads_through_a_power_cut_and_is_undone(cluster, sites):
+    _, blog, _ = sites
+    lose_posts_and_restore_through_a_power_cut(blog)
+    blog.check_integrity()
 
 
 def test_failover_pool_that_is_full_raises_an_alert_and_loses_nothing(cluster, sites, docs):

@@ -106,7 +106,8 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return what to send a standby the changes against. After a restore, its source is closer than later ones."""
         parent = common_parent(self.snapshots, holdings)
         if self.restored is not None and parent is not None and parent <= self.restored.after:
-            return common_parent(self.snapshots, tuple({self.restored.source}.intersection(holdings))) or parent
+            source = self.restored.source
+            return source if source in holdings and source in self.snapshots else parent
         return parent
 
     def refusal(self, sender: NodeId, offer: Offer) -> str:

@@ -1,29 +1,67 @@
-"""Turn the ends of restores into events. No I/O."""
+"""Turn the ends of restores, and those that stall, into events for the first service of their project. No I/O."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
+from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.releases import services_of
 from consensus.state.restore_records import ProjectRestore
+from node.app_data.conditions import Condition, ConditionEvents, Key
 from node.core.event_identity import EventDraft
 from orca.backup_times import format_time
 from orca.model._restore import RestorePhase
-from orca.model.event import EventKind, Severity
-from orca.model.ids import ProjectName
+from orca.model.event import EventKind, NodeEvent, Severity
+from orca.model.ids import ProjectName, ServiceId, split_service_id
+
+STALLED: Final = Condition(
+    EventKind.RESTORE_STALLED, EventKind.RESTORE_RESUMED, Severity.ERROR, 180.0, "is no longer stalled"
+)
+"""The services are stopped, so no other alert would fire. Stopping them can take almost that long."""
 
 
-def restore_events(before: Mapping[ProjectName, ProjectRestore], state: ClusterState) -> Iterator[EventDraft]:
-    """Yield an event for each restore that has ended or got stuck since `before`, for the project's first service."""
-    for project, restore in state.restores.items():
-        earlier, services = before.get(project), services_of(state, project)
-        if earlier is None or earlier.id != restore.id or earlier.phase.has_ended or not services:
-            continue
-        service, failure = min(record.id for record in services), restore.failure.replace("\n", "; ")
-        if restore.phase is RestorePhase.DONE:
-            instant = format_time(max(source.at_ms for source in restore.sources))
-            origin = restore.sources[0].origin.partition("/")[0]
-            message = f"project {project} has the data that {'it' if origin == project else origin} had at {instant}"
-            yield EventDraft(kind=EventKind.RESTORE_FINISHED, message=message, service=service)
-        if failure and (restore.phase.has_ended or (restore.is_stuck and not earlier.is_stuck)):
-            message = f"the restore of project {project} has failed: {failure}"
-            yield EventDraft(kind=EventKind.RESTORE_FAILED, message=message, severity=Severity.ERROR, service=service)
+class RestoreEvents:
+    """Every node follows the restores, and the leader reports."""
+
+    def __init__(self, retained: Iterable[NodeEvent] = ()) -> None:
+        self._conditions = ConditionEvents((STALLED,), retained, _title, "has ended")
+        self._running: dict[ProjectName, str] = {}
+
+    def step(self, state: ClusterState, now: float, *, is_leader: bool) -> list[EventDraft]:
+        """Return the events to record."""
+        ends: list[EventDraft] = []
+        stalls: dict[Key, str] = {}
+        watched = set[ServiceId]()
+        for project, restore in state.restores.items():
+            if restore.phase.has_ended and self._running.get(project) != restore.id:
+                continue
+            if (service := min((record.id for record in services_of(state, project)), default=None)) is None:
+                continue
+            if restore.phase.has_ended:
+                ends += _end_events(service, restore)
+            elif reason := _stall(restore):
+                stalls[service, STALLED] = reason
+            else:
+                watched.add(service)
+        self._running = {name: restore.id for name, restore in state.restores.items() if not restore.phase.has_ended}
+        return (ends if is_leader else []) + self._conditions.step(stalls, watched, now, is_leader=is_leader)
+
+
+def _stall(restore: ProjectRestore) -> str:
+    """A download may take hours, and fails by itself if it has to. A snapshot takes seconds."""
+    if restore.is_stuck:
+        return restore.failure.replace("\n", "; ")
+    return "it waits for the node that has its snapshots" if restore.waits_for_pool() else ""
+
+
+def _end_events(service: ServiceId, restore: ProjectRestore) -> Iterator[EventDraft]:
+    if restore.phase is RestorePhase.DONE:
+        instant = format_time(max(source.at_ms for source in restore.sources))
+        message = f"{_title(service)} has finished, with the data of {restore.sources[0].origin.partition('/')[0]}"
+        yield EventDraft(kind=EventKind.RESTORE_FINISHED, message=f"{message} from {instant}", service=service)
+    if restore.failure:
+        message = f"{_title(service)} has failed: {restore.failure}".replace("\n", "; ")
+        yield EventDraft(kind=EventKind.RESTORE_FAILED, message=message, severity=Severity.ERROR, service=service)
+
+
+def _title(service: ServiceId) -> str:
+    return f"the restore of project {split_service_id(service)[0]}"

@@ -1,4 +1,4 @@
-"""The alert rules about projects that fail over. Each is raised for one service that mounts the project's volumes."""
+"""The alert rules about the volumes of a whole project. Each is raised for one of its services."""
 
 from typing import Final
 
@@ -36,5 +36,17 @@ RULES: Final = (
             ("a standby is down, full or damaged", "it reports a problem", "orca status {name}"),
             ("a volume cannot enter the pool, or no node suits a standby", "it reports a problem", "orca volume ls"),
         ),
+    ),
+    RuleSpec(
+        rule=AlertRule.RESTORE_STALLED,
+        subject=SubjectKind.SERVICE,
+        severity=Severity.ERROR,
+        raised_by=frozenset({EventKind.RESTORE_STALLED}),
+        clears=frozenset({EventKind.RESTORE_RESUMED, EventKind.SERVICE_REMOVED}),
+        window_s=7 * DAY,
+        unit="service",
+        fires="when a restore has waited for its snapshots' node, or failed to put the earlier data back, for 3m",
+        headline="The project of {name} is stopped for a restore that does not advance.",
+        causes=(("the node with its data is down, full or damaged", "the restore has stalled", "orca volume ls"),),
     ),
 )

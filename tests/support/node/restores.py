@@ -43,9 +43,6 @@ class RestoreWorld(FailoverWorld):
     def restore(self):
         return self.state.restores["shop"]
 
-    async def read_barrier(self):
-        """The state is always current."""
-
     async def _ask_owner(self, _node, query):
         if isinstance(self.snapshots, Exception):
             raise self.snapshots

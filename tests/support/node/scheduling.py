@@ -81,6 +81,8 @@ class Admitted(World):
     async def catch_up(self):
         """The state is always current."""
 
+    read_barrier = catch_up
+
     async def collect(self, request):
         """No node has a volume."""
         return {}

@@ -50,12 +50,14 @@ from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.node_loss import NodeLossEndpoints
 from node.services.endpoints.quotas import QuotaEndpoints
+from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
 from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.hidden_settings import HiddenSettings
+from node.services.restores.operations import RestoreOperations
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.exec import ExecEndpoints
 from node.workloads.endpoints.files import FileEndpoints
@@ -106,6 +108,9 @@ class Endpoints:
         firing = OpenAlerts()
         registries = RegistryEndpoints(fake.registries, fake.secrets, fake, fake)
         reader = RouteReader()
+        restores = RestoreOperations(
+            replica=fake.admitted, proposer=fake.admitted.proposer, sources=None, check_revisions=lambda *_: None
+        )
         self.routes = routes_of(
             FileEndpoints(replicas, None),
             ServiceBlobEndpoints(fake, None),
@@ -120,6 +125,7 @@ class Endpoints:
             VolumeEndpoints(fake.volumes, fake),
             VolumeAdminEndpoints(fake.admitted.volume_operations),
             SwitchoverEndpoints(fake.admitted.proposer, ObservedTable(), fake.admitted.situation),
+            RestoreEndpoints(restores, lambda: None),
             DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             PublicAddressEndpoints(PublicAddressOperations(fake.admitted.proposer, fake, None, {}), fake.secrets),
             RouteEndpoints(fake, fake),

@@ -11,7 +11,7 @@ from consensus.state.handlers.restores import abandon_restores
 from consensus.state.repository_records import RepositorySettings
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.failover.snapshot_restore import pool_work
-from node.app_data.restores.events import restore_events
+from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import next_work
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model._restore import UNDO_MS, RestorePhase, SourceKind
@@ -187,10 +187,11 @@ async def test_a_job_that_has_finished_does_not_run_again():
 async def test_a_failure_to_keep_the_data_changes_nothing():
     world = released()
     await world.begin(before_release=0)
-    before = dict(world.state.restores)
+    events = RestoreEvents()
+    assert events.step(world.state, 0, is_leader=True) == []
     world.report_work(failure="no room")
     assert (world.restore.phase, world.restore.replaced, world.running_code()) == (RestorePhase.FAILED, (), NEW)
-    assert [event.message for event in restore_events(before, world.state)] == [
+    assert [event.message for event in events.step(world.state, 1, is_leader=True)] == [
         "the restore of project shop has failed: no room"
     ]
 
@@ -230,6 +231,15 @@ async def stuck():
         world.report_work(failure=failure)
     assert (world.restore.is_stuck, world.running_code()) == (True, {})
     return world
+
+
+async def test_a_stuck_restore_is_reported_until_it_ends():
+    world, events = await stuck(), RestoreEvents()
+    kinds = [[draft.kind.value for draft in events.step(world.state, now, is_leader=True)] for now in (0, 180, 400)]
+    assert kinds == [[], ["restore.stalled"], []]
+    world.report_work()
+    kinds = [draft.kind.value for draft in events.step(world.state, 401, is_leader=True)]
+    assert (kinds, world.running_code()) == (["restore.failed", "restore.resumed"], NEW)
 
 
 async def test_giving_up_a_stuck_restore_starts_nothing_and_undo_brings_all_back():
