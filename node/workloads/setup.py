@@ -150,7 +150,7 @@ class Workloads:
 
     @cached_property
     def failover(self) -> Failover:
-        """This node's copies of the projects that fail over or keep history."""
+        """The local copies of the projects that fail over or keep history."""
         runner = self._runner
         return Failover(
             self._context,

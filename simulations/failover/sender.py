@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from node.app_data.failover.copy_record import common_parent
 from node.app_data.failover.messages import Inventory, Offer
 from node.app_data.failover.shipping import Lane, Round, Shipping
 from orca.model.failover import SnapshotId
@@ -104,7 +103,7 @@ class Sender:
         if shipping.needs_snapshot or copy.live.writes != copy.newest:
             snapshot = copy.record.next_snapshot()
             copy.snapshots[snapshot] = copy.live.writes
-            copy.store(copy.record.with_taken(snapshot, at_ms, shipping.holdings(), shipping.in_use()))
+            copy.store(copy.record.with_taken(snapshot, at_ms, shipping.holdings(), shipping.in_use(), at_ms))
         assert copy.record.newest is not None, "without a snapshot, the data counts as changed"
         return Round(tickets, copy.record.newest, at_ms)
 
@@ -132,7 +131,7 @@ class Sender:
 
     def _send(self, attempt: _Attempt) -> None:
         copy, offer = self._copy, attempt.offer
-        parent = common_parent(copy.record.snapshots, attempt.lane.holdings)
+        parent = copy.record.parent_for(attempt.lane.holdings)
         changed = copy.snapshots[offer.snapshot] ^ (0 if parent is None else copy.snapshots[parent])
         self._world.note(f"{self._machine.node} sends {offer.snapshot} to {attempt.node} from {parent}")
         if parent is None:

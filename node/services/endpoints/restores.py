@@ -47,7 +47,7 @@ class RestoreEndpoints:
     @route(
         "POST",
         "/v1/projects/{project}/restore/plan",
-        Permission(DEPLOYER, Scope.PATH),
+        Permission(DEPLOYER, Scope.PATH, action="plan_restore", is_audited_here=True),
         summary="Show what a restore of a project would do",
         tag="backups",
         reply=RestorePlan,
