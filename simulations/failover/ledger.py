@@ -5,6 +5,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
+from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from simulations.failover.machine import PROJECT, VOLUME, Machine
 from simulations.failover.pool import PRESENT, Copy, Volume, Writes
@@ -27,6 +28,7 @@ class Ledger:
         """Whether a witness may lack writes because its copy was destroyed, although none may be lost."""
         self.whole_copies: list[NodeId] = []
         self._last: Writes = PRESENT
+        self._historic: set[SnapshotId] = set()
 
     def write(self, machine: Machine, volume: Volume) -> Writes:
         """Add a new write to a volume, and return it."""
@@ -86,8 +88,12 @@ class Ledger:
             self._require(self.acknowledged & ~self.weakened, held, f"every witness of version {group.version}")
         for machine in self._machines.values():
             for copy in machine.copies.values():
-                if len(copy.snapshots) > SNAPSHOTS_PER_MEMBER_MAX * len(self._machines):
-                    self._fail("space", f"{machine.node} keeps {len(copy.snapshots)} snapshots")
+                self._historic.update(copy.record.history.snapshots[:-1])
+                others = len(copy.snapshots.keys() - self._historic)
+                if others > SNAPSHOTS_PER_MEMBER_MAX * len(self._machines):
+                    self._fail("space", f"{machine.node} keeps {others} snapshots that are in no history")
+                if not copy.snapshots.keys() >= {*copy.record.history.snapshots} <= {*copy.record.snapshots}:
+                    self._fail("history", f"{machine.node} has deleted a snapshot of its history")
 
     def _current_data(self, state: ClusterState, group: FailoverGroup | None) -> Volume | None:
         if group is None or not group.volumes:
