@@ -76,6 +76,7 @@ class Backups:
             credentials=cluster.secrets.credentials,
             snapshots=local.snapshots,
         )
+        self.snapshots = local.snapshots
         self.fence: Callable[[], Awaitable[None]] = cluster.reader.catch_up
         """See `LocalData`. The node replaces this once it has its ownership fence."""
         self._data = LocalData(

@@ -16,7 +16,7 @@ class Restores:
     def __init__(self, node: NodeContext, cluster: ClusterServices, backups: Backups, failover: Failover) -> None:
         self._node, self._replica, self._changed = node, cluster.replica, Wakeup()
         cluster.changes.on_state.subscribe(self._changed.notify)
-        backups.fence = failover.fence
+        backups.fence, backups.snapshots.pool = failover.fence, failover.driver.backup_snapshots
         self.sources = SourceFinder(
             state=lambda: cluster.replica.state, clock=node.clock, history=failover.history, repository=backups.sources
         )

@@ -102,16 +102,33 @@ def _requested_copies(state: ClusterState) -> dict[str, dict[NodeId, Copy]]:
     return found
 
 
-def groups(copies: Iterable[Copy]) -> list[list[Copy]]:
-    """Group the copies that one replica may write together, such as a database's tables and its log."""
-    found: list[tuple[set[tuple[ServiceId, NodeId]], list[Copy]]] = []
+def groups(state: ClusterState, copies: Iterable[Copy]) -> list[list[Copy]]:
+    """Group the copies of a project's pool, and those that one replica may write together, such as tables and a log.
+
+    In a pool, Postgres comes first: its WAL can bring a base backup forward to the instant of the others, but not back.
+    """
+    pools = {volume: group.id for group in state.failover.values() for volume in group.volume_ids}
+    found: list[tuple[set[tuple[str, NodeId]], list[Copy]]] = []
     for copy in copies:
-        writers = {(mount.service.id, copy.node) for mount in copy.mounts if not mount.volume.mount.read_only}
+        names: list[str] = [mount.service.id for mount in copy.mounts if not mount.volume.mount.read_only]
+        writers = {(name, copy.node) for name in (*names, pools.get(copy.volume)) if name}
         joined = [group for group in found if group[0] & writers]
         found = [group for group in found if not group[0] & writers]
         members = [member for _, others in joined for member in others]
         found.append((writers.union(*(others for others, _ in joined)), [*members, copy]))
-    return [members for _, members in found]
+    return [
+        sorted(members, key=lambda copy: not (copy.volume in pools and _has_postgres(state, copy)))
+        for _, members in found
+    ]
+
+
+def _has_postgres(state: ClusterState, copy: Copy) -> bool:
+    """Only its node can tell, so this goes by the last backup, and before the first by where it is mounted."""
+    repository = state.known_backups.repository
+    for status in () if repository is None else repository.status.copies:
+        if status.volume == copy.volume and status.method:
+            return status.method == "postgres"
+    return any(word in mount.volume.mount.target for mount in copy.mounts for word in ("postgres", "pgdata"))
 
 
 def holders(state: ClusterState, record: VolumeRecord) -> list[NodeId]:

@@ -101,13 +101,14 @@ class ReaderFactory:
             )
             return {first.id: reader}
         volumes = [volume for volume in volumes if volume.base_backup is None]
-        sources = [Source(place=volume.place, read=volume.read, mysql=volume.mysql) for volume in volumes]
+        sources = [Source(id=volume.id, place=volume.place, read=volume.read, mysql=volume.mysql) for volume in volumes]
         snapshots = await self.snapshots.take(sources, unpausable)
         with ExitStack() as unused:
             for snapshot in snapshots:
                 unused.callback(snapshot.copy.close)
             if len(volumes) == 1 or not any(snapshot.problem for snapshot in snapshots):
                 for volume in volumes:
+                    await self.snapshots.check_current(volume.id)
                     await volume.check_identity()
                 unused.pop_all()
                 return {

@@ -239,6 +239,10 @@ class VolumeBackups:
                 prepared.append(await self._prepare_unattended(companion, has_run))
         return await self._open_readers(prepared)
 
+    async def check_current(self, volume: str) -> None:
+        """Raise OrcaError if another node may have taken over a volume in the pool."""
+        await self._readers.snapshots.check_current(volume)
+
     async def _prepare_unattended(self, volume_id: str, has_run: set[tuple[AllocationId, str]]) -> PreparedVolume:
         state, (project_name, _, volume) = self._replica.state, volume_id.partition("/")
         record, project = state.volumes.get(volume_id), ProjectName(project_name)
@@ -264,6 +268,7 @@ class VolumeBackups:
         """`has_run` collects the `before` commands, so that one runs only once for several volumes."""
         data, state = await self._data(project, volume), self._replica.state
         self.restores.check_free(project, volume)
+        await self.check_current(f"{project}/{volume}")
         await self._check_identity(data, project, volume)
         writers = self._writers(project, volume)
         if before and not (writers and (writers[0].id, before) in has_run):

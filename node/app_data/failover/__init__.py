@@ -3,6 +3,7 @@
     <pool>/<project>-<group>/live/<volume>        the owner's data, mounted over the volume's usual place
     <pool>/<project>-<group>/snapshots/<epoch>-<number>
     <pool>/<project>-<group>/copy.json            the group's last version, and the snapshots that are complete
+    <pool>/backups/<name>/<volume>                a snapshot while a backup reads it
     <pool>/set-aside/<name>/<volume>              data that is no longer current, until a user deletes it
 
 `pool` provides the btrfs file system, and `driver` runs a `member` for each group. A member stores each version of its

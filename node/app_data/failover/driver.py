@@ -12,6 +12,7 @@ import trio
 from consensus.state.commands.failover import RecordSetAside
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import Cleanup, LeftoverRecord
+from node.app_data.failover.backup_snapshots import BackupSnapshots
 from node.app_data.failover.context import FailoverContext
 from node.app_data.failover.copy_record import CopyRecord
 from node.app_data.failover.copy_store import RECORD, CopyStore, directory_of, read_record
@@ -54,6 +55,9 @@ class FailoverDriver:
         self._shared, self._context, self._location = shared, shared.transfers, location
         self._gate, self._gate_changed, self._report = gate, gate_changed, report
         self._changed = shared.changed
+        self.backup_snapshots = BackupSnapshots(
+            shared.stores, lambda: self._context.state, lambda: self._context.replica.read_barrier()
+        )
         self._pool: Pool | None = None
         self._members: dict[str, Member] = {}
         self._failures: dict[str, str] = {}
@@ -145,6 +149,7 @@ class FailoverDriver:
             self._problem = ""
             nursery.start_soon(self._watch, pool)
             nursery.start_soon(self._maintain, pool)
+            nursery.start_soon(self.backup_snapshots.collect_garbage, pool)
             nursery.start_soon(self._report_set_aside, aside)
             for path in await on_disk(lambda: sorted(pool.root.glob(f"*/{RECORD}"))):
                 with suppress(OrcaError):  # reported below if its group still exists

@@ -49,7 +49,10 @@ class VolumeReads:
                 async with reader.open() as chunks:
                     async for chunk in chunks:
                         await send(chunk)
-                return self._describe(reader)
+                result = self._describe(reader)
+                if not isinstance(reader, SnapshotReader):  # it has the writes up to its end
+                    await self._volumes.check_current(request.volume)
+                return result
         finally:
             self._active -= 1
             self._changed.notify()

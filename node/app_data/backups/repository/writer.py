@@ -90,7 +90,7 @@ class BackupWriter:
 
     async def _volumes(self, copies: Sequence[Copy], earlier: Sequence[Manifest], backup: str) -> list[Part]:
         parts = {(part.name, part.copy): part for one in reversed(earlier) for part in one.parts if part.kind == VOLUME}
-        for group in groups(copies):
+        for group in groups(self._session.state, copies):
             parts |= await self._group(group, backup)
         return [parts[key] for key in sorted(parts)]
 

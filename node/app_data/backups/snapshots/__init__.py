@@ -2,7 +2,9 @@
 
 Any database that survives a power cut recovers from such a copy, so this needs to know nothing about it.
 
-**Passes** (`driver`). The volumes are copied to this node's disk while their services run, and further passes copy what
+**In a pool** (`pool_copy`), one btrfs snapshot has all the volumes of a project, and is read in place.
+
+**Passes** (`driver`). Other volumes are copied to this node's disk while their services run. Further passes copy what
 has changed. If a pass finds no change, the copy is of one instant already. Otherwise the containers are paused for a
 last pass, and a look at the files afterwards shows that nothing else wrote to them. The backup is then read from the
 copy, so a slow repository never prolongs the pause.

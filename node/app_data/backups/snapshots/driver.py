@@ -1,4 +1,4 @@
-"""Take snapshots: run the passes, and pause the writers for the last one."""
+"""Take snapshots: in the pool, or else by running the passes and pausing the writers for the last one."""
 
 import secrets
 import shutil
@@ -18,6 +18,7 @@ from node.app_data.backups.snapshots.archive_copy import ArchiveCopy, ReadArchiv
 from node.app_data.backups.snapshots.disk_budget import DiskBudget
 from node.app_data.backups.snapshots.file_copy import FileCopy
 from node.app_data.backups.snapshots.pass_policy import EXPECTED_PAUSE_S_MAX, PAUSE_S_MAX, Step, next_step
+from node.app_data.backups.snapshots.pool_copy import PoolCopy, PooledVolumes
 from node.app_data.backups.tar_summary import TarSummary
 from node.runtime.volume_place import VolumePlace
 from orca.clock_rng_ids import Clock
@@ -44,6 +45,7 @@ class Containers(NamedTuple):
 class Source:
     """A volume to copy. `mysql` runs commands beside a MariaDB or MySQL that uses it."""
 
+    id: str = ""
     place: VolumePlace
     read: ReadArchive
     mysql: OpenExec | None = None
@@ -74,16 +76,19 @@ class Snapshot:
 
 @dataclass
 class Snapshots:
-    """Keeps copies in `directory`. `containers` is None without Docker."""
+    """Keeps copies in `directory`. `containers` is None without Docker. The node sets `pool` once it has one."""
 
     clock: Clock
     directory: Path | None = None
     containers: Containers | None = None
+    pool: PooledVolumes | None = None
     _turn: trio.Lock = field(default_factory=trio.Lock)
 
     async def take(self, sources: Sequence[Source], unpausable: Collection[AllocationId]) -> list[Snapshot]:
         """Copy the volumes at one instant. The caller closes each copy. Raises OrcaError."""
         try:
+            if snapshots := await self._take_in_pool(sources):
+                return snapshots
             async with self._turn:  # one at a time, so that each budget counts the others' copies
                 with ExitStack() as on_failure:
                     snapshots = await self._take(_Attempt(self.containers, sources, unpausable), on_failure)
@@ -91,6 +96,52 @@ class Snapshots:
                     return snapshots
         except OSError as error:
             raise RuntimeFailedError(f"cannot copy the volume: {error}") from error
+
+    async def check_current(self, volume: str) -> None:
+        """Raise OrcaError if this node may have only a former owner's data of a volume."""
+        if self.pool is not None:
+            await self.pool.check_current(volume)
+
+    async def _take_in_pool(self, sources: Sequence[Source]) -> list[Snapshot]:
+        """Return nothing unless one snapshot has all the volumes. It is repeated if it shows that a lock is needed."""
+        snapshots = await self._pool_snapshots(sources, ())
+        needs_lock = [source for source, one in zip(sources, snapshots, strict=False) if one.has_unlocked_tables]
+        if not needs_lock:
+            return snapshots
+        for snapshot in snapshots:
+            snapshot.copy.close()
+        return await self._pool_snapshots(sources, needs_lock)
+
+    async def _pool_snapshots(self, sources: Sequence[Source], needs_lock: Sequence[Source]) -> list[Snapshot]:
+        places = {source.id: source.place.directory for source in sources if source.place.directory is not None}
+        if self.pool is None or len(places) < len(sources):
+            return []
+        with ExitStack() as on_failure:
+            async with AsyncExitStack() as locks:
+                locked = [
+                    source
+                    for source in needs_lock
+                    if source.mysql is not None and await locks.enter_async_context(mysql_tables_locked(source.mysql))
+                ]
+                if (taken := await self.pool.take(places)) is None:
+                    return []
+                at, at_ms = trio.current_time(), self.clock.wall()
+                for volume in places:
+                    on_failure.callback(taken.release, volume)
+            snapshots = []
+            for source in sources:
+                copy = PoolCopy(taken, source.id, self.directory)
+                on_failure.callback(copy.close)
+                await copy.refresh()
+                summary = await copy.summarize()
+                is_unsafe = source.mysql is not None and summary.has_crash_unsafe_tables and source not in locked
+                snapshots.append(
+                    Snapshot(
+                        copy=copy, summary=summary, at=at, at_ms=at_ms, pause_ms=0, obstacle="", has_unlocked_tables=is_unsafe
+                    )
+                )
+            on_failure.pop_all()
+            return snapshots
 
     async def _take(self, attempt: "_Attempt", on_failure: ExitStack) -> list[Snapshot]:
         usage = await trio.to_thread.run_sync(shutil.disk_usage, self.directory or tempfile.gettempdir())
