@@ -40,6 +40,7 @@ nav:
       - Choosing a protection: data-protection.md
       - storage.md
       - backups.md
+      - drills.md
       - failover.md
       - postgres.md
       - volume-moves.md

@@ -47,6 +47,7 @@ from consensus.state.commands.postgres import PostgresCommand
 from consensus.state.commands.public_address import PublicAddressCommand
 from consensus.state.commands.restores import RestoreCommand
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
+from consensus.state.drill import confine
 from consensus.state.handlers.acme_orders import apply_order
 from consensus.state.handlers.alerts import apply_alert
 from consensus.state.handlers.audit import apply_audit_event, record_audit
@@ -179,6 +180,7 @@ def _check_stamps(state: ClusterState, command: Command, request_id: RequestId |
 
 
 def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> HandlerResult:
+    command = confine(state, command)
     check_claims(state, command)
     check_not_restoring(state, command)
     done = _HANDLERS[type(command)](state, at, command)

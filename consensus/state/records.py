@@ -535,7 +535,7 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     `gossip_key_removals` is the number of removed nodes as of the last gossip key rotation for a removal. `is_moving`
     means that a rebalancing round is in progress, and `moved_at_ms` is when one last started, advanced or ended.
     `backup_recipient` is the age public key that backups are encrypted to, if any. `upgraded_at_ms` (schema 3) is when
-    the schema was last raised.
+    the schema was last raised. For `is_drill` (schema 4), see `consensus.state.drill`.
     """
 
     name: str = ""
@@ -547,6 +547,7 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     moved_at_ms: WallMs | None = None
     backup_recipient: str = ""
     upgraded_at_ms: WallMs = WallMs(0)
+    is_drill: bool = False
 
 
 class Outcome(Record, frozen=True, kw_only=True):

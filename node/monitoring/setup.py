@@ -11,6 +11,7 @@ from consensus.replica import AppliedCommand
 from node.api.routing import routes_of
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
+from node.core.drill_findings import drill_findings
 from node.core.public_address.views import address_findings
 from node.core.published_ports import public_port_findings
 from node.feature import Counters, Feature, NodeContext
@@ -156,7 +157,8 @@ class Monitoring:
             reply = await self._doctor.examine(self._cluster.reader.observation(), voters)
         denied = await destination_findings(self._monitored.network.egress)
         state = self._cluster.replica.state
-        findings = (*reply.findings, *denied, *backups, *project_findings(state), *public_port_findings(state))
+        findings = (*drill_findings(state), *reply.findings, *denied, *backups, *project_findings(state))
+        findings += tuple(public_port_findings(state))
         findings += tuple(ca_findings(ca_ends(state), self._context.clock.wall()))
         return replace(
             reply, findings=(*findings, *volume_findings(state), *address_findings(state, self._context.observed.nodes))

@@ -71,6 +71,7 @@ class ServiceQueries:
             nodes=nodes,
             services=found.services,
             locks=self._locks.list().locks,
+            is_drill=self._replica.state.settings.is_drill,
             failover=found.failover,
         )
 

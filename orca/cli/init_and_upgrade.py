@@ -4,10 +4,12 @@ from typing import Final
 
 import asyncclick as click
 
+from orca.cli.drill_options import DRILL_OPTIONS, check_drill_options
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand, yes_option
 from orca.cli.time_option import HOURS, BackupSelector, DurationOrNumber
 
 _DEFAULT_CONTEXT: Final = "production"
+_DRILL_CONTEXT: Final = "drill"
 _BACKUP_HOURS: Final = 24
 SETUP_OPTIONS: Final = (
     option("--config", "config_file", metavar="FILE", help="cluster.toml with settings for these hosts."),
@@ -44,12 +46,14 @@ SETUP_OPTIONS: Final = (
         metavar="FILE",
         help="File with the recovery key for --restore (default: $ORCA_RECOVERY_KEY, or prompt).",
     ),
+    *DRILL_OPTIONS,
     *SETUP_OPTIONS,
     more=(
         "Connects with ssh, as root or a user with sudo, and shows what it will install. It then installs this build "
         "of Orca, tests the ports between the hosts, starts the nodes and saves the cluster as the current context, "
         f"named by --context (default: {_DEFAULT_CONTEXT}). Running containers are not disturbed. Repeat the command "
-        "after a failure, to change settings, or to get the context on another machine."
+        "after a failure, to change settings, or to get the context on another machine. "
+        f"A drill is saved as the context {_DRILL_CONTEXT}, and does not become the current one."
     ),
     examples=["orca init root@203.0.113.5 root@203.0.113.6 root@203.0.113.7"],
 )
@@ -62,6 +66,8 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     advertise: tuple[str, ...],
     public_addresses: tuple[str, ...],
     is_confirmed: bool,
+    is_drill: bool,
+    takes_over: bool,
     **source: str | None,
 ) -> None:
     """Create a cluster."""
@@ -70,6 +76,7 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     from orca.cli.servers.node_settings import merged
     from orca.errors import InvalidRequestError
 
+    check_drill_options(is_restore=source["restore"] is not None, is_drill=is_drill, takes_over=takes_over)
     changes = read_settings(config_file)
     if backup_dir is not None:
         if not backup_dir.startswith("/"):
@@ -78,16 +85,23 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     if backup_every is not None:
         changes = merged(changes, {"backup": {"every_hours": backup_every}})
     name = session.context or session.console.environ.get("ORCA_CONTEXT") or _DEFAULT_CONTEXT
+    if is_drill:
+        name = session.context or _DRILL_CONTEXT
     restore = None
     if source["restore"] is not None:
         restore = ClusterRestore.read(
-            session.console, source["restore"], source["at"] or "", source["recovery_key_file"]
+            session.console,
+            source["restore"],
+            source["at"] or "",
+            source["recovery_key_file"],
+            is_drill=is_drill,
+            takes_over=takes_over,
         )
     elif any(source.values()):
         raise InvalidRequestError("--at and --recovery-key-file require --restore")
     addresses = AddressOptions(advertise, public_addresses)
     init_cluster(session.console, hosts, name, changes, addresses, is_confirmed=is_confirmed, restore=restore)
-    if "backup" in changes:
+    if "backup" in changes and not is_drill:
         session.console.note("backups need a recovery key; if you have none yet, run `orca backup key --new`")
     if restore is None:
         session.console.note("to back up all volumes and built images, set a repository: `orca backup repository URL`")

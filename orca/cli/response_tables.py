@@ -9,6 +9,7 @@ from orca.cli.postgres_output import lag_text, members_text, problem_lines, role
 from orca.cli.text_layout import Cell, Column, clean, cut, fits, wrap
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.commands.ps import Degraded, ReplicaList, degraded_of
+from orca.model._drill import DRILL_SUMMARY
 from orca.model.allocation import DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.event import Severity
@@ -236,6 +237,8 @@ def status(reply: "StatusReply", console: "Console") -> None:
     text = f"cluster {reply.cluster} · {nodes} · {leader} · seen by {observer}, {freshness(reply.observation)}"
     is_doubtful = reply.leader is None or reply.observation.age_ms > STALE_MS
     console.line(cut(clean(text), console.width), "yellow" if is_doubtful else "bold")
+    for line in wrap(f"! this cluster {DRILL_SUMMARY}", console.width) if reply.is_drill else ():
+        console.line(line, "yellow")
     if reply.leader is None:
         advice = (
             "! changes wait for a majority of the voters (`orca quorum`). Only if those are gone for good, run "

@@ -4,6 +4,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from orca.cli.drill_options import DRILL_OPTIONS, check_drill_options
 from orca.cli.node_options import NODE_OPTIONS, node_config
 from orca.cli.parser_and_dispatch import Session, argument, first_error, option, report_error, subcommand
 from orca.cli.time_option import BackupSelector
@@ -37,6 +38,7 @@ _INSTALL_OPTIONS = (
         metavar="N",
         help="Restore the repository's volumes once the cluster has N nodes (default: 1).",
     ),
+    *DRILL_OPTIONS,
     option("--restore-only", is_flag=True, help="Restore the state and exit; `orca up` continues from there."),
     option(
         "--recovery-key-file",
@@ -65,6 +67,8 @@ def up_command(
     from orca.errors import InvalidRequestError
 
     at, nodes, is_only = values.pop("at"), values.pop("restore_nodes"), values.pop("restore_only")
+    is_drill, takes_over, console = values.pop("is_drill"), values.pop("takes_over"), session.console
+    check_drill_options(is_restore=restore is not None, is_drill=is_drill, takes_over=takes_over)
     if restore is None and (at or nodes is not None or is_only):
         raise InvalidRequestError("--at, --restore-nodes and --restore-only require --restore")
     if (is_only and is_installed) or (nodes is not None and nodes < 1):
@@ -73,6 +77,7 @@ def up_command(
     config = node_config(values["config_file"], values)
     options = None
     if restore is not None:
+        from orca.cli.confirmation import agrees, can_ask
         from orca.cli.recovery_key_input import read_recovery_key
         from orca.model.backup import RestoreOptions
 
@@ -82,6 +87,10 @@ def up_command(
             read_environment=lambda: session.console.environ,
             at=at or "",
             nodes=nodes or 1,
+            is_drill=is_drill,
+            takes_over=takes_over,
+            agrees=lambda question: can_ask(console) and agrees(console, question),
+            warn=console.line if is_only and not console.as_json else None,  # `orca init` passes the output on
         )
     if not (is_installed or is_only):
         return _run(session, config, restore=options)

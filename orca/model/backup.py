@@ -167,7 +167,8 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The backup that a new node restores, and a callback that provides its recovery key.
 
     `file` may be a repository, whose credentials are in the environment. `at` then selects a backup, and the data is
-    restored once the cluster has `nodes` nodes.
+    restored once the cluster has `nodes` nodes. If the original cluster still runs, the restore ends unless it
+    `is_drill` or `takes_over`, or the user `agrees` to a question. `warn` takes the warnings in place of the log.
     """
 
     file: str
@@ -175,3 +176,7 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
     read_environment: Callable[[], Mapping[str, str]] = dict
     at: str = ""
     nodes: int = 1
+    is_drill: bool = False
+    takes_over: bool = False
+    agrees: Callable[[str], bool] = lambda _: False
+    warn: Callable[[str], None] | None = None

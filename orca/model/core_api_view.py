@@ -209,6 +209,7 @@ class StatusReply(_View, frozen=True):
     services: tuple[ServiceView, ...]
     locks: tuple[LockView, ...] = ()
     failover: tuple[FailoverView, ...] = ()
+    is_drill: bool = False
 
 
 class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

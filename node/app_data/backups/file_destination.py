@@ -44,13 +44,17 @@ class FileDestination:
         record_event: Callable[[EventKind, str, Severity], None],
     ) -> None:
         self._section, self._storage = section, FileStorage(section)
-        self._every_ms = round(section.every_hours * 3_600_000)
         self._proposer, self._clock = proposer, proposer.clock
         self._data_keys, self._node = data_keys, data_keys.node
         self._open_file = open_file
         self._record_event = record_event
         # Only this node waits after a failure. Another one has its own directory or command, and tries at once.
         self._retry_at_ms: dict[str, int] = {}
+
+    @property
+    def _every_ms(self) -> int:
+        """A drill may have the original's settings, and would push its files out."""
+        return 0 if self._proposer.state.settings.is_drill else round(self._section.every_hours * 3_600_000)
 
     @property
     def _is_able(self) -> bool:
@@ -87,6 +91,8 @@ class FileDestination:
     async def check(self) -> list[Finding]:
         """Check the directory or command."""
         state = self._proposer.state
+        if state.settings.is_drill:
+            return []
         repository, node = state.known_backups.repository, state.nodes.get(self._node)
         has_remote_copy = repository is not None and repository.settings.is_off_hosts
         return await section_findings(self._section, node.name if node else self._node, has_remote_copy=has_remote_copy)

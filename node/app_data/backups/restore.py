@@ -4,6 +4,7 @@ import hashlib
 import random
 import re
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -12,12 +13,14 @@ import trio
 from msgspec.structs import replace
 
 from consensus.log_store_interface import HardState, LogWrite, Membership, Snapshot, SnapshotMeta
-from consensus.state.snapshot import encode_snapshot
-from node.app_data.backups.repository.bootstrap import fetch_state
+from consensus.state.snapshot import decode_snapshot, encode_snapshot
+from node.app_data.backups.original_cluster import check_apart, sign_of_life
+from node.app_data.backups.repository.bootstrap import RepositorySource, fetch_state
 from node.app_data.backups.restored_state import RestoredCluster, restore_state
 from node.cluster.membership.gossip_state_store import GossipStore
 from node.cluster.pki.local_key_store import KeyStore, NodeKeys
 from node.cluster.pki.setup import new_gossip_keys
+from node.core.drill_findings import drill_findings
 from node.store.blobs import BlobStore
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
@@ -28,6 +31,7 @@ from orca.backup import Backup, read_backup
 from orca.clock_rng_ids import Clock, IdSource
 from orca.config import NodeConfig
 from orca.errors import ConflictError, InvalidRequestError
+from orca.model._drill import TAKE_OVER_HINT, take_over_question
 from orca.model.backup import RestoreOptions
 from orca.model.ids import BlobDigest, Term
 from orca.model.image_pin import image_of, pin_of
@@ -36,6 +40,8 @@ from orca.repository_address import parse_repository
 _log = structlog.get_logger("orca.backup")
 _TERM: Final = Term(1)
 _HEADER_BYTES: Final = 200
+_SOURCE_BYTES: Final = hashlib.sha256().digest_size
+_DRILL_MARK: Final = b"drill"
 
 
 async def restore_cluster(
@@ -58,7 +64,13 @@ async def restore_cluster(
     else:
         source = await trio.to_thread.run_sync(_backup_id, path)
     before = restored_from(environment)
-    if before is not None and source in {before, b""}:
+    if before is not None and _was_drill(before) != options.is_drill:
+        raise ConflictError(
+            f"{directory.path} holds {'a drill' if _was_drill(before) else 'a cluster that is no drill'}, "
+            "which cannot be changed",
+            hint="restore into an empty directory (--data-dir)",
+        )
+    if before is not None and source in {before[:_SOURCE_BYTES], b""}:
         _log.info("backup already restored; starting normally", file=options.file)
         return
     if present is not None:
@@ -78,10 +90,15 @@ async def restore_cluster(
         raise InvalidRequestError(f"--at selects a backup in a repository, and {options.file} is not one")
     else:
         backup, repository = await trio.to_thread.run_sync(read_backup, path, key, take), None
-    kept = KeyStore(environment)
+    await _check_original(config, options, backup, repository, clock)
+    kept, is_drill = KeyStore(environment), options.is_drill
     keys = kept.load_or_create_keys(ids)
-    life = restore_state(backup, keys, name, at_ms=clock.wall(), rng=random.Random(), source=repository)
-    _persist(config, environment, kept, keys, life, source)
+    life = restore_state(
+        backup, keys, name, at_ms=clock.wall(), rng=random.Random(), source=repository, is_drill=is_drill
+    )
+    _persist(config, environment, kept, keys, life, source + _DRILL_MARK * is_drill)
+    for finding in drill_findings(life.state):
+        _warn(options, f"{finding.subject} {finding.message}")
     _log_summary(backup, has_volumes=bool(url))
     specs = (record.spec for record in life.state.services.values())
     if unresolved := sorted(spec.id for spec in specs if image_of(spec) and not pin_of(spec).digest):
@@ -90,6 +107,29 @@ async def restore_cluster(
             "only in an image's VOLUME",
             services=unresolved,
         )
+
+
+async def _check_original(
+    config: NodeConfig, options: RestoreOptions, backup: Backup, repository: RepositorySource | None, clock: Clock
+) -> None:
+    """Raise OrcaError if the restored cluster would disturb the original, unless the user accepts that."""
+    state, cluster = decode_snapshot(backup.state), backup.about.cluster
+    if options.is_drill:
+        await check_apart(config, cluster)
+    elif state.settings.is_drill:
+        raise ConflictError("this is the backup of a drill, which cannot become a real cluster", hint="add --drill")
+    elif not options.takes_over:
+        sign = await sign_of_life(state, cluster, repository, clock, partial(_warn, options))
+        if sign and not await trio.to_thread.run_sync(options.agrees, take_over_question(sign), abandon_on_cancel=True):
+            raise ConflictError(f"{sign}; nothing was restored", hint=TAKE_OVER_HINT)
+
+
+def _warn(options: RestoreOptions, text: str) -> None:
+    (options.warn or _log.warning)(text)
+
+
+def _was_drill(source: bytes) -> bool:
+    return source[_SOURCE_BYTES:] == _DRILL_MARK
 
 
 def _repository_url(text: str) -> str:

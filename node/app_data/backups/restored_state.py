@@ -7,9 +7,10 @@ import msgspec
 from cryptography import x509
 
 from consensus.raft import epoch_number, next_epoch
+from consensus.scheduler.job_results import recorded_results
 from consensus.state.apply import apply
 from consensus.state.approvals import adopt_approvals
-from consensus.state.cluster import ClusterState
+from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import (
     AdmitNode,
     BeginEpoch,
@@ -19,17 +20,23 @@ from consensus.state.commands import (
     EncryptedEntry,
     LabelNode,
     PutSecrets,
+    RemoveChannel,
     RemoveNode,
+    RemoveWebhook,
     RolloutUpdate,
     StopService,
     WrapDataKey,
 )
 from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.public_address import RemoveFloatingIp, RemoveZone
+from consensus.state.drill import is_remote, isolated, way_out
 from consensus.state.handlers.postgres import dissolve_group
 from consensus.state.handlers.restores import abandon_restores
 from consensus.state.handlers.revisions import deadline_of
 from consensus.state.handlers.volumes import adopt_volumes
+from consensus.state.repository_records import RepositoryRecord
 from consensus.state.snapshot import decode_snapshot
+from node.app_data.backups.coverage import mounts_by_volume, specs_in_use
 from node.app_data.backups.repository.bootstrap import RepositorySource
 from node.app_data.backups.repository.session import ACCESS_SECRET
 from node.cluster.pki.certificate_issuer import certificate_record
@@ -60,13 +67,20 @@ class RestoredCluster(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def restore_state(
-    backup: Backup, keys: NodeKeys, name: str, *, at_ms: WallMs, rng: Rng, source: RepositorySource | None = None
+    backup: Backup,
+    keys: NodeKeys,
+    name: str,
+    *,
+    at_ms: WallMs,
+    rng: Rng,
+    source: RepositorySource | None = None,
+    is_drill: bool = False,
 ) -> RestoredCluster:
     """Return the state of `backup` with the node of `keys`, named `name`, as its only node.
 
     Raises StoreCorruptError if this release cannot read the state, InvalidRequestError if it cannot be restored.
     """
-    return _StateRestorer(backup, keys, at_ms).make(name, rng, source)
+    return _StateRestorer(backup, keys, at_ms).make(name, rng, source, is_drill=is_drill)
 
 
 class _StateRestorer:
@@ -80,7 +94,7 @@ class _StateRestorer:
         self._first = self._index = backup.about.index
         self._data_keys = DataKeys(backup.about.cluster, keys, lambda: self._state)
 
-    def make(self, name: str, rng: Rng, source: RepositorySource | None) -> RestoredCluster:
+    def make(self, name: str, rng: Rng, source: RepositorySource | None, *, is_drill: bool) -> RestoredCluster:
         """Apply all restore steps."""
         state, node = self._state, self._keys.node
         old = sorted(state.nodes.values(), key=lambda one: one.id)
@@ -106,6 +120,8 @@ class _StateRestorer:
         labels = next((one.labels for one in old if one.name == name), {})
         if labels:
             self._apply(LabelNode(**self._stamp(), node=node, labels=labels))
+        if is_drill:
+            self._become_drill()
         for command in self._reset_rollouts():
             self._apply(command)
         epoch = next_epoch(max(self._backup.about.epoch, state.epoch << 32), rng)
@@ -150,6 +166,27 @@ class _StateRestorer:
             self._apply(PutSecrets(**self._stamp(), entries=(entry,)))
         state.backups = replace(state.known_backups, repository=record)
 
+    def _become_drill(self) -> None:
+        """Remove or stop all that acts on the outside. No replica exists yet, so the revisions can be rewritten."""
+        state, replace = self._state, msgspec.structs.replace
+        for zone in list(state.dns_zones):
+            self._apply(RemoveZone(**self._stamp(), zone=zone))
+        for address in list(state.floating_ips):
+            self._apply(RemoveFloatingIp(**self._stamp(), floating_ip=address))
+        for channel in list(state.channels):
+            self._apply(RemoveChannel(**self._stamp(), channel=channel))
+        for webhook in list(state.webhooks):
+            self._apply(RemoveWebhook(**self._stamp(), webhook=webhook))
+        for record in list(state.services.values()):
+            revisions = tuple(replace(one, spec=isolated(one.spec)) for one in record.revisions)
+            state.services[record.id] = replace(record, revisions=revisions)
+        for record in list(state.services.values()):
+            if _is_pending_job(record) or any(map(way_out, specs_in_use(record))):
+                self._apply(StopService(**self._stamp(), service=record.id))
+        if (repository := state.known_backups.repository) is not None:
+            state.backups = replace(state.known_backups, repository=_for_drill(state, repository))
+        state.settings = replace(state.settings, is_drill=True)
+
     def _reset_rollouts(self) -> Iterator[Command]:
         """Stop finished runs so that they do not repeat, and reset the deadlines of rollouts in progress."""
         services = list(self._state.services.values())
@@ -193,3 +230,20 @@ class _StateRestorer:
         outcome = apply(self._state, self._index, command)
         if outcome.error:
             raise InvalidRequestError(f"cannot restore the state in the backup: {outcome.message}")
+
+
+def _is_pending_job(record: ServiceRecord) -> bool:
+    """A job with recorded results does not run again, and the services that depend on it need those."""
+    is_finished = 0 < record.replicas <= len(recorded_results(record))
+    return record.spec.schedule is not None or (record.spec.is_job and not record.spec.ports and not is_finished)
+
+
+def _for_drill(state: ClusterState, record: RepositoryRecord) -> RepositoryRecord:
+    """Return `record` without its schedules, and without the restore of volumes that the original may be using."""
+    replace, progress = msgspec.structs.replace, record.restore
+    if progress is not None:
+        remote = {
+            name for name, users in mounts_by_volume(state).items() if any(is_remote(one.volume.mount) for one in users)
+        }
+        progress = replace(progress, pending=tuple(item for item in progress.pending if item.name not in remote))
+    return replace(record, settings=replace(record.settings, every_ms=0, verify_every_ms=0), restore=progress)

@@ -35,7 +35,10 @@ class BackupSnapshots:
     """Implements `PooledVolumes`. `catch_up` returns once `state` has all that the quorum has committed."""
 
     def __init__(
-        self, stores: Mapping[str, CopyStore], state: Callable[[], ClusterState], catch_up: Callable[[], Awaitable[object]]
+        self,
+        stores: Mapping[str, CopyStore],
+        state: Callable[[], ClusterState],
+        catch_up: Callable[[], Awaitable[object]],
     ) -> None:
         self._stores, self._state, self._catch_up = stores, state, catch_up
         self._in_use: set[Path] = set()
@@ -64,7 +67,7 @@ class BackupSnapshots:
             raise ConflictError(f"volume {volume} has another owner now, or is getting one")
 
     async def take(self, places: Mapping[str, Path]) -> PoolSnapshot | None:
-        """Return one snapshot of the volumes at `places`; None if it would lack any of their files. Raises OrcaError."""
+        """Return one snapshot of the volumes at `places`; None if it would lack any of their files."""
         group = self._group_of(next(iter(places)))
         store = None if group is None else self._owned(group)
         if group is None or store is None or not group.volume_ids >= places.keys():

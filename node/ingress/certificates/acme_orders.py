@@ -123,7 +123,7 @@ class CertificateOrders:
         """Check the domain after `last`, schedule its renewal if the CA requests it, and return that domain."""
         state = self._replica.state
         domain = next_to_poll(state, last, self._clock.wall())
-        if domain is None or state.issuer is None or not self._replica.is_leader:
+        if domain is None or state.issuer is None or not self._is_issuer:
             return last
         try:
             client = AcmeClient(await self._account(state.issuer), state.issuer.roots)
@@ -145,7 +145,7 @@ class CertificateOrders:
     @property
     def _is_issuer(self) -> bool:
         state = self._replica.state
-        return self._replica.is_leader and bool(state.orders or state.issuer)
+        return self._replica.is_leader and bool(state.orders or state.issuer) and not state.settings.is_drill
 
     async def _start_due_orders(self, orders: trio.Nursery) -> float:
         """Start the due orders and return the seconds until the next is due. Raises NotAvailableError."""

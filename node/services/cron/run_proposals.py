@@ -64,7 +64,7 @@ class RunProposer:
         self._report_blocked(decision)
         for run in decision.removes:
             await self.remove(run)
-        if decision.start is None:
+        if decision.start is None or self._replica.state.settings.is_drill:
             return
         lock = self._replica.state.locks.get(decision.start.project)
         put = PutServices(

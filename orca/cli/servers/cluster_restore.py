@@ -6,13 +6,15 @@ from typing import Final
 
 from orca.backup.recovery_key import repository_access
 from orca.backup_times import format_time
+from orca.cli.confirmation import agrees, can_ask
 from orca.cli.console import Console
 from orca.cli.recovery_key_input import KEY_ENV, read_recovery_key
-from orca.cli.servers.connection import Connection
+from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node
-from orca.cli.servers.remote import daemon
+from orca.cli.servers.remote import daemon, enrollment
 from orca.cli.text_layout import clean
 from orca.errors import ConflictError, NotAvailableError
+from orca.model._drill import TAKE_OVER, TAKE_OVER_HINT, take_over_question
 from orca.model.backup_repository import RepositoryReply
 
 _POLL_S: Final = 1.0
@@ -25,19 +27,47 @@ class ClusterRestore:
     url: str
     at: str
     secrets: dict[str, str] = field(repr=False)
+    is_drill: bool = False
+    takes_over: bool = False
 
     @classmethod
-    def read(cls, console: Console, url: str, at: str, key_file: str | None) -> "ClusterRestore":
+    def read(
+        cls, console: Console, url: str, at: str, key_file: str | None, *, is_drill: bool, takes_over: bool
+    ) -> "ClusterRestore":
         """Collect the key and the credentials before any host changes. Raises InvalidRequestError."""
         key = read_recovery_key(console, key_file)
         access = repository_access(url, key, console.environ)
-        return cls(access.url, at, access.credentials | {KEY_ENV: key})
+        return cls(access.url, at, access.credentials | {KEY_ENV: key}, is_drill, takes_over)
+
+    @property
+    def source(self) -> list[str]:
+        """What the first host records, to recognize a repetition of this restore."""
+        return [self.url, self.at, *["--drill"] * self.is_drill]
+
+    def restore_state(
+        self, console: Console, host: Connection, node: tuple[str, str, str, str], hosts: list[str]
+    ) -> None:
+        """Restore the state on the first host. Ask if it finds the original alive; `--yes` is no response to that."""
+
+        def attempt(*flags: str) -> str:
+            return host.call(enrollment.restore_state, *node, hosts, self.source, self.secrets, list(flags))
+
+        try:
+            warnings = attempt(*[TAKE_OVER] * self.takes_over)
+        except HostStepError as error:
+            if error.hint != TAKE_OVER_HINT:
+                raise
+            if not (can_ask(console) and agrees(console, take_over_question(error.message.partition("; ")[0]))):
+                raise ConflictError(error.message, hint=error.hint) from error
+            warnings = attempt(TAKE_OVER)
+        for warning in warnings.splitlines():
+            console.warning(clean(warning))
 
     def check_continues(self, running: Connection) -> None:
         """Raise ConflictError unless the host's node comes from this same restore."""
-        if running.call(daemon.read_setup).get("restored_from") != [self.url, self.at]:
+        if running.call(daemon.read_setup).get("restored_from") != self.source:
             raise ConflictError(
-                f"{running.label} already runs a cluster that is not from this backup",
+                f"{running.label} already runs a cluster that is not {'a drill ' * self.is_drill}from this backup",
                 hint="--restore needs blank hosts",
             )
 

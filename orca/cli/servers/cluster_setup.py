@@ -85,9 +85,9 @@ class ClusterSetup:
             if self._packages.get(host):
                 steps.append(f"install the packages {', '.join(self._packages[host])}")
             if host in self._new:
-                create = (
-                    "create the cluster" if self._restore is None else f"restore the cluster from {self._restore.url}"
-                )
+                create = "create the cluster"
+                if (restore := self._restore) is not None:
+                    create = f"restore {'a drill' if restore.is_drill else 'the cluster'} from {restore.url}"
                 action = create if host is self._first and not state.cluster else "join the cluster"
                 steps.append(f"install Orca in {daemon.RELEASES / self._release.name}")
                 steps.append(f"start orca.service and {action} as the node {self._names[host.label]}")
@@ -179,7 +179,7 @@ class ClusterSetup:
             self._console.note(f"{host.label}: starting the cluster as {name} at {address}")
             identities = [one.survey.identity for one in self._hosts]
             if (restore := self._restore) is not None:
-                host.call(enrollment.restore_state, *node, identities, [restore.url, restore.at], restore.secrets)
+                restore.restore_state(self._console, host, node, identities)
             host.call(enrollment.create_cluster, *node, identities)
             return
         self._console.note(f"{host.label}: joining as {name} at {address}")

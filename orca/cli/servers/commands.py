@@ -31,6 +31,7 @@ from orca.errors import (
     NodeUnreachableError,
     NotFoundError,
 )
+from orca.model.core_api_view import StatusReply
 from orca.model.quorum_view import QuorumReply
 
 
@@ -75,7 +76,8 @@ def init_cluster(
         def select(saved: Contexts) -> None:
             if name not in saved.contexts or (restore is not None and host.label == first):
                 saved.contexts[name] = SavedContext(node=node.address, cluster=state.cluster, nodes=(node,))
-            saved.current = name
+            if not is_drill:
+                saved.current = name
 
         if restore is not None and existing and existing.cluster != state.cluster:
             raise ConflictError(
@@ -89,6 +91,10 @@ def init_cluster(
         hosts = connect_all(stack, console, destinations)
         states = on_each(hosts, read_state)
         first = choose_first_host(states, {host.label: host.survey for host in hosts})
+        ordered = sorted(hosts, key=lambda host: host.label != first)
+        is_drill = _is_drill(ordered[0], states[first], restore)
+        if existing and is_drill:
+            _check_drill_context(name, existing, states[first])
         if existing and not (
             existing.node.startswith("ssh://") and (restore or existing.cluster == (states[first].cluster or None))
         ):
@@ -97,18 +103,41 @@ def init_cluster(
                 hint="extend that cluster with `orca nodes add`, choose another name with --context NAME, or run "
                 f"`orca context rm {name}`",
             )
-        ordered = sorted(hosts, key=lambda host: host.label != first)
         setup = ClusterSetup(console, ordered, hosts, states, _changes_by_host(hosts, changes, addresses), restore)
         if plan := setup.plan():
             plan += (
-                [f"point the context {name} at these hosts instead of {existing.node}"] if restore and existing else []
+                [f"point the context {name} at these hosts instead of {existing.node}"]
+                if restore and existing and not is_drill
+                else []
             )
             confirm(console, plan, is_confirmed=is_confirmed)
         setup.perform(advertised, remember)
         if restore is not None:
             restore.wait(console, next(host for host in hosts if host.label == first))
     _report(console, name, hosts, states)
-    following = "`orca deploy` in your project" if restore is None else "`orca status` to see the services start"
+    if is_drill:
+        console.note(f"the current context is unchanged; next, run `orca --context {name} status`")
+    else:
+        _note_context(console, name, is_restored=restore is not None)
+
+
+def _is_drill(first: Connection, state: NodeState, restore: ClusterRestore | None) -> bool:
+    if restore is not None:
+        return restore.is_drill
+    return state.is_running and ask_node(first, "/v1/status", StatusReply).is_drill
+
+
+def _check_drill_context(name: str, existing: SavedContext, first: NodeState) -> None:
+    """A drill has the ID of its original, so only its nodes tell their contexts apart."""
+    if not (first.node and any(node.id == first.node for node in existing.nodes)):
+        raise ConflictError(
+            f"the context {name} already exists, for {existing.node}, and a drill needs its own",
+            hint="choose another name with --context NAME",
+        )
+
+
+def _note_context(console: Console, name: str, *, is_restored: bool) -> None:
+    following = "`orca status` to see the services start" if is_restored else "`orca deploy` in your project"
     console.note(f"the current context is now {name}; next, run {following}")
     for variable in ("ORCA_NODE", "ORCA_CONTEXT", "ORCA_DATA_DIR"):
         if console.environ.get(variable, "") not in {"", name}:

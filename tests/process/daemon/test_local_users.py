@@ -108,6 +108,7 @@ def test_joined_and_restored_nodes_inherit_the_default_and_doctor_reports_an_ove
         key = first.file("key", first.cli("backup", "key", "--new", "--json").good().json()["key"])
         first.cli("backup", "create", "cluster.orca").good()
         restored.options = ("--restore", str(first.directory / "cluster.orca"), "--recovery-key-file", key)
+        restored.options += ("--take-over",)
         restored.start()
         second.wait_up()
         assert is_denied(second, NOBODY.pw_uid)

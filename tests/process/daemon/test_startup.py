@@ -47,7 +47,7 @@ def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_no
     for word in (password, "PASSWORD", "kept", wasm_node.cluster):
         assert word.encode() not in file.read_bytes()
 
-    options, saved = ("--restore", str(file), "--recovery-key-file", key), wasm_node.directory / "saved"
+    options, saved = ("--restore", str(file), "--recovery-key-file", key, "--take-over"), wasm_node.directory / "saved"
     saved.mkdir()
     config = f'[backup]\nevery_hours = 6\ndirectory = "{saved}"'
     with running_node(*options, needs_docker=False, config=config) as restored:

@@ -14,7 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.repository_records import CopyStatus, RepositoryRecord, RepositoryStatus, RestoreProgress
 from node.app_data.backups.destination_checks import is_off_hosts
 from node.app_data.backups.repository.catalog import STATE_FILE, VOLUME, Catalog, Manifest
-from node.app_data.backups.repository.restic import Restic
+from node.app_data.backups.repository.read_only import ReadOnlyRestic
 from node.app_data.backups.repository.restore_plan import restore_items
 from node.app_data.backups.thread_streams import CHUNK_BYTES
 from node.store.blobs import BlobStore
@@ -65,7 +65,7 @@ async def fetch_state(
 ) -> tuple[Backup, RepositorySource]:
     """Read the selected backup's state, and store its blobs. Raises OrcaError."""
     access = repository_access(options.file, key, options.read_environment())
-    restic = Restic(access, None)
+    restic = ReadOnlyRestic(access, None)
     catalog = await restic.catalog()
     manifest = catalog.select(options.at)
     if manifest.recipient != access.recipient:

@@ -14,6 +14,7 @@ from consensus.state.repository_records import RepositoryRecord, Verification
 from node.app_data.backups.archive_contents import PreparedBackup
 from node.app_data.backups.repository.catalog import Catalog, Manifest
 from node.app_data.backups.repository.peer_rpc import BackupPeers
+from node.app_data.backups.repository.read_only import ReadOnlyRestic, drill_error
 from node.app_data.backups.repository.restic import Restic
 from node.app_data.backups.repository.session import ACCESS_SECRET, RepositorySession, reason_of
 from node.app_data.backups.repository.verifier import CLUSTER, verify
@@ -53,7 +54,8 @@ class RepositoryRunner:
         return record
 
     def restic(self, access: RepositoryAccess | None = None) -> Restic:
-        """Return the repository of `access`, by default the cluster's. Raises OrcaError."""
+        """Return the repository of `access`, by default the cluster's. A drill only reads it. Raises OrcaError."""
+        state = self.proposer.state
         if access is None:
             url = self.record.settings.url
             if (stored := self.secrets.value(ACCESS_SECRET)) is None:
@@ -61,7 +63,11 @@ class RepositoryRunner:
             access = msgspec.json.decode(stored, type=RepositoryAccess)
             if access.url != url:
                 raise ConflictError("a change of the repository was interrupted; repeat `orca backup repository URL`")
-        return Restic(access, self.directory / "cache")
+        if not state.settings.is_drill:
+            return Restic(access, self.directory / "cache")
+        if (record := state.known_backups.repository) is None or record.settings.url != access.url:
+            raise drill_error()
+        return ReadOnlyRestic(access, self.directory / "cache")
 
     def is_alive(self, node: NodeId) -> bool:
         """Return whether gossip reports the node as alive."""
@@ -92,6 +98,8 @@ class RepositoryRunner:
 
     async def back_up(self, session: RepositorySession) -> tuple[Manifest, Catalog]:
         """Make a backup and record the outcome. Raises OrcaError if there is none, not even an incomplete one."""
+        if session.state.settings.is_drill:
+            raise drill_error()
         if session.record.restore is not None and session.record.restore.holds_all:
             raise ConflictError("the cluster is being restored", hint="`orca backup ls` shows the progress")
         try:

@@ -137,7 +137,13 @@ class Snapshots:
                 is_unsafe = source.mysql is not None and summary.has_crash_unsafe_tables and source not in locked
                 snapshots.append(
                     Snapshot(
-                        copy=copy, summary=summary, at=at, at_ms=at_ms, pause_ms=0, obstacle="", has_unlocked_tables=is_unsafe
+                        copy=copy,
+                        summary=summary,
+                        at=at,
+                        at_ms=at_ms,
+                        pause_ms=0,
+                        obstacle="",
+                        has_unlocked_tables=is_unsafe,
                     )
                 )
             on_failure.pop_all()

@@ -48,21 +48,34 @@ def create_cluster(release: str, name: str, address: str, config: str, hosts: li
     start_node(release, name, address, config)
 
 
-def restore_state(
-    release: str, name: str, address: str, config: str, hosts: list[str], source: list[str], secrets: dict[str, str]
-) -> None:
-    """Prepare the data directory for `create_cluster` from a backup, given by its repository and its ID or time."""
+def restore_state(  # noqa: PLR0913, PLR0917 - a remote call takes plain values
+    release: str,
+    name: str,
+    address: str,
+    config: str,
+    hosts: list[str],
+    source: list[str],
+    secrets: dict[str, str],
+    flags: list[str],
+) -> str:
+    """Prepare the data directory for `create_cluster` from a backup, and return the warnings.
+
+    `source` has the repository, the backup's ID or time, and the flags that a repetition must have too.
+    """
     _record(name=name, founded_for=read_setup().get("founded_for", hosts))
     _write_config(CONFIG_FILE, config)
     restore = ("up", f"--restore={source[0]}", f"--at={source[1]}", f"--restore-nodes={len(hosts)}", "--restore-only")
-    run(
+    warnings = run(
         "restore the cluster",
         python_of(release).with_name("orca"),
         *restore,
+        *source[2:],
+        *flags,
         *_options(name, address),
         env=os.environ | secrets,
     )
     _record(restored_from=source)
+    return warnings
 
 
 def join_cluster(release: str, name: str, address: str, config: str, cluster: str, peer: str, token: str) -> None:

@@ -12,15 +12,24 @@ from consensus.state.commands.backups import (
     RecordRestoreProgress,
     SetBackupRepository,
 )
+from consensus.state.failover_records import FailoverGroup
 from consensus.state.records import BackupsRecord
-from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
+from consensus.state.repository_records import (
+    CopyStatus,
+    RepositoryRecord,
+    RepositorySettings,
+    RepositoryStatus,
+    RestoreProgress,
+)
+from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_records import VolumeHome, VolumeRecord
-from node.app_data.backups.coverage import coverage
+from node.app_data.backups.coverage import coverage, groups
 from node.app_data.backups.repository.catalog import Catalog, Manifest, Part
 from node.app_data.backups.repository.restore_plan import choose_target, is_wanted, restore_items
 from node.app_data.backups.repository.verification_plan import trials
 from node.runtime.bind_source_inspection import PathKind
 from orca.errors import NotAvailableError
+from orca.model.failover import FailoverSpec
 from orca.model.postgres import PostgresSpec
 from orca.model.spec import MountKind, MountSpec
 from orca.model.storage import pinned_volumes
@@ -144,3 +153,26 @@ def test_nothing_is_placed_during_a_restore_and_only_its_runner_ends_it():
 
     world.settle()
     assert world.record().rollout.state.value == "completed"
+
+
+def test_volumes_of_a_pool_are_backed_up_together_after_its_postgres():
+    def grouped():
+        copies = [copy._replace(node="n-a") for copy in coverage(state)[0]]
+        return [[copy.volume.partition("/")[2] for copy in group] for group in groups(state, copies)]
+
+    targets = {"files": "/files", "rows": "/var/lib/postgresql/data", "tables": "/tables"}
+    specs = [make_spec(name, mounts=(MountSpec(target=target, source=name),)) for name, target in targets.items()]
+    state = running(*specs).state
+    assert grouped() == [["files"], ["rows"], ["tables"]]
+    volumes = tuple(VolumeRef(id=f"default/{name}") for name in targets)
+    state.failover["default"] = FailoverGroup(
+        id="g", project="default", settings=FailoverSpec(), members=("n-a",), owner="n-a", volumes=volumes
+    )
+    assert grouped() == [["rows", "files", "tables"]]
+    methods = {"rows": "snapshot", "tables": "postgres"}
+    status = RepositoryStatus(
+        copies=tuple(CopyStatus(volume=f"default/{name}", copy="1", method=method) for name, method in methods.items())
+    )
+    record = RepositoryRecord(settings=RepositorySettings(url="/r"), since_ms=1, runner="n-a", status=status)
+    state.backups = BackupsRecord(repository=record)
+    assert grouped() == [["tables", "files", "rows"]]

@@ -1,0 +1,25 @@
+"""The options that `orca init --restore` and `orca up --restore` have for an original that may still run."""
+
+from typing import Final
+
+from orca.cli.parser_and_dispatch import option
+from orca.model._drill import TAKE_OVER
+
+DRILL_OPTIONS: Final = (
+    option(
+        "--drill", "is_drill", is_flag=True, help="Rehearse the restore, without affecting the original or the outside."
+    ),
+    option(
+        TAKE_OVER, "takes_over", is_flag=True, help="Restore without asking, even if the original cluster still runs."
+    ),
+)
+
+
+def check_drill_options(*, is_restore: bool, is_drill: bool, takes_over: bool) -> None:
+    """Raise InvalidRequestError if the options do not fit together."""
+    from orca.errors import InvalidRequestError
+
+    if (is_drill or takes_over) and not is_restore:
+        raise InvalidRequestError(f"--drill and {TAKE_OVER} require --restore")
+    if is_drill and takes_over:
+        raise InvalidRequestError(f"--drill and {TAKE_OVER} are mutually exclusive")
