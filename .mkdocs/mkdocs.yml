@@ -40,6 +40,7 @@ nav:
       - Choosing a protection: data-protection.md
       - storage.md
       - backups.md
+      - restore.md
       - drills.md
       - failover.md
       - postgres.md
