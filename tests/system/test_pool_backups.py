@@ -27,8 +27,10 @@ from node.core.clock_and_ids import SystemClock, SystemIds
 from node.runtime.volume_place import VolumePlace
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.failover import NO_SNAPSHOT, FailoverSpec
-from tests.system.test_failover_pool import SMALL, WAIT_S, directory, run, until  # noqa: F401
+from tests.system import test_failover_pool
+from tests.system.test_failover_pool import SMALL, WAIT_S, run, until
 
+directory = test_failover_pool.directory
 WRITER = """
 import itertools, os, sys
 files = [os.open(path, os.O_WRONLY | os.O_CREAT) for path in sys.argv[1:]]
