@@ -41,6 +41,7 @@ nav:
       - storage.md
       - backups.md
       - restore.md
+      - drills.md
       - failover.md
       - postgres.md
       - volume-moves.md
