@@ -1,12 +1,14 @@
 """Backups from a snapshot of the pool, on real btrfs and without a cluster."""
 
 import io
+import signal
 import subprocess
 import sys
 import tarfile
 from contextlib import asynccontextmanager, closing
 from types import SimpleNamespace
 
+import psutil
 import pytest
 import trio
 
@@ -15,7 +17,7 @@ from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.transfer_records import VolumeRef
 from node.app_data.backups.reader_factory import PreparedVolume, ReaderFactory
 from node.app_data.backups.snapshots import driver
-from node.app_data.backups.snapshots.driver import Snapshots, Source
+from node.app_data.backups.snapshots.driver import Containers, Snapshots, Source
 from node.app_data.backups.snapshots.pool_copy import PoolCopy
 from node.app_data.failover.backup_snapshots import DIRECTORY, BackupSnapshots
 from node.app_data.failover.copy_record import CopyRecord
@@ -40,6 +42,14 @@ for number in itertools.count():
         os.fsync(file)
 """
 """The first file is always equal to the second, or one ahead of it."""
+UPLOADER = """
+import itertools, os, pathlib, sys
+row = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
+for number in itertools.count():
+    pathlib.Path(sys.argv[2], str(number)).write_text("an upload")
+    os.pwrite(row, b"%12d" % number, 0)
+    os.fsync(row)
+"""
 
 
 class Owner:
@@ -125,6 +135,37 @@ async def test_volumes_under_writes_are_from_one_instant(directory):
                 await writer.wait()
         assert seen == sorted(set(seen))
         await until(lambda: not owner.kept())
+
+
+async def test_snapshot_has_the_unsynced_file_of_every_synced_row(directory):
+    @asynccontextmanager
+    async def paused(_name, _writers, _limit_s):
+        writer.send_signal(signal.SIGSTOP)
+        await until(lambda: psutil.Process(writer.pid).status() == psutil.STATUS_STOPPED)
+        yield
+        writer.send_signal(signal.SIGCONT)
+
+    async def mounts():
+        return [SimpleNamespace(source="/app", is_writable=True, allocation="a")]
+
+    async with owner_in(directory) as owner:
+        owner.snapshots.containers = Containers(mounts=mounts, paused=paused)
+        places = {f"shop/{name}": VolumePlace(owner.places[name], ("/app",)) for name in ("db", "files")}
+        row = owner.places["db"] / "row"
+        writer = await trio.lowlevel.open_process([sys.executable, "-c", UPLOADER, row, owner.places["files"]])
+        try:
+            await until(lambda: row.exists() and row.stat().st_size)
+            for _ in range(10):
+                sources = [Source(id=name, place=place, read=None) for name, place in places.items()]
+                db, files = [
+                    await files_of(SimpleNamespace(open=snapshot.open, close=snapshot.copy.close))
+                    for snapshot in await owner.snapshots.take(sources, ())
+                ]
+                assert files[f"volume/{int(db['volume/row'])}"] == b"an upload"
+        finally:
+            writer.kill()
+            with trio.CancelScope(shield=True):
+                await writer.wait()
 
 
 async def test_snapshot_has_unsynced_files_and_outlives_its_group(directory):

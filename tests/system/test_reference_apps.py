@@ -331,6 +331,20 @@ def test_failover_projects_stay_when_the_owners_daemon_restarts(cluster, sites, 
     assert (ownerships(sites), cluster.container_starts()) == (before, containers)
 
 
+def test_backup_of_a_pool_has_all_its_volumes_from_one_instant(cluster, sites):
+    _, blog, _ = sites
+    host = cluster.hosts[0]
+    host.path("/srv/pooled").mkdir()
+    manual = ("--every", "0", "--verify-every", "0", "--exclude", "docs/*", "--exclude", "comments/*")
+    host.orca("backup", "repository", "/srv/pooled", *manual).good()
+    with blog.visitors, blog.visitors.without_errors():
+        parts = [part for part in host.json("backup", "now")["made"]["parts"] if part["kind"] == "volume"]
+    assert [(part["method"], part["until_ms"]) for part in parts] == [("snapshot", parts[0]["until_ms"])] * 2
+    (trial,) = host.json("backup", "verify", "blog/db")["verifications"]
+    assert "passed CHECK TABLE" in trial["note"], trial
+    host.orca("backup", "repository", "off").good()
+
+
 def test_restore_brings_back_a_column_that_a_migration_destroyed_and_is_undone(cluster, sites, docs):
     destroy_a_column_and_restore(docs)
     docs.check_integrity()

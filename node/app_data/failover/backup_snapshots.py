@@ -15,7 +15,7 @@ import trio
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.volume_groups import is_inside, outermost
-from node.app_data.backups.snapshots.pool_copy import PoolSnapshot
+from node.app_data.backups.snapshots.pool_copy import Paused, PoolSnapshot
 from node.app_data.failover import btrfs
 from node.app_data.failover.copy_store import CopyStore
 from node.app_data.failover.mount_table import read_mounts
@@ -55,10 +55,10 @@ class BackupSnapshots:
             await self._released.wait(heard, RETRY_S)
 
     async def check_current(self, volume: str) -> None:
-        """Raise OrcaError if the volume is in a pool, unless the quorum confirms that this node has its data."""
-        if self._group_of(volume) is None:
+        """Raise OrcaError if the volume is in a pool, unless this node has its data. With standbys, ask the quorum."""
+        if (group := self._group_of(volume)) is None:
             return
-        if not await self._has_caught_up():
+        if group.standbys and not await self._has_caught_up():
             raise NotAvailableError(
                 f"cannot back up volume {volume} without a quorum, because another node may have taken it over",
                 hint="see `orca quorum`",
@@ -66,7 +66,7 @@ class BackupSnapshots:
         if (group := self._group_of(volume)) is not None and self._owned(group) is None:
             raise ConflictError(f"volume {volume} has another owner now, or is getting one")
 
-    async def take(self, places: Mapping[str, Path]) -> PoolSnapshot | None:
+    async def take(self, places: Mapping[str, Path], paused: Paused) -> PoolSnapshot | None:
         """Return one snapshot of the volumes at `places`; None if it would lack any of their files."""
         group = self._group_of(next(iter(places)))
         store = None if group is None else self._owned(group)
@@ -79,9 +79,10 @@ class BackupSnapshots:
         self._in_use.add(path)
         try:
             await on_disk(path.parent.mkdir, 0o700, exist_ok=True)
-            await store.sync()  # shortens the snapshot, during which unsynced writes may be left out
-            with store.pool.writing():
-                await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
+            await store.sync()  # shortens the pause
+            async with paused():
+                with store.pool.writing():
+                    await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
             directories = {volume: path / entry for volume, entry in entries.items()}
             if await on_disk(lambda: any(one.resolve() != one for one in directories.values())):
                 raise ConflictError("the directory of a volume was replaced with a symbolic link")

@@ -2,8 +2,8 @@
 
 Any database that survives a power cut recovers from such a copy, so this needs to know nothing about it.
 
-**In a pool** (`pool_copy`), one btrfs snapshot has all the volumes of a project, and is read in place. It has
-all that was written before it began. Of the writes while it is taken, those that were not synced may be missing.
+**In a pool** (`pool_copy`), one btrfs snapshot has all the volumes of a project, and is read in place. The
+containers are paused only while it is taken.
 
 **Passes** (`driver`). Other volumes are copied to this node's disk while their services run. Further passes copy what
 has changed. If a pass finds no change, the copy is of one instant already. Otherwise the containers are paused for a

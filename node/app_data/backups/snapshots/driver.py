@@ -3,8 +3,8 @@
 import secrets
 import shutil
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
@@ -87,7 +87,7 @@ class Snapshots:
     async def take(self, sources: Sequence[Source], unpausable: Collection[AllocationId]) -> list[Snapshot]:
         """Copy the volumes at one instant. The caller closes each copy. Raises OrcaError."""
         try:
-            if snapshots := await self._take_in_pool(sources):
+            if snapshots := await self._take_in_pool(_Attempt(self.containers, sources, unpausable)):
                 return snapshots
             async with self._turn:  # one at a time, so that each budget counts the others' copies
                 with ExitStack() as on_failure:
@@ -102,17 +102,20 @@ class Snapshots:
         if self.pool is not None:
             await self.pool.check_current(volume)
 
-    async def _take_in_pool(self, sources: Sequence[Source]) -> list[Snapshot]:
+    async def _take_in_pool(self, attempt: "_Attempt") -> list[Snapshot]:
         """Return nothing unless one snapshot has all the volumes. It is repeated if it shows that a lock is needed."""
-        snapshots = await self._pool_snapshots(sources, ())
-        needs_lock = [source for source, one in zip(sources, snapshots, strict=False) if one.has_unlocked_tables]
+        snapshots = await self._pool_snapshots(attempt, ())
+        needs_lock = [
+            source for source, one in zip(attempt.sources, snapshots, strict=False) if one.has_unlocked_tables
+        ]
         if not needs_lock:
             return snapshots
         for snapshot in snapshots:
             snapshot.copy.close()
-        return await self._pool_snapshots(sources, needs_lock)
+        return await self._pool_snapshots(attempt, needs_lock)
 
-    async def _pool_snapshots(self, sources: Sequence[Source], needs_lock: Sequence[Source]) -> list[Snapshot]:
+    async def _pool_snapshots(self, attempt: "_Attempt", needs_lock: Sequence[Source]) -> list[Snapshot]:
+        sources = attempt.sources
         places = {source.id: source.place.directory for source in sources if source.place.directory is not None}
         if self.pool is None or len(places) < len(sources):
             return []
@@ -123,7 +126,7 @@ class Snapshots:
                     for source in needs_lock
                     if source.mysql is not None and await locks.enter_async_context(mysql_tables_locked(source.mysql))
                 ]
-                if (taken := await self.pool.take(places)) is None:
+                if (taken := await self.pool.take(places, attempt.writers_paused)) is None:
                     return []
                 at, at_ms = trio.current_time(), self.clock.wall()
                 for volume in places:
@@ -141,7 +144,7 @@ class Snapshots:
                         summary=summary,
                         at=at,
                         at_ms=at_ms,
-                        pause_ms=0,
+                        pause_ms=round(sum(attempt.pauses_s) * 1000),
                         obstacle="",
                         has_unlocked_tables=is_unsafe,
                     )
@@ -216,6 +219,18 @@ class _Attempt:
         mounts = await self.containers.mounts() if self.containers is not None and places else []
         names = [name for place in places for name in place.mount_sources]
         return [mount for mount in mounts if mount.is_writable and any(is_inside(mount.source, name) for name in names)]
+
+    @asynccontextmanager
+    async def writers_paused(self) -> AsyncGenerator[None, None]:
+        """Pause the writers during the block, as far as that is possible."""
+        async with AsyncExitStack() as pause:
+            pausable, began = self._pausable(await self.writers(self.sources)), trio.current_time()
+            if pausable and self.containers is not None:
+                with suppress(ConflictError):
+                    name = f"backup-{secrets.token_hex(4)}"
+                    await pause.enter_async_context(self.containers.paused(name, pausable, _GUARD_S))
+                    pause.callback(lambda: self.pauses_s.append(trio.current_time() - began))
+            yield
 
     def _pausable(self, writers: Sequence["ContainerMount"]) -> list["ContainerMount"]:
         return [mount for mount in writers if mount.allocation is not None and mount.allocation not in self.unpausable]

@@ -1,14 +1,18 @@
-"""Read volumes from a btrfs snapshot of the pool, which takes neither a pause nor room in the data directory."""
+"""Read volumes from a btrfs snapshot of the pool, which takes no room in the data directory."""
 
 from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 import trio
 
 from node.app_data.backups.snapshots.disk_budget import DiskBudget
 from node.app_data.backups.snapshots.file_copy import FileCopy
 from node.app_data.backups.snapshots.file_listing import list_files
+
+Paused: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
+"""Holds the writers still. Otherwise a snapshot can have a synced row, but not the unsynced file written before it."""
 
 
 class PoolSnapshot:
@@ -31,7 +35,7 @@ class PooledVolumes(Protocol):
     async def check_current(self, volume: str) -> None:
         """Raise if the volume is in a pool, unless the quorum confirms that this node has its data."""
 
-    async def take(self, places: Mapping[str, Path]) -> PoolSnapshot | None:
+    async def take(self, places: Mapping[str, Path], paused: Paused) -> PoolSnapshot | None:
         """Return one snapshot of the volumes at `places`; None if it would lack any of their files."""
 
 
