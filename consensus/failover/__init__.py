@@ -14,6 +14,9 @@ clock:
 5. An owner that did not step down may still be running. The entry that replaces it therefore also stops the project's
    replicas on all other nodes, which could still write to it.
 
+A project that only keeps history holds no responses, so nothing takes over from its owner but a switchover. It has a
+standby only for that. While it has none, its owner serves without waiting for the election of rule 4.
+
 `ownership` has these rules. `volume_changes` moves volumes into the pool and out of it, and `reports` reads what the
 members say. The scheduler's `failover_controller` chooses the nodes and stops the replicas.
 """

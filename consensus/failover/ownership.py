@@ -8,9 +8,8 @@ from msgspec.structs import replace
 from consensus.failover.reports import Reports, can_fail_over, following_standbys, owner_report
 from consensus.owner_election import FinalReport, elect_owner
 from consensus.state.failover_records import FailoverGroup, FailoverPhase, Takeover
-from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, SnapshotId
+from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, FailoverSpec, SnapshotId
 from orca.model.ids import NodeId
-from orca.model.postgres import Priority
 from orca.model.units import WallMs
 
 PATIENCE_MS: Final = 5_000
@@ -79,6 +78,14 @@ def in_quorum(group: FailoverGroup, quorum_epoch: int, now_ms: WallMs) -> Failov
     return replace(_electing(group, now_ms), version=first, recovered_at=first, is_protected=False)
 
 
+def with_settings(group: FailoverGroup, settings: FailoverSpec) -> FailoverGroup:
+    """Return the group under new settings, which also lets a user retry without waiting."""
+    if not group.settings.fails_over:  # no response was held, so nothing is known to be on a standby
+        is_protected = group.is_protected and group.is_switching_over
+        group = replace(group, is_protected=is_protected, has_had_standby=bool(group.synchronous))
+    return group.revised(settings=settings, retry_at_ms=None)
+
+
 def _check_owner(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     own, has_failed = evidence.reports.get(group.owner), evidence.owner_failed_at_ms is not None
     if own is not None and own.mount and not group.mount:
@@ -109,6 +116,8 @@ def _supervise(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> F
         witnesses = tuple(dict.fromkeys((*group.witnesses, *synchronous)))
         return group.revised(synchronous=synchronous, witnesses=witnesses, is_asynchronous=False, has_had_standby=True)
     if group.successor is not None and group.successor not in synchronous:
+        if not group.settings.fails_over:  # it is getting its first copy
+            return group
         return replace(group, successor=None, failure="the switchover was called off: its standby does not follow")
     successor = group.successor or next(iter(fit if group.owner in _unfit(evidence) else ()), None)
     is_ready = owner.is_confirmed and group.change is None and evidence.may_stop
@@ -118,7 +127,7 @@ def _supervise(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> F
 
 
 def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
-    if group.settings.prefer is Priority.DURABILITY and group.has_had_standby:
+    if group.settings.needs_standby and group.has_had_standby:
         return group.revised(is_asynchronous=False) if group.is_asynchronous else replace(group, since_ms=None)
     if group.is_asynchronous:
         return replace(group, since_ms=None)
@@ -186,7 +195,7 @@ def _candidates(group: FailoverGroup, evidence: Evidence, reporting: tuple[NodeI
         is_complete = all(node in reporting for node in group.witnesses)
         wait_ms = PATIENCE_MS if any(node in reporting for node in group.witnesses) else SILENCE_MS
         return reporting if is_complete or _has_waited(group, evidence, wait_ms) else ()
-    return group.witnesses if group.is_protected else ()
+    return group.witnesses if group.is_protected and (group.settings.fails_over or group.is_switching_over) else ()
 
 
 def _hand_over(

@@ -48,4 +48,4 @@ def absent_witnesses(group: FailoverGroup, reports: Reports) -> list[NodeId]:
 
 def can_fail_over(group: FailoverGroup, reports: Reports) -> bool:
     """Return whether a standby could be proved to have every confirmed write."""
-    return group.is_protected and not absent_witnesses(group, reports)
+    return group.settings.fails_over and group.is_protected and not absent_witnesses(group, reports)

@@ -7,7 +7,15 @@ they wait while the volume is closed.
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
-from consensus.failover.ownership import Evidence, advance, in_quorum, is_pausing, wake_at_ms, working_owner
+from consensus.failover.ownership import (
+    Evidence,
+    advance,
+    in_quorum,
+    is_pausing,
+    wake_at_ms,
+    with_settings,
+    working_owner,
+)
 from consensus.failover.reports import following_standbys, reports_of
 from consensus.failover.volume_changes import advance_change
 from consensus.scheduler.allocation_health import has_finished, is_terminal
@@ -104,9 +112,17 @@ def _new_group(
 ) -> FailoverGroup | None:
     if project.settings is None or (owner := first_owner(situation, project)) is None:
         return None
+    if not project.settings.fails_over and _lacks_pool(situation, owner):
+        return None
     group = FailoverGroup(id=_fresh(ids), project=name, settings=project.settings, members=(owner,), owner=owner)
     group = _begin_change(situation, project, in_quorum(group, situation.state.epoch, situation.now_ms), ids)
     return None if group.change is None else group
+
+
+def _lacks_pool(situation: SchedulingContext, node: NodeId) -> bool:
+    """A project that only keeps history then runs on plain volumes, and does not wait for a pool."""
+    site = situation.places.sites.get(node)
+    return site is not None and site.facts.pool is not None and bool(site.facts.pool.problem)
 
 
 def _step(
@@ -116,8 +132,8 @@ def _step(
         return recovered
     if _is_over(situation, project, group, evidence):
         return None
-    if project.settings not in {None, group.settings}:  # which also lets a user retry without waiting
-        return group.revised(settings=project.settings, retry_at_ms=None)
+    if project.settings is not None and project.settings != group.settings:
+        return with_settings(group, project.settings)
     change = group.change if group.phase is FailoverPhase.SERVING else None
     if change is not None and (changed := advance_change(group, change, evidence)) != group:
         return changed
@@ -138,6 +154,8 @@ def _is_over(situation: SchedulingContext, project: FailoverProject, group: Fail
     is_missing = group.owner in reports and reports[group.owner].fault is CopyFault.MISSING
     if not group.volumes:
         if evidence.owner_failed_at_ms is not None or is_missing:  # the originals are still in their places
+            return True
+        if not group.settings.fails_over and _lacks_pool(situation, group.owner):
             return True
         has_told_all = all(report.version == group.version for report in reports.values())
         is_idle = group.change is None and (project.settings is None or not is_pausing(group, situation.now_ms))
@@ -183,7 +201,7 @@ def _stops(
     doomed = list(_unfinished(situation, after.owner, closing))
     if before is not None and before.owner != after.owner and not before.is_switching_over:
         # These may have connections to the former owner, and nothing that they write there must be confirmed.
-        clients = (spec for spec in project.specs if spec.failover is not None and not replicates_itself(spec))
+        clients = (spec for spec in project.specs if spec.fails_over and not replicates_itself(spec))
         doomed += (one for spec in clients for one in state.allocations_of(spec.id) if _is_unfinished(situation, one))
     yield from (one.id for one in doomed if not state.spec_of(one).is_job)
 

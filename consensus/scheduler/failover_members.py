@@ -1,17 +1,22 @@
 """Choose the nodes that hold the copies of a project's volumes."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Set
 from typing import Final
 
+from msgspec.structs import replace
+
+from consensus.failover.ownership import RETRY_MS, is_pausing
 from consensus.failover.reports import Reports, following_standbys
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_volumes import FailoverProject
 from consensus.scheduler.feasible import check_availability, check_node, check_static_fit
 from consensus.scheduler.node_snapshot import NodeSnapshot
+from consensus.state.backup_queries import needed_sources
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import home_of, host_tie
 from consensus.state.postgres_deploy_checks import machine_of
+from consensus.state.replicated_data.lookup import failover_group_of
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from consensus.state.volume_queries import data_nodes
@@ -66,6 +71,9 @@ def first_owner(situation: SchedulingContext, project: FailoverProject) -> NodeI
         site for site in fleet.sites if site.id in state.nodes and any(project.is_at(one, site.id) for one in volumes)
     ]
     sites = [site for site in sites if not ownership_obstacle(state, project, volumes, site)]
+    copy = state.project_copies.get(specs[0].project) if specs else None
+    if copy is not None and not copy.has_data:  # only there can it begin as a snapshot of its source
+        sites = [site for site in sites if site.id == copy.pool_node]
     return min(sites, key=rank).id if sites else None
 
 
@@ -79,11 +87,15 @@ def leaving_members(
         node
         for node in group.members
         if (site := sites.get(node)) is not None
-        if site.is_draining or site.facts.store_problem or ownership_obstacle(state, project, volumes, site)
+        if site.is_draining
+        or (site.facts.store_problem and group.settings.fails_over)
+        or ownership_obstacle(state, project, volumes, site)
     }
     staying = (node for node in group.standbys if node not in misplaced)
+    if not group.settings.fails_over and group.successor is not None:
+        return frozenset(misplaced).union(node for node in staying if node != group.successor)
     ranked = sorted(staying, key=lambda node: (node not in following, group.members.index(node)))
-    return frozenset(misplaced).union(ranked[group.settings.standbys :])
+    return frozenset(misplaced).union(ranked[group.settings.standbys or int(group.owner in misplaced) :])
 
 
 def rebuild_times(
@@ -107,6 +119,8 @@ def adjust_members(
     overdue = {node for node, at_ms in rebuild_times(situation, group, reports) if situation.now_ms >= at_ms}
     removed = {node for node in group.standbys if node not in situation.state.nodes}
     going = leaving_members(situation, project, group, reports) | overdue | removed
+    if not group.settings.fails_over:
+        return _adjust_for_move(situation, project, group, going, overdue | removed)
     staying = [node for node in group.standbys if node not in going]
     is_complete = group.is_protected and sum(node in group.synchronous for node in staying) >= group.settings.standbys
     dropped = (going if is_complete else removed) - {group.owner, *group.witnesses}
@@ -115,6 +129,31 @@ def adjust_members(
     if len(staying) < group.settings.standbys and (node := _next_standby(situation, project, group)) is not None:
         return group.revised(members=(*group.members, node))
     return group
+
+
+def _adjust_for_move(
+    situation: SchedulingContext,
+    project: FailoverProject,
+    group: FailoverGroup,
+    going: Set[NodeId],
+    broken: Set[NodeId],
+) -> FailoverGroup:
+    """Without failover, no write depends on a standby. One is needed only while the owner has to leave."""
+    if dropped := going - {group.owner}:
+        synchronous = tuple(node for node in group.synchronous if node not in dropped)
+        if group.successor in dropped or (broken and group.owner in going):
+            failure = "the move was called off: its target is unreachable, full or unsuitable"
+            group = replace(group, successor=None, failure=failure, retry_at_ms=WallMs(situation.now_ms + RETRY_MS))
+        return group.revised(
+            members=tuple(node for node in group.members if node not in dropped),
+            synchronous=synchronous,
+            witnesses=synchronous,
+            is_protected=False,
+            is_asynchronous=not synchronous,
+        )
+    is_wanted = group.owner in going and not group.standbys and not is_pausing(group, situation.now_ms)
+    node = _next_standby(situation, project, group) if is_wanted else None
+    return group if node is None else group.revised(members=(*group.members, node))
 
 
 def standby_obstacles(
@@ -126,12 +165,13 @@ def standby_obstacles(
     barred = {
         node: f"{why} (volume {name})" for name in sorted(volumes) for node, why in barred_nodes(state, name).items()
     }
-    found = {}
+    found, needed = {}, _needed_snapshots(situation, volumes)
     for site in situation.places.fleet.sites:
         if site.record is not None and site.id not in members:
             unavailable = filter(None, (check_availability(spec, site) for spec in project.users(volumes)))
             found[site.id] = (
                 ("is on the same host as another copy" if machine_of(site.record) in machines else "")
+                or needed
                 or site.ineligible_reason
                 or pool_obstacle(site)
                 or barred.get(site.id)
@@ -139,6 +179,20 @@ def standby_obstacles(
                 or next((one.reason for one in unavailable), "")
             )
     return found
+
+
+def _needed_snapshots(situation: SchedulingContext, volumes: Collection[str]) -> str:
+    """A project that only keeps history moves without its snapshots, so it stays while one of them is needed."""
+    state = situation.state
+    group = failover_group_of(state, sorted(volumes))
+    if group is None or group.settings.fails_over:
+        return ""
+    if all(source.group != group.id for source in needed_sources(state, situation.now_ms)):
+        return ""
+    return (
+        "would lack a snapshot that a restore or a copy needs; wait until that has ended, and give up its undoing with "
+        f"`orca restore {group.project} --forget`"
+    )
 
 
 def _next_standby(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> NodeId | None:

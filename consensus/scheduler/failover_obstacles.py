@@ -32,7 +32,7 @@ def failover_advice(state: ClusterState, volume: str) -> str:
     project = FailoverProject(state, [replace(spec, failover=FailoverSpec()) for spec in specs])
     if volume not in project.wanted or project.obstacle(project.wanted[volume]):
         return ""
-    if any(use.spec.failover is not None for use in FailoverProject(state, specs).uses[volume]):
+    if any(use.spec.fails_over for use in FailoverProject(state, specs).uses[volume]):
         return "get it into the pool of its project; `orca status` says why it is not there"
     return f"let it fail over: add {FAILOVER_SETTING} at the top of the Compose file"
 

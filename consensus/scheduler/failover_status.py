@@ -18,7 +18,7 @@ from consensus.scheduler.failover_obstacles import (
 from consensus.scheduler.failover_volumes import FailoverProject, failover_projects
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from orca.model.failover import CopyFault, CopyReport
+from orca.model.failover import CopyFault, CopyReport, FailoverSpec
 from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView, TakeoverView
 from orca.model.ids import NodeId, ProjectName
 from orca.model.postgres import Priority
@@ -57,6 +57,7 @@ def failover_view(situation: SchedulingContext, name: ProjectName, project: Fail
         excluded=excluded,
         services=tuple(spec.id for spec in project.users(pooled | project.wanted.keys())),
         change=f"{', '.join(pending)} will move into the pool" if pending else "",
+        is_history_only=not (project.settings or (FailoverSpec() if group is None else group.settings)).fails_over,
     )
     return view if group is None else _GroupStatus(situation, project, group).complete(view)
 
@@ -75,8 +76,11 @@ class _GroupStatus:
         """Add all that depends on the group."""
         group, last = self._group, self._group.takeover
         standbys = tuple(map(self._standby, group.standbys))
-        state, problem = self._state() if group.volumes else self._state_without_volumes(view)
-        if state in {FailoverState.PROTECTED, FailoverState.UNPROTECTED} and self._is_ending():
+        if not group.volumes:
+            state, problem = self._state_without_volumes(view)
+        else:
+            state, problem = self._history_state(view) if view.is_history_only else self._state()
+        if state in {FailoverState.PROTECTED, FailoverState.UNPROTECTED, FailoverState.HISTORY} and self._is_ending():
             state, problem = FailoverState.ENDING, ""
         elif state is FailoverState.PROTECTED and (view.pending or view.excluded):
             state = FailoverState.PARTIAL if view.excluded or group.failure else FailoverState.PREPARING
@@ -89,8 +93,8 @@ class _GroupStatus:
             epoch=group.epoch,
             standbys=standbys,
             volumes=tuple(sorted(group.volume_ids)),
-            can_fail_over=bool(group.volumes) and can_fail_over(group, self._reports),
-            can_confirm=not group.volumes or self._can_confirm(),
+            can_fail_over=bool(group.volumes) and not view.is_history_only and can_fail_over(group, self._reports),
+            can_confirm=view.is_history_only or not group.volumes or self._can_confirm(),
             successor=group.successor,
             change=self._change()
             or view.change
@@ -130,6 +134,15 @@ class _GroupStatus:
             return FailoverState.UNPROTECTED, f"it has no pool ({self._name}: {site.facts.pool.problem})"
         is_stuck = view.state is FailoverState.PREPARING and bool(self._group.failure)
         return FailoverState.UNPROTECTED if is_stuck else view.state, ""
+
+    def _history_state(self, view: FailoverView) -> tuple[FailoverState, str]:
+        """The loss of the owner's node is reported for its services, as it is with plain volumes."""
+        group, own = self._group, self._reports.get(self._group.owner)
+        if own is not None and own.fault in {CopyFault.UNAVAILABLE, CopyFault.MISSING}:
+            return FailoverState.DOWN, f"on {self._name}, {_describe_fault(own)}"
+        if group.is_switching_over:
+            return FailoverState.SWITCHING, ""
+        return FailoverState.PREPARING if view.pending and not group.failure else FailoverState.HISTORY, ""
 
     def _state(self) -> tuple[FailoverState, str]:
         group = self._group

@@ -22,6 +22,12 @@ def fit_successors(situation: SchedulingContext, project: FailoverProject, view:
     return [standby.node for standby in fit if standby.node not in leaving]
 
 
+def move_obstacles(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> dict[NodeId, str]:
+    """Return for each other live node why a project that only keeps history cannot move there; empty if it can."""
+    group = situation.state.failover[view.project]
+    return standby_obstacles(situation, project, (group.owner,), group.claimed_ids)
+
+
 def switchovers_left(situation: SchedulingContext, node: NodeId) -> Iterator[VolumeLeft]:
     """Yield the pooled volumes of each project that the draining `node` still owns, also if the project is stopped."""
     groups = [group for group in situation.state.failover.values() if group.owner == node and group.claimed_ids]
@@ -45,9 +51,12 @@ def _switchover_progress(
         if is_pausing(group, situation.now_ms):
             return f"{view.failure}; `orca switchover {name}/` tries again now", True
         return f"{name} switches over to a standby" + ("" if evidence.may_stop else " once a job has finished"), False
+    if view.is_history_only and is_pausing(group, situation.now_ms):
+        return f"{view.failure}; `orca switchover {name}/` tries again now", True
     obstacles = standby_obstacles(situation, project, group.members, group.claimed_ids)
     missing = describe_missing_standby(situation, obstacles)
     if not missing or any(not one.problem and one.node not in evidence.leaving for one in view.standbys):
-        return f"{name} switches over once a standby has all its data", False
+        without = ", but not its earlier snapshots" if view.is_history_only else ""
+        return f"{name} switches over once a standby has all its data{without}", False
     unfit = (f"the standby on {one.node_name}: {one.problem or 'it cannot stay there'}" for one in view.standbys)
     return f"{name} cannot switch over: {'; '.join((*unfit, missing))}", True

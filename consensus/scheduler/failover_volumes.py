@@ -75,7 +75,7 @@ class FailoverProject:
         if inner := [
             other.path for other in pooled if is_inside(other.path, volume.path) and other.path != volume.path
         ]:
-            return f"it contains {inner[0]}, which is in the pool already; turn failover off, and then on again"
+            return f"it contains {inner[0]}, which is in the pool already; turn the setting off, and then on again"
         return move_conflict(state, (volume.id,), nodes[0]) if nodes else ""
 
     def candidates(self, pooled: Sequence[VolumeRef] = ()) -> list[VolumeRef]:

@@ -41,6 +41,7 @@ from consensus.state.commands import (
     VolumeCommand,
     WebhookCommand,
 )
+from consensus.state.commands.copies import ExpireCopy
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import FailoverCommand
 from consensus.state.commands.postgres import PostgresCommand
@@ -54,6 +55,7 @@ from consensus.state.handlers.audit import apply_audit_event, record_audit
 from consensus.state.handlers.backups import apply_backup
 from consensus.state.handlers.certificate_authorities import apply_authority
 from consensus.state.handlers.cluster_settings import apply_cluster_command
+from consensus.state.handlers.copies import expire_copy, settle_copies
 from consensus.state.handlers.deploy_locks import apply_lock
 from consensus.state.handlers.failover import apply_failover
 from consensus.state.handlers.git_webhooks import apply_webhook
@@ -129,6 +131,7 @@ def _handlers() -> dict[type, _Handler]:
         (PostgresCommand, apply_postgres),
         (FailoverCommand, apply_failover),
         (RestoreCommand, apply_restore),
+        (ExpireCopy, expire_copy),
         (CleanupCommand, apply_cleanup),
         (LeaseCommand, apply_lease),
         (ClusterCommand, apply_cluster_command),
@@ -184,6 +187,8 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
     check_claims(state, command)
     check_not_restoring(state, command)
     done = _HANDLERS[type(command)](state, at, command)
+    if state.project_copies:
+        settle_copies(state, at, command)
     settle_secret_versions(state, at, command)
     settle_restores(state, command)
     return done

@@ -71,6 +71,9 @@ def restore_hold(state: ClusterState, service: ServiceId) -> str:
         record = state.services.get(service)
         if record is None or not record.is_stopped:
             return "the data of its project is being restored"
+    copy = state.project_copies.get(split_service_id(service)[0]) if state.project_copies else None
+    if copy is not None and not copy.has_data and service in state.services:
+        return f"its project is a copy that lacks the data of {copy.source}"
     return cluster_restore_hold(state, service)
 
 

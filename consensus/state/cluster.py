@@ -8,6 +8,7 @@ import msgspec
 
 from consensus.postgres.group import PostgresGroup
 from consensus.state.allocation_table import AllocationTable
+from consensus.state.copy_records import ProjectCopy
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.public_address_records import FloatingIpRecord, ZoneRecord
 from consensus.state.records import (
@@ -110,6 +111,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     postgres: dict[ServiceId, PostgresGroup] = {}
     failover: dict[ProjectName, FailoverGroup] = {}
     restores: dict[ProjectName, ProjectRestore] = {}
+    project_copies: dict[ProjectName, ProjectCopy] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
     retired_subnets: dict[str, NodeId] = {}
@@ -198,6 +200,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_secret_versions()
         assert self.schema > 2 or not self.deploy_marks, "deploy marks need schema 3"
         assert self.schema > 3 or not (self.releases or self.restores), "releases and restores need schema 4"
+        assert self.schema > 3 or not self.project_copies, "copies need schema 4"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"

@@ -7,7 +7,6 @@ from consensus.state.postgres_deploy_checks import machine_of
 from consensus.state.replicated_data.lookup import failover_group_of
 from orca.model.ids import ServiceId, display_name
 from orca.model.job_derivation import is_run
-from orca.model.postgres import Priority
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes
 
@@ -25,8 +24,9 @@ def failover_conflict(state: ClusterState, specs: Sequence[ServiceSpec], leaving
         first = asking.get(other.project)
         if first is not None and other.failover not in {None, first.failover} and not is_run(other):
             return (
-                f"{display_name(first.id)} and {display_name(other.id)} would have different `failover` settings, but "
-                "a project has only one; set it at the top level of the file, and deploy both services together"
+                f"{display_name(first.id)} and {display_name(other.id)} would have different `failover` or `history` "
+                "settings, but a project has only one; set it at the top level of the file, and deploy both "
+                "services together"
             )
     return next(filter(None, (_single_host_conflict(state, spec) for spec in asking.values())), "")
 
@@ -34,17 +34,18 @@ def failover_conflict(state: ClusterState, specs: Sequence[ServiceSpec], leaving
 def pooled_database_conflict(state: ClusterState, spec: ServiceSpec) -> str:
     """Return why `spec` cannot replicate its database: two mechanisms would each choose an owner for one volume."""
     for volume in () if spec.postgres is None else pinned_volumes(spec):
-        if failover_group_of(state, (volume.id,)) is not None:
+        if (group := failover_group_of(state, (volume.id,))) is not None:
+            place = "fails over with" if group.settings.fails_over else "is in the pool of"
             return (
-                f"{display_name(spec.id)}: volume {volume.id} fails over with its project; first deploy that service "
-                "with `failover: false`, wait until the volume has left the pool, and then add `postgres`"
+                f"{display_name(spec.id)}: volume {volume.id} {place} its project; first deploy that service with "
+                f"`{group.settings.key}: false`, wait until the volume has left the pool, and then add `postgres`"
             )
     return ""
 
 
 def _single_host_conflict(state: ClusterState, spec: ServiceSpec) -> str:
     """A project that has a group can still be deployed, for example to repair it after its other hosts are gone."""
-    is_strict = spec.failover is not None and spec.failover.prefer is Priority.DURABILITY
+    is_strict = spec.failover is not None and spec.failover.needs_standby
     if not is_strict or spec.project in state.failover or len(set(map(machine_of, state.nodes.values()))) >= 2:
         return ""
     return (

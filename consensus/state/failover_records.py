@@ -121,9 +121,14 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
         return tuple(node for node in self.members if node != self.owner)
 
     @property
+    def is_alone(self) -> bool:
+        """Whether no other node has a copy or is meant to get one, so that no election could choose another owner."""
+        return not (self.settings.fails_over or self.standbys or self.change)
+
+    @property
     def hold(self) -> WriteHold | None:
-        """What a request that begins now needs for its confirmation; None while the pool has no volumes."""
-        if not self.volumes:
+        """What a request that begins now needs for its confirmation; None if responses are not held."""
+        if not self.volumes or not self.settings.fails_over:
             return None
         return WriteHold(project=self.project, group=self.id, epoch=self.epoch, timeout_s=self.settings.hold_timeout_s)
 

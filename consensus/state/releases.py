@@ -166,4 +166,6 @@ def is_safe_rollback(current: ServiceSpec, earlier: ServiceSpec) -> bool:
     )
     if any(present is not None and former is None for present, former in protections):
         return False
+    if current.fails_over and not earlier.fails_over:
+        return False
     return {volume.id for volume in written_volumes(current)} <= {volume.id for volume in written_volumes(earlier)}

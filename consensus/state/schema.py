@@ -54,9 +54,9 @@ def schema_of_spec(spec: ServiceSpec) -> int:
 
 
 def _failover_key(spec: ServiceSpec) -> str:
-    """Return `failover` or `hold` if `spec` has that setting; otherwise an empty string."""
+    """Return `failover`, `history` or `hold` if `spec` has that setting; otherwise an empty string."""
     if spec.failover is not None:
-        return "failover"
+        return spec.failover.key
     rules = (spec.ingress.rules, *(route.rules for route in spec.routes))
     return "hold" if any(one is not None and one.hold is not None for one in rules) else ""
 

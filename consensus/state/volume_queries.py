@@ -156,7 +156,8 @@ def volumes_on(state: ClusterState, node: NodeId) -> dict[str, list[ServiceId]]:
     replicated = {
         name for group in groups if group.has_every_write(group.members.keys() - {node}) for name in group.volumes
     }
-    replicated.update(name for pool in state.failover.values() if pool.is_protected for name in pool.volume_ids)
+    protected = (pool for pool in state.failover.values() if pool.is_protected and pool.settings.fails_over)
+    replicated.update(name for pool in protected for name in pool.volume_ids)
     for record in state.volumes.values():
         for home in record.homes:
             if home.node == node and node not in record.lost and record.id not in replicated:

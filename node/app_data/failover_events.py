@@ -39,7 +39,8 @@ class FailoverEvents:
     ) -> list[EventDraft]:
         """Return the events to record."""
         changes = list(self._changes_of_owner(state, views))
-        running = {service: view for view in views if (service := _running_service(state, view)) is not None}
+        failing_over = (view for view in views if not view.is_history_only)
+        running = {service: view for view in failing_over if (service := _running_service(state, view)) is not None}
         found: dict[Key, str] = {}
         for service, view in running.items():
             if not view.can_confirm:

@@ -36,10 +36,11 @@ def recovery_advice(state: ClusterState, service: ServiceRecord, alive: Mapping[
         if promotion := next((move for move in moves if move.standby), None):
             return f"The standby on {promotion.target_name} is being promoted; see `orca volume ls`."
         pool = failover_group_of(state, [volume.id for volume in volumes])
-        if pool is not None and pool.owner == node and pool.volumes and pool.standbys and pool.has_had_standby:
+        if pool is not None and pool.owner == node and pool.hold and pool.standbys and pool.has_had_standby:
             return ""
         advice = _advice(state, spec, node, volumes, alive)
-        if spec.failover is None and not standbys_of(state, [volume.id for volume in volumes]):
+        could_fail_over = not spec.fails_over and spec.project not in state.project_copies
+        if could_fail_over and not standbys_of(state, [volume.id for volume in volumes]):
             advice += f" Once it runs again, {FAILOVER_SETTING} lets it survive the next failure by itself."
         return advice
     return ""

@@ -69,6 +69,8 @@ def _flatten(spec: ServiceSpec) -> dict[str, str]:
     found: dict[str, str] = {}
     plain = canonical(spec)
     plain["source"].pop("origin", None)
+    if spec.failover is not None and not spec.fails_over:
+        plain["history"] = plain.pop("failover").get("history", True)
     _walk("", plain, found)
     for key in ("name", "project"):
         found.pop(key, None)

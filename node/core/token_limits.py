@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from orca.model._copy import CopyRequest
 from orca.model.allowed_hosts import private_entries
 from orca.model.build import BuildOptions
 from orca.model.container_options import BlockIo, ContainerOptions, DeviceRequest, Hook
@@ -284,6 +285,12 @@ LIMITS: Final = (
         "Only on a domain of its projects. A webhook deploys with the limits of the token that created it",
         routes="GET /v1/webhooks, PUT /v1/webhooks/{webhook}, POST /v1/webhooks/{webhook}/run, "
         "DELETE /v1/webhooks/{webhook}",
+    ),
+    Limit(
+        Reach.CHECKED,
+        "Copies",
+        "Creates, extends or opens up a [copy](previews.md) only if it has both that project and its source",
+        fields={DeployRequest: "copy", CopyRequest: "source at_ms expires_s allows"},
     ),
     Limit(
         Reach.CHECKED,

@@ -23,7 +23,7 @@ from node.network.subnet_plan import mapped_range
 from node.network.tunnel.controller import Tunnels
 from orca.clock_rng_ids import Clock
 from orca.errors import RuntimeUnavailableError
-from orca.model.ids import AllocationId
+from orca.model.ids import AllocationId, ProjectName
 
 _log = structlog.get_logger("orca.names")
 ADOPTION_S: Final = 10.0
@@ -100,8 +100,18 @@ class Forwarding:
         if not (await self._update() or await self._kernel.clear_local()):
             raise RuntimeUnavailableError(f"cannot remove stopped replicas from iptables: {self._failure}")
 
-    async def prepare_start(self) -> None:
-        """Write the rules for a new network before its first container sends anything."""
+    async def prepare_start(self, project: ProjectName) -> None:
+        """Write the rules for a new network before its first container sends anything.
+
+        Raises RuntimeUnavailableError if `project` is a copy that would start without those that seal it.
+        """
+        if self._directory.is_sealed(project):
+            if self._is_installed:
+                await self._is_adopted.wait()
+            if not (self._is_installed and await self._update()):
+                raise RuntimeUnavailableError(
+                    f"cannot keep a copy from connecting to its host: {self._failure or 'that takes root and iptables'}"
+                )
         if not (self._is_installed and self._tunnels.reachable):
             return
         with trio.move_on_after(ADOPTION_S):

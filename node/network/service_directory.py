@@ -5,6 +5,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.copy_queries import is_withheld
 from consensus.state.replicated_data.lookup import group_of_service
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
@@ -27,9 +28,10 @@ from node.network.service_addresses import (
 from node.network.subnet_plan import tunnel_address
 from node.runtime.network_attachment_types import Attachment
 from orca.clock_rng_ids import Rng
+from orca.model._copy import Allowance
 from orca.model.allocation import Allocation, Phase
 from orca.model.connectivity import is_isolated, network_id
-from orca.model.ids import AllocationId, NodeId
+from orca.model.ids import AllocationId, NodeId, ProjectName
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import needs_exclusive_data
 from orca.model.units import WallMs
@@ -181,7 +183,21 @@ class Directory:
             tunnel_address="" if node is None else str(tunnel_address(node)),
             mappings=() if node is None else self._local.assign(state, node, running.values()),
             reusable=tuple(reusable),
+            sealed=self._sealed_bridges(containers, bridges) if state.project_copies else frozenset(),
         )
+
+    def is_sealed(self, project: ProjectName) -> bool:
+        """Return whether `project` is a copy that makes no outgoing connections."""
+        return is_withheld(self._state(), project, Allowance.OUTGOING)
+
+    def _sealed_bridges(self, containers: Attachments, bridges: Mapping[str, str]) -> frozenset[str]:
+        """`bridges` has those on which a container is about to start, but not those of a service that was removed."""
+        state = self._state()
+        placed = {name: state.spec_of(one) for name, one in state.allocation_table.of_node(self.own).items()}
+        sealed = {name: spec for name, spec in placed.items() if self.is_sealed(spec.project)}
+        networks = {network_id(spec, network) for spec in sealed.values() for network in spec.networks}
+        attached = (one.bridge for name in sealed for one in containers.get(name, ()))
+        return frozenset(attached).union(bridge for bridge, network in bridges.items() if network in networks)
 
     def _route(
         self,

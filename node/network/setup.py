@@ -37,7 +37,7 @@ from orca.model.allocation import Endpoint, Phase
 from orca.model.container_engine import ContainerEngine
 from orca.model.doctor import NetworkLimit, TunnelReport
 from orca.model.event import EventKind, Severity
-from orca.model.ids import AllocationId, ServiceId, display_name
+from orca.model.ids import AllocationId, ProjectName, ServiceId, display_name
 from orca.model.spec import Protocol
 
 if TYPE_CHECKING:
@@ -130,10 +130,10 @@ class Network:
         """Return a subnet outside `taken` for a new Docker network; None to let the engine choose."""
         return await self._subnets.subnet_for(network, taken)
 
-    async def prepare_start(self) -> None:
+    async def prepare_start(self, project: ProjectName) -> None:
         """Return once a container on the networks that exist now can reach other hosts."""
         if self._forwarding is not None:
-            await self._forwarding.prepare_start()
+            await self._forwarding.prepare_start(project)
 
     async def apply_routes(self) -> None:
         """Return once the proxy and the kernel follow the current state. Raises RuntimeUnavailableError."""

@@ -30,11 +30,14 @@ def failover_plans(
             stops=_running_users(before, name, future ^ pooled),
             members=() if view is None else tuple(_members(after, view)),
             concerns=() if view is None else view.concerns,
+            is_history_only=(group is not None and not group.settings.fails_over)
+            if view is None
+            else view.is_history_only,
         )
 
 
 def _is_on(project: FailoverProject | None) -> bool:
-    return project is not None and project.settings is not None
+    return project is not None and project.settings is not None and project.settings.fails_over
 
 
 def _running_users(state: ClusterState, project: ProjectName, volumes: Collection[str]) -> tuple[ServiceId, ...]:

@@ -26,6 +26,7 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from consensus.state.commands.copies import CopyEntry
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.domain_overlaps import overlap_warnings
@@ -54,6 +55,9 @@ from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
+from node.services.copies.data import RemotePlan, with_data
+from node.services.copies.preparation import PreparedDeploy, prepare_deploy
+from node.services.copies.status import copy_views
 from node.services.credential_comparison import compare_credentials
 from node.services.deploy_warnings import (
     left_behind_warnings,
@@ -157,11 +161,20 @@ class ServiceOperations:
         if request.request_id not in state.requests and (reason := order_conflict(state, request.ticket, subjects)):
             raise ConflictError(reason)
 
+    async def prepare(self, request: DeployRequest) -> PreparedDeploy:
+        """Confine the specs to their copies, as `plan` and `deploy` do first. Raises OrcaError."""
+        if request.copy is not None:
+            if lag := await wait_for_schema(self._replica, PutServices.fields_since["copy"]):
+                raise NotAvailableError(f"a project can be copied only once every node is upgraded; {lag}")
+            await self._reader.catch_up()
+        return prepare_deploy(self._replica.state, request, self._proposer.clock.wall())
+
     async def plan(
         self, request: DeployRequest, *, deployer: Deployer = CLUSTER, may_compare_secrets: bool = True
     ) -> PlanReply:
         """Return what `deploy` would do, without changing anything. Raises InvalidSpecError."""
-        request, adapted = await self._adapt(request, deployer)
+        prepared = await self.prepare(request)
+        request, adapted = await self._adapt(prepared.request, deployer)
         self._check_reach(request.specs, deployer.projects)
         self._check_order(request)
         request_to_command.check_specs(
@@ -176,10 +189,10 @@ class ServiceOperations:
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
         conflict, notes = self._review_data(request, storage, deployer)
-        notes += (*adapted, *await self._review_omissions(request))
+        notes += (*prepared.warnings, *adapted, *await self._review_omissions(request))
         secrets, unknown = self._compare_secrets(request, is_allowed=may_compare_secrets)
         plans = request_to_command.plan_services(state, request, secrets)
-        plans, remarks, failover = await self._forecast(state, request, plans)
+        plans, remarks, failover = await self._forecast(state, request, plans, prepared.entry)
         notes += (*remarks, *comparison.warnings)
         return PlanReply(
             observation=self._reader.observation(),
@@ -201,8 +214,8 @@ class ServiceOperations:
         needed = max(map(schema_of_spec, request.specs), default=1)
         if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
             return request, warnings
-        if any(spec.failover for spec in request.specs):
-            raise NotAvailableError(f"`failover` works only once every node is upgraded; {lag}")
+        if key := next((spec.failover.key for spec in request.specs if spec.failover), ""):
+            raise NotAvailableError(f"`{key}` works only once every node is upgraded; {lag}")
         if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):
             raise NotAvailableError(f"schedule.timeout works only once every node is upgraded; {lag}")
         if any(spec.postgres for spec in request.specs):
@@ -227,10 +240,10 @@ class ServiceOperations:
         return warnings
 
     async def _forecast(
-        self, state: ClusterState, request: DeployRequest, plans: Sequence[ServicePlan]
+        self, state: ClusterState, request: DeployRequest, plans: Sequence[ServicePlan], copy: CopyEntry | None
     ) -> tuple[tuple[ServicePlan, ...], tuple[str, ...], tuple[FailoverPlan, ...]]:
         """Return `plans` with their placements, warnings about those, and the changes to failover."""
-        command = self._put_command(request, self._proposer.request_id(), Author(actor=""))
+        command = self._put_command(request, self._proposer.request_id(), Author(actor=""), copy)
         forecast = Forecast(state, self._observed.view(), command.at_ms)
         placed, warnings = await trio.to_thread.run_sync(with_placements, forecast, command, plans)
         projects = {spec.project for spec in request.specs}
@@ -239,17 +252,20 @@ class ServiceOperations:
     async def _host_warnings(self, request: DeployRequest) -> tuple[str, ...]:
         """Return the placement warnings of a deploy that creates a service with a tie to its host."""
         state = self._replica.state
-        if len(state.nodes) < 2 or not any(one.id not in state.services and host_tie(one) for one in request.specs):
+        is_tied = any(one.id not in state.services and host_tie(one) for one in request.specs)
+        if len(state.nodes) < 2 or not is_tied or request.copy is not None:
             return ()
-        return (await self._forecast(state, request, request_to_command.plan_services(state, request)))[1]
+        return (await self._forecast(state, request, request_to_command.plan_services(state, request), None))[1]
 
-    def _put_command(self, request: DeployRequest, request_id: RequestId, by: Author) -> PutServices:
+    def _put_command(
+        self, request: DeployRequest, request_id: RequestId, by: Author, copy: CopyEntry | None
+    ) -> PutServices:
         state = self._replica.state
         command = request_to_command.put_command(request, request_id, by, self._proposer.clock.wall(), state)
         if state.schema >= SchemaGate.RELEASES:
             command = msgspec.structs.replace(command, build_contexts=self._images.build_contexts(request))
         return msgspec.structs.replace(
-            command, node=self._replica.raft.node if state.schema >= SchemaGate.HOST_HOMES else None
+            command, copy=copy, node=self._replica.raft.node if state.schema >= SchemaGate.HOST_HOMES else None
         )
 
     def _compare_secrets(
@@ -271,13 +287,15 @@ class ServiceOperations:
         except NotAvailableError as error:
             return new, (f"{unknown}: {error.message}",)
 
-    async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
+    async def deploy(
+        self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER, remote: RemotePlan | None = None
+    ) -> ChangeReply:
         """Deploy all specs or none. Raises InvalidSpecError, ConflictError or NotAvailableError.
 
         Its secrets are part of the same command. Until every node supports that, they are set first.
         """
-        began_at = trio.current_time()
-        request, adapted = await self._adapt(request, deployer)
+        began_at, prepared = trio.current_time(), await self.prepare(request)
+        request, adapted = await self._adapt(prepared.request, deployer)
         request_id = self._proposer.request_id(request.request_id)
         self._check_reach(request.specs, deployer.projects)
         self._check_order(request)
@@ -293,13 +311,14 @@ class ServiceOperations:
         schema = self._replica.state.schema
         request = await self._encrypted(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
+        request, copy, copied = await with_data(self._sources, prepared._replace(request=request), remote)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)
         request_to_command.check_quotas(self._replica.state, request)
         conflict, notes = self._review_data(request, storage, deployer)
         if conflict:
             raise ConflictError(conflict, hint="nothing was changed")
-        notes += (*adapted, *await self._review_omissions(request))
+        notes += (*copied, *adapted, *await self._review_omissions(request))
         await self._storage.reserve(storage)
         notes += await self._host_warnings(request)
         is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, SchemaGate.SECRET_PINS)
@@ -309,10 +328,13 @@ class ServiceOperations:
             request = await self._encrypted(request)
         self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
         notes += await self._sources.snapshot_before_release({one.project for one in request.specs if not is_run(one)})
-        command = self._put_command(request, request_id, by)
+        command = self._put_command(request, request_id, by, copy)
         reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
         late = await self._images.complete(request, reply, began_at)
-        return _with_warnings(reply, (*warnings, *notes, *unsecured, *late))
+        copies = copy_views(self._replica.state, {one.project for one in request.specs if not is_run(one)})
+        return _with_warnings(
+            msgspec.structs.replace(reply, project_copies=copies), (*warnings, *notes, *unsecured, *late)
+        )
 
     async def _encrypted(self, request: DeployRequest) -> DeployRequest:
         if self._replica.leader is not None:  # without one, the deploy must fail at once
@@ -336,7 +358,8 @@ class ServiceOperations:
         planned = self._storage.preview(storage)
         conflict, sharing = request_to_command.review_writers(self._replica.state, planned, request)
         sharing += overlap_warnings(self._replica.state, request.specs, deployer.projects)
-        return conflict, (*storage.warnings, *sharing, *rename_warnings(planned, request.specs, deployer.projects))
+        renamed = () if request.copy is not None else rename_warnings(planned, request.specs, deployer.projects)
+        return conflict, (*storage.warnings, *sharing, *renamed)
 
     async def _fetch_deployed_blobs(self, request: DeployRequest) -> None:
         """Fetch the blobs that a spec shares with its running revision: an exported file names them only by digest."""

@@ -13,6 +13,7 @@ from node.monitoring.event_feed import EventFeed
 from node.monitoring.setup import Monitoring
 from node.services.autoscaling.driver import Autoscaler, measure_with
 from node.services.autoscaling.scale_from_zero import ServiceWaker
+from node.services.copies.keeper import CopyKeeper
 from node.services.cron.event_triggered_runs import EventListener
 from node.services.cron.scheduler import CronScheduler
 from node.services.deploy_locks import Locks
@@ -110,6 +111,7 @@ class Services:
             record=context.record,
             egress=self._egress,
         )
+        self._copies = CopyKeeper(cluster.proposer, context.ids, replica.situation, lambda: replica.is_leader)
         self.scale_from_zero = ServiceWaker(replica, clock)
         self._autoscaler = Autoscaler(
             replica, clock, measure_with(monitoring.series), lambda: observed.statuses, cluster.other_nodes
@@ -129,16 +131,18 @@ class Services:
         """Return the routes and tasks."""
         cluster, observed = self._cluster, self._context.observed
         proposer, reader, membership = cluster.proposer, cluster.reader, cluster.membership
-        webhooks = WebhookService(proposer, reader)
+        webhooks, repository_reader = WebhookService(proposer, reader), self._restores.sources.repository.reader
         return Feature(
             routes=routes_of(
                 ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts),
-                DeployEndpoints(self.operations, self._registries, HiddenSettings(self.queries, reader)),
+                DeployEndpoints(
+                    self.operations, self._registries, HiddenSettings(self.queries, reader), repository_reader
+                ),
                 ServiceBlobEndpoints(self.queries, self.operations.fetch_blob),
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),
                 NodeLossEndpoints(self._losses.predict),
-                RestoreEndpoints(self._restores, self._restores.sources.repository.reader),
+                RestoreEndpoints(self._restores, repository_reader),
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),
@@ -149,6 +153,7 @@ class Services:
             early_tasks={"cron": self._cron.run},
             tasks={
                 "event-triggered jobs": self._event_jobs.run,
+                "copies": self._copies.run,
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,
                 "blob replication": partial(self._blob_replication.run, cluster.changes.decided),

@@ -6,12 +6,14 @@ import asyncclick as click
 
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 from orca.cli.service_lifecycle import run_change, wait_options
+from orca.cli.time_option import Duration, PointInTime
 
 if TYPE_CHECKING:
     from orca.cli.service_files import LoadedInput
     from orca.client import NodeClient
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.progress import Report
+    from orca.model._copy import CopyRequest
 
 EXIT_CHANGES: Final = 10
 _FILES: Final = (
@@ -44,7 +46,38 @@ def _file_options() -> tuple[click.Parameter, ...]:
             help="Variables to use instead of .env (repeatable).",
         ),
         option("--prune", is_flag=True, help="Remove services of these projects that are not in the files."),
+        option("--data-from", metavar="PROJECT", help="Make this new project a copy, with that project's data."),
+        option("--data-at", "data_at_ms", type=PointInTime(), help="Copy the data of this time, such as 2h or 14:30."),
+        option("--expires", "expires_s", type=Duration(), help="Delete the copy and its data after this time."),
+        option(
+            "--allow",
+            "allows",
+            multiple=True,
+            type=click.Choice(["outgoing", "schedules", "backups"]),
+            help="Lift a restriction of the copy for good (repeatable).",
+        ),
     )
+
+
+def _copy_request(values: dict[str, Any]) -> "CopyRequest | None":
+    from orca.errors import InvalidRequestError
+    from orca.model._copy import LIFETIME_S_MAX, Allowance, CopyRequest
+    from orca.model.ids import ProjectName
+
+    source, expires_s = values["data_from"], values["expires_s"]
+    if source is not None and not source.removesuffix("/"):  # an unset variable must not make this a plain deploy
+        raise InvalidRequestError("--data-from needs the name of a project")
+    if expires_s is not None and not 1 <= expires_s <= LIFETIME_S_MAX:
+        raise InvalidRequestError("--expires must be from 1s to 366d")
+    request = CopyRequest(
+        source=None if source is None else ProjectName(source.removesuffix("/")),
+        at_ms=values["data_at_ms"],
+        expires_s=expires_s,
+        allows=tuple(map(Allowance, dict.fromkeys(values["allows"]))),
+    )
+    if request != CopyRequest() and values.get("adopt"):
+        raise InvalidRequestError("a copy cannot --adopt the volumes of a Compose project")
+    return None if request == CopyRequest() else request
 
 
 async def _load(client: "NodeClient", session: Session, values: dict[str, Any], *, prune: bool) -> "LoadedInput":
@@ -96,7 +129,11 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any], 
     + "\n\nImages with a build section are built first. The command waits until every replica is healthy. If one "
     "fails, it prints the reason and the last log lines and exits with code 1; the old revision keeps "
     "serving.\n\nTo deploy with git push: git remote add orca orca::PROJECT",
-    examples=["orca deploy", "orca deploy -f compose.yaml -f production.yaml --prune"],
+    examples=[
+        "orca deploy",
+        "orca deploy -f compose.yaml -f production.yaml --prune",
+        "orca deploy -p pr-7 --data-from shop --expires 3d",
+    ],
 )
 async def deploy_command(
     session: Session,
@@ -113,7 +150,7 @@ async def deploy_command(
     from orca.commands.deploy_with_lock import deploy_locked
     from orca.errors import InvalidRequestError, OrcaError
 
-    takes_lock = values.pop("takes_lock")
+    takes_lock, copy = values.pop("takes_lock"), _copy_request(values)
     if takes_lock and (lock or is_detached):
         other = session.spelling("--lock-id") if lock else "--detach"
         raise InvalidRequestError(f"--lock and {other} are mutually exclusive")
@@ -128,7 +165,7 @@ async def deploy_command(
             raise
         loaded = await _load(client, session, values, prune=prune)
         options = DeployOptions(
-            prune=prune, note=note, is_detached=is_detached, timeout_s=timeout_s, lock=lock, ticket=ticket
+            prune=prune, note=note, is_detached=is_detached, timeout_s=timeout_s, lock=lock, ticket=ticket, copy=copy
         )
         deploy = deploy_locked if takes_lock else deploy_services
         if not values["adopt"]:
@@ -163,7 +200,7 @@ async def plan_command(session: Session, prune: bool, has_exit_code: bool, **val
     async with session.client() as client:
         loaded = await _load(client, session, values, prune=prune)
         given = await with_compose_warnings(client, loaded.projects, loaded.given, is_plan=True)
-        reply = await plan_services(client, given, view, prune=prune)
+        reply = await plan_services(client, given, view, prune=prune, copy=_copy_request(values))
     if session.console.as_json:
         session.console.data(replace(reply, warnings=tuple(view.warnings)))
     else:

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from orca.cli.console import Console
 
 TAKEOVER_SHOWN_MS: Final = 7 * 86_400_000
-_NEEDS_NOTHING: Final = frozenset({FailoverState.PROTECTED, FailoverState.UNNEEDED})
+_NEEDS_NOTHING: Final = frozenset({FailoverState.PROTECTED, FailoverState.UNNEEDED, FailoverState.HISTORY})
 
 
 def lag_text(standby: FailoverStandbyView, now_ms: int) -> str:
@@ -32,6 +32,8 @@ def standbys_text(view: FailoverView, now_ms: int) -> str:
 
 def summary_line(view: FailoverView, now_ms: int) -> str:
     """Format a project as `shop: failover protected; owner n1; standbys n2 (current)`."""
+    if view.is_history_only:
+        return _history_line(view)
     if view.state is FailoverState.UNNEEDED:
         return clean(f"{view.project}: failover has no volumes to protect")
     standbys = standbys_text(view, now_ms)
@@ -44,6 +46,16 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
     return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
 
 
+def _history_line(view: FailoverView) -> str:
+    if not view.volumes:
+        return clean(
+            f"{view.project}: no history" + (f" yet; {view.change}" if view.change else ", and no volumes in a pool")
+        )
+    copying = view.standbys and f"copying it to {', '.join(one.node_name for one in view.standbys)}"
+    parts = (f"history on {view.owner_name}, without failover", view.change or copying or "")
+    return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
+
+
 def show_protection(views: Iterable[FailoverView], console: "Console") -> None:
     """Say at the end of a deploy whether each project is protected."""
     for view in views:
@@ -51,6 +63,8 @@ def show_protection(views: Iterable[FailoverView], console: "Console") -> None:
 
 
 def _protection_line(view: FailoverView) -> str:
+    if view.is_history_only:
+        return _history_line(view)
     if view.state is FailoverState.UNNEEDED:
         return clean(f"{view.project} has no volumes that need failover")
     if view.state not in {FailoverState.PROTECTED, FailoverState.PARTIAL}:

@@ -60,7 +60,7 @@ def _service(one: "ServicePlan", console: "Console", *, is_stopped_once: bool) -
         _field(change, console)
     if one.action is ChangeAction.UPDATE:
         effect = f"replicas are replaced, {'stop-first' if one.stops_first else 'start-first'}"
-        kept = "replicas restart once, for the change of failover" if is_stopped_once else "running replicas are kept"
+        kept = "replicas restart once, to enter or leave the pool" if is_stopped_once else "running replicas are kept"
         console.line(f"    {effect if one.replaces_copies else kept}", "cyan")
     if one.job_before is not None:
         console.line(f"    {display_name(one.job_before)} runs first and must succeed", "cyan")
@@ -84,7 +84,9 @@ def _failover(plan: "FailoverPlan", console: "Console") -> None:
     if plan.is_on == plan.was_on and not (plan.entering or plan.leaving or plan.concerns):
         return
     turn = "stays" if plan.is_on == plan.was_on else "would be turned"
-    console.line(clean(f"~ failover of {plan.project} {turn} {'on' if plan.is_on else 'off'}"), "yellow")
+    title = f"failover of {plan.project} {turn} {'on' if plan.is_on else 'off'}"
+    is_history = plan.is_history_only and not plan.was_on
+    console.line(clean(f"~ history of {plan.project}" if is_history else f"~ {title}"), "yellow")
     for text, style in _failover_effects(plan):
         for line in wrap(clean(text), console.width, "    "):
             console.line(line, style)

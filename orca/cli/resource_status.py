@@ -4,6 +4,7 @@ import msgspec
 
 from orca.cli import response_tables
 from orca.cli.console import Console
+from orca.cli.copy_output import show_copies
 from orca.cli.text_layout import clean
 from orca.commands.inspection import Resource
 from orca.commands.name_resolution import OneReplica, WholeService
@@ -22,7 +23,7 @@ def narrowed(reply: StatusReply, resource: Resource) -> StatusReply:
         )
         services = tuple(one for one in here if one.allocations)
         failover = tuple(one for one in reply.failover if resource.facts.id in one.members)
-        return replace(reply, nodes=(resource,), services=services, locks=(), failover=failover)
+        return replace(reply, nodes=(resource,), services=services, locks=(), failover=failover, project_copies=())
     service = resource.service
     if isinstance(resource, OneReplica):
         service = replace(service, allocations=(resource.copy,))
@@ -33,6 +34,7 @@ def narrowed(reply: StatusReply, resource: Resource) -> StatusReply:
         nodes=tuple(one for one in reply.nodes if one.facts.id in used),
         locks=tuple(one for one in reply.locks if one.project == service.project),
         failover=tuple(one for one in reply.failover if one.project == service.project),
+        project_copies=tuple(one for one in reply.project_copies if one.project == service.project),
     )
 
 
@@ -49,6 +51,7 @@ def show_resource(reply: StatusReply, resource: Resource, console: Console) -> N
         reply.services, reply.observation, with_ended=isinstance(resource, OneReplica), failover=reply.failover
     )
     response_tables.replicas_table(replicas, console)
+    show_copies(reply.project_copies, now_ms, console)
     if isinstance(resource, WholeService):
         for line in (*response_tables.lease_lines(reply), *response_tables.lock_lines(reply.locks, now_ms)):
             console.line(line, "yellow")

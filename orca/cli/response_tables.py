@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from orca.cli.copy_output import show_copies
 from orca.cli.failover_output import show_failover
 from orca.cli.postgres_output import lag_text, members_text, problem_lines, role_text
 from orca.cli.text_layout import Cell, Column, clean, cut, fits, wrap
@@ -254,6 +255,7 @@ def status(reply: "StatusReply", console: "Console") -> None:
     else:
         console.line("no services; try: orca deploy service.toml")
     show_failover(reply.failover, now_ms, console)
+    show_copies(reply.project_copies, now_ms, console)
     for line in lock_lines(reply.locks, now_ms):
         console.line(cut(line, console.width), "yellow")
     console.line()

@@ -26,7 +26,7 @@ _POLL_S = 0.2
         "Name a project that has `failover`, or a service that has `postgres`. If a database has the name of a "
         "project, write the project as NAME/. Drains, reboots and failures switch over by themselves. --accept-loss is "
         "only for data that waits for a host that will not return. Power that host off first. The other copies are set "
-        "aside."
+        "aside.\n\nA project that has only `history` is first copied to the node, without its earlier snapshots."
     ),
     examples=["orca switchover shop --to n2", "orca switchover shop/db --to n2"],
 )
@@ -70,6 +70,8 @@ async def _switch_project(
     from orca.commands.switch_project import wait_for_switchover
 
     reply = await client.switch_project(found.project, request)
+    if found.is_history_only and reply.node != found.owner:
+        session.console.warning(f"the earlier snapshots of {found.project} do not move with it, and are deleted")
     view = await wait_for_switchover(client, found, reply, timeout_s)
     if session.console.as_json:
         session.console.data(reply)

@@ -549,6 +549,8 @@ class NodeClient(NodeReads):
     async def _post_specs(self, target: str, request: DeployRequest, reply: type[R]) -> R:
         """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""
         try:
+            if request.copy is not None:  # the node may have to search the backup repository
+                return await self._post(target, request, reply, timeout_s=BLOB_TIMEOUT_S)
             return await self._post(target, request, reply)
         except InvalidRequestError as error:
             plain = msgspec.structs.replace(request, logins={}, builds={}, keep_images=False)

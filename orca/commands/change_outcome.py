@@ -6,6 +6,7 @@ from orca.client import NodeClient
 from orca.commands.progress import Accepted, Report
 from orca.commands.rollout_tracker import Goal
 from orca.commands.rollout_waiter import WaitOutcome, wait_for
+from orca.model._copy import CopyView
 from orca.model.core_api_view import ServiceChange
 from orca.model.failover_view import FailoverView
 
@@ -14,12 +15,14 @@ class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """The committed changes and the result of waiting for them (None if detached).
 
     `failover` is where the deployed projects that ask for it stood at the end of the wait.
+    `project_copies` are those that are copies of others.
     """
 
     changes: tuple[ServiceChange, ...]
     wait: WaitOutcome | None = None
     warnings: tuple[str, ...] = ()
     failover: tuple[FailoverView, ...] = ()
+    project_copies: tuple[CopyView, ...] = ()
 
 
 async def finish(

@@ -9,6 +9,7 @@ import msgspec
 import trio
 
 from orca.client import NodeClient
+from orca.commands._copy import wait_for_copies
 from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
 from orca.commands.change_outcome import ChangeOutcome, finish
@@ -17,8 +18,9 @@ from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.rollout_tracker import goals_of
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem, UnsupportedMediaTypeError
+from orca.model._copy import CopyRequest
 from orca.model.build import BuildOptions, BuildSpec
-from orca.model.core_api_view import DeployRequest, ImageBuild
+from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
 from orca.model.ids import BlobDigest, SecretId, ServiceId
 from orca.model.image_reference import parse_reference
 from orca.model.registry_credentials import RegistryCredentials
@@ -59,6 +61,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     keep_images: bool = False
     before_submit: Callable[[], Awaitable[int | None]] | None = None
     ticket: int | None = None
+    copy: CopyRequest | None = None
 
 
 def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
@@ -122,12 +125,22 @@ async def deploy_services(
             ticket=ticket,
             host_binds=given.host_binds,
             credentials=given.credentials,
+            copy=options.copy,
         ),
         given.unshipped_specs,
         report,
     )
     for warning in reply.warnings:
         report(SpecWarning(text=warning))
+    return await _follow(client, given, reply, report, options)
+
+
+async def _follow(
+    client: NodeClient, given: DeployInput, reply: ChangeReply, report: Report, options: DeployOptions
+) -> ChangeOutcome:
+    copies = reply.project_copies
+    if not options.is_detached:
+        copies = await wait_for_copies(client, copies, report, options.timeout_s)
     outcome = await finish(
         client,
         reply.changes,
@@ -136,7 +149,8 @@ async def deploy_services(
         is_detached=options.is_detached,
         timeout_s=options.timeout_s,
     )
-    projects = {spec.project for spec in given.specs if spec.failover is not None}
+    outcome = msgspec.structs.replace(outcome, project_copies=copies)
+    projects = {spec.project for spec in given.specs if spec.failover is not None} - {copy.project for copy in copies}
     if not projects or outcome.wait is None or outcome.wait.failures:
         return outcome
     views = await wait_for_protection(client, projects, reply.observation.state_revision, report, options.timeout_s)

@@ -28,12 +28,12 @@ async def send_specs(
 ) -> _Reply:
     """Send `request`, and again without what the node or the cluster is too old for.
 
-    `failover` and `hold` are never left out: NotAvailableError is raised instead.
+    `failover`, `hold` and `copy` are never left out: NotAvailableError is raised instead.
     """
     try:
         return await _send_supported(send, request, unshipped, report)
     except InvalidRequestError as error:
-        for key in ("failover", "hold"):
+        for key in ("failover", "hold", "copy"):
             if f"unknown field `{key}`" in error.message:
                 raise NotAvailableError(
                     f"`{key}` works only once every node is upgraded; this node runs an earlier release",

@@ -14,13 +14,16 @@ from orca.commands.mixed_version_deploy import send_specs
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
 from orca.image_build_fingerprint import chained_digest
+from orca.model._copy import CopyRequest
 from orca.model.core_api_view import ChangeAction, DeployRequest
 from orca.model.image_reference import ImageReference, parse_reference
 from orca.model.plan_view import FailoverPlan, PlanReply
 from orca.model.volume_view import VolumeView
 
 
-async def plan_services(client: NodeClient, given: DeployInput, report: Report, *, prune: bool = False) -> PlanReply:
+async def plan_services(
+    client: NodeClient, given: DeployInput, report: Report, *, prune: bool = False, copy: CopyRequest | None = None
+) -> PlanReply:
     """Return the node's plan for `given`, without changing or building anything.
 
     Raises InvalidRequestError for empty input. API errors propagate.
@@ -49,6 +52,7 @@ async def plan_services(client: NodeClient, given: DeployInput, report: Report, 
         builds=builds,
         host_binds=given.host_binds,
         credentials=given.credentials,
+        copy=copy,
     )
     reply = await send_specs(partial(_send, client), request, given.unshipped_specs, report)
     for warning in reply.warnings:

@@ -1,4 +1,4 @@
-"""After a deploy, wait briefly until the projects that ask for failover are protected."""
+"""After a deploy, wait briefly until the projects that ask for failover are protected, or have begun their history."""
 
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
@@ -52,7 +52,8 @@ async def wait_for_protection(
 def _warnings(views: Iterable[FailoverView], starting: Collection[str]) -> Iterator[str]:
     for view in views:
         if view.state in _PASSING and not view.problem:
-            yield f"{view.project} is not protected yet; `orca status` shows when it is"
+            lack = "is not in its pool yet" if view.is_history_only else "is not protected yet"
+            yield f"{view.project} {lack}; `orca status` shows when it is"
         yield from (f"{view.project}: {text}" for text in view.concerns)
     if starting:
         yield f"not ready at the moment: {', '.join(starting)}; see `orca ps`"

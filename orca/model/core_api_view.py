@@ -8,6 +8,7 @@ from typing import Annotated
 
 import msgspec
 
+from orca.model._copy import CopyRequest, CopyView
 from orca.model.allocation import DesiredStatus, Endpoint, Health, Phase, PrepareProgress
 from orca.model.build import BuildOptions
 from orca.model.event import NodeEvent
@@ -209,6 +210,7 @@ class StatusReply(_View, frozen=True):
     services: tuple[ServiceView, ...]
     locks: tuple[LockView, ...] = ()
     failover: tuple[FailoverView, ...] = ()
+    project_copies: tuple[CopyView, ...] = ()
     is_drill: bool = False
 
 
@@ -228,6 +230,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     `host_binds` may replace the shipped mounts at their targets, so that an application can save its settings.
     `prune` does not remove the services in `keep`.
     `credentials` are values in the specs to mask and encrypt, in addition to those that the node recognizes.
+    `copy` creates or changes a copy of another project. Its restrictions apply to every later deploy, also without it.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -244,6 +247,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     ticket: int = 0
     keep: tuple[ServiceId, ...] = ()
     credentials: Annotated[tuple[str, ...], msgspec.Meta(max_length=10_000)] = ()
+    copy: CopyRequest | None = None
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"
@@ -267,11 +271,12 @@ class ServiceChange(_View, frozen=True):
 
 
 class ChangeReply(_View, frozen=True):
-    """A committed change. It is durable but may not have taken effect yet."""
+    """A committed change. It is durable but may not have taken effect yet. A deploy lists its `project_copies`."""
 
     observation: Observation
     changes: tuple[ServiceChange, ...]
     warnings: tuple[str, ...] = ()
+    project_copies: tuple[CopyView, ...] = ()
 
 
 class FieldChange(_View, frozen=True):

@@ -25,6 +25,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     A response waits for a standby for at most `hold_timeout_s`. A standby that is unreachable for `rebuild_after_s` is
     rebuilt elsewhere, and the contents of each are compared with the owner's every `verify_every_s`.
+    With 0 `standbys`, the project only keeps its `history`, and has a standby only while it moves to that node.
     """
 
     standbys: int = 2
@@ -33,6 +34,21 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     rebuild_after_s: float = 300.0
     verify_every_s: float = 86_400.0
     history: HistorySpec = HistorySpec()
+
+    @property
+    def fails_over(self) -> bool:
+        """Whether responses are held, and a standby takes over by itself."""
+        return self.standbys > 0
+
+    @property
+    def needs_standby(self) -> bool:
+        """Whether writes are not confirmed while no standby follows."""
+        return self.fails_over and self.prefer is Priority.DURABILITY
+
+    @property
+    def key(self) -> str:
+        """The setting of a file that turns it on."""
+        return "failover" if self.fails_over else "history"
 
 
 class WriteHold(msgspec.Struct, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.units import WallMs
 
 FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"
+HISTORY_SETTING: Final = "`x-orca: {history: true}`"
 UNCONFIRMED_WRITES: Final = "unconfirmed writes (workers, WebSockets, raw TCP)"
 
 
@@ -31,6 +32,8 @@ class FailoverState(OpenEnum):
     """Failover is turned off, and the volumes are leaving the pool."""
     UNNEEDED = "unneeded"
     """The project has no volumes for a pool."""
+    HISTORY = "history"
+    """The project only keeps history, and has volumes in the pool."""
 
 
 class _View(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,6 +87,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
     `change` describes work in progress, and `failure` the last switchover or change of volumes if that failed.
     It is among the `warnings` for as long as it matters.
     `pending` are the volumes that have yet to enter the pool, and `successor` is the node that is meant to take over.
+    One that `is_history_only` does not fail over, and depends on its owner as a plain volume does on its node.
     """
 
     project: ProjectName
@@ -105,6 +109,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
     failure: str = ""
     warnings: tuple[str, ...] = ()
     takeover: TakeoverView | None = None
+    is_history_only: bool = False
 
     @property
     def members(self) -> tuple[NodeId, ...]:
@@ -114,5 +119,6 @@ class FailoverView(_View, frozen=True, kw_only=True):
     @property
     def concerns(self) -> tuple[str, ...]:
         """Everything that needs attention, the most urgent first."""
-        excluded = (f"volume {one.volume} cannot fail over: {one.reason}" for one in self.excluded)
+        lack = "has no history" if self.is_history_only else "cannot fail over"
+        excluded = (f"volume {one.volume} {lack}: {one.reason}" for one in self.excluded)
         return tuple(filter(None, (self.problem, *self.warnings, *excluded)))

@@ -73,6 +73,7 @@ class FailoverPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     `concerns` say what could not fail over afterwards. The node leaves `needed_bytes` empty: it is the size of these
     volumes in `GET /v1/volumes?sizes=true`, less those that are `unmeasured`, and `orca plan` fills it in.
+    `was_on` and `is_on` are about failover. A project that `is_history_only` uses the pool without it.
     """
 
     project: ProjectName
@@ -85,6 +86,7 @@ class FailoverPlan(msgspec.Struct, frozen=True, kw_only=True):
     concerns: tuple[str, ...] = ()
     needed_bytes: int | None = None
     unmeasured: tuple[str, ...] = ()
+    is_history_only: bool = False
 
 
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):

@@ -499,6 +499,11 @@ class ServiceSpec(_Value, frozen=True):
         return self.mode is ServiceMode.GLOBAL
 
     @property
+    def fails_over(self) -> bool:
+        """Whether it asks for failover, and not only for history."""
+        return self.failover is not None and self.failover.fails_over
+
+    @property
     def is_job(self) -> bool:
         """Whether the workload is expected to exit."""
         ends = self.restart.policy is not RestartPolicy.ALWAYS and not self.restart.may_finish

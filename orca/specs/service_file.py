@@ -55,13 +55,13 @@ _COMMON_KEYS: Final = (
     *("aliases", "restart", "stop_timeout", "labels", "depends_on", "log", "mode"),
 )
 SERVICE_KEYS: Final = (*_COMMON_KEYS, *SHARED_KEYS, *_CONTAINER_KEYS)
-_ELSEWHERE: Final = {EXTENSION: "write `failover = true` before the first table"}
+_ELSEWHERE: Final = {EXTENSION: "write `failover = true` or `history = true` before the first table"}
 
 
 def read_service_file(root: Node, context: Context) -> list[ReadService]:
     """Read every service. Problems are recorded in `context.findings`."""
-    top = Section(Item(root, "", context.findings), ("project", "failover", "service"), elsewhere=_ELSEWHERE)
-    context = replace(context, failover=top.read("failover", read_file_failover, None))
+    top = Section(Item(root, "", context.findings), ("project", "failover", "history", "service"), elsewhere=_ELSEWHERE)
+    context = replace(context, failover=read_file_failover(top.get("failover"), top.get("history")))
     project = ProjectName(top.read("project", Item.filled_text, context.project or DEFAULT_PROJECT))
     services = top.get("service")
     if services is None:

@@ -12,6 +12,7 @@ import msgspec
 
 from orca.model.connectivity import network_of
 from orca.model.container_options import BlockIo
+from orca.model.failover import FailoverSpec, HistorySpec
 from orca.model.gpu import GpuRequest
 from orca.model.healthcheck import Healthcheck
 from orca.model.image_pin import without_pin
@@ -52,6 +53,7 @@ _KEYS: Final[Mapping[type, Mapping[str, str]]] = {
     ServiceSpec: {"preempts": "preempt"},
     WasmModule: {"has_orca_env": "orca_env"},
     Resources: {"cpu_milli": "cpu", "memory_bytes": "memory", "pids_max": "pids"},
+    HistorySpec: {"bytes_max": "space"},
     GpuRequest: {"memory_bytes": "memory"},
     MountSpec: {"size_bytes": "size", "is_data": "data", "content": "digest"},
     MountOptions: {
@@ -136,7 +138,8 @@ def _service(spec: ServiceSpec) -> Table:
     source = spec.source
     table: Table = {"name": spec.name, "project": spec.project}
     table |= _module(source) if isinstance(source, WasmModule) else _container(source)
-    table |= _fields(spec, skip=("source", "routes", "files", "networks", "network", "deploy", "depends_on"))
+    reshaped = ("source", "routes", "files", "networks", "network", "deploy", "depends_on", "failover")
+    table |= _fields(spec, skip=reshaped) | ({} if spec.failover is None else _failover(spec.failover))
     if spec.scale is not None:
         table["replicas"] = spec.replicas
     if spec.ports and spec.readiness is None:
@@ -150,6 +153,13 @@ def _service(spec: ServiceSpec) -> Table:
         "deploy": _deploy(spec),
     }
     return table | _networks(spec) | {key: value for key, value in nested.items() if value}
+
+
+def _failover(setting: FailoverSpec) -> Table:
+    history: Value = (_fields(setting.history) or True) if setting.history.keep_s else False
+    if not setting.fails_over:
+        return {"history": history}
+    return {"failover": _fields(setting, skip=("history",))} | ({} if history is True else {"history": history})
 
 
 def _module(module: WasmModule) -> Table:

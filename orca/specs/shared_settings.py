@@ -35,7 +35,8 @@ WASM_KEYS: Final = ("module", "world", "args", "request_timeout", "allowed_hosts
 SHARED_KEYS: Final = (
     *("runtime", "domain", "domains", "path", "routes", "triggers", "ingress", "internal", "drain_timeout"),
     *("health", "readiness", "liveness", "startup", "files", "deploy", "placement", "priority", "preempt"),
-    *("disconnect", "schedule", "singleton", "scale", "backup", "standby", "postgres", "failover", *WASM_KEYS),
+    *("disconnect", "schedule", "singleton", "scale", "backup", "standby", "postgres", "failover", "history"),
+    *WASM_KEYS,
 )
 _WASM_PORT: Final = 80
 """Default port of a Wasm service with a route. Only the proxy sees it."""
@@ -47,8 +48,8 @@ def with_shared_settings(
     """Add `SHARED_KEYS` to `spec`, except for the module, probes and `deploy`, whose defaults depend on the format."""
     for key in ("placement", "deploy", "priority", "disconnect", "schedule", "singleton", "scale", "backup", "standby"):
         note_key(origins, section, key, key)
-    note_key(origins, section, "postgres", "postgres")
-    note_key(origins, section, "failover", "failover")
+    for key in ("postgres", "failover", "history"):
+        note_key(origins, section, key, key)
     note_key(origins, section, "preempts", "preempt")
     note_key(origins, section, "drain_timeout_s", "drain_timeout")
     ingress = read_ingress(section.get("ingress"), origins, spec.name, context)
@@ -74,7 +75,7 @@ def with_shared_settings(
         backup=section.read("backup", read_backup, None),
         standby=section.read("standby", read_standby, None),
         postgres=section.read("postgres", read_postgres, None),
-        failover=read_service_failover(section.get("failover"), context.failover),
+        failover=read_service_failover(section.get("failover"), context.failover, section.get("history")),
     )
 
 

@@ -44,6 +44,7 @@ from consensus.state.commands.audit import AuditCommand, RecordAuditEvent
 from consensus.state.commands.backups import BackupCommand, ClaimBackup, PlanBackups, SettleBackup
 from consensus.state.commands.base import Change, CommandStruct, SystemCommand
 from consensus.state.commands.cluster_settings import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
+from consensus.state.commands.copies import ExpireCopy
 from consensus.state.commands.credentials import (
     AuthorityCommand,
     CreateApiToken,
@@ -168,6 +169,7 @@ Command: TypeAlias = (
     | PostgresCommand
     | FailoverCommand
     | RestoreCommand
+    | ExpireCopy
     | MoveCommand
     | StandbyCommand
     | CleanupCommand

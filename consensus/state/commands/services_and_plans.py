@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.postgres.group import PostgresGroup
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
+from consensus.state.commands.copies import CopyEntry
 from consensus.state.commands.credentials import EncryptedEntry
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.records import JobResult
@@ -36,6 +37,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     `node` received the deploy.
     `ticket` is the index of the deploy's `BeginDeploy`, or 0 if it starts with this command.
     `build_contexts` has the digests of the directories from which each built image comes.
+    `copy` creates or changes a copy of another project.
     """
 
     fields_since: ClassVar[dict[str, int]] = {
@@ -46,6 +48,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
         "ticket": 3,
         "keep": 3,
         "build_contexts": 4,
+        "copy": 4,
     }
 
     entries: tuple[SpecEntry, ...]
@@ -59,6 +62,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     ticket: int = 0
     keep: tuple[ServiceId, ...] = ()
     build_contexts: dict[ServiceId, tuple[str, ...]] = msgspec.field(default_factory=dict)
+    copy: CopyEntry | None = None
 
 
 class ScaleService(Change, frozen=True, kw_only=True, tag="scale_service"):

@@ -35,13 +35,15 @@ def _switch(state: ClusterState, command: SwitchProject) -> None:
     group = state.failover.get(project)
     if group is None:
         raise CommandRejected("not_found", f"project {project} does not fail over; deploy it with `failover: true`")
-    if node not in (group.standbys if command.accepts_loss else group.synchronous):
+    is_move = not (group.settings.fails_over or command.accepts_loss) and node in state.nodes and node != group.owner
+    if not is_move and node not in (group.standbys if command.accepts_loss else group.synchronous):
         raise CommandRejected("conflict", f"that node has no current standby of {project}; see `orca status`")
     if command.accepts_loss:
         state.failover[project] = group.revised(
             phase=FailoverPhase.ELECTING, successor=node, accepts_loss=True, since_ms=command.at_ms
         )
     elif group.phase is FailoverPhase.SERVING:
+        group = group if node in group.members else group.revised(members=(*group.members, node))
         state.failover[project] = replace(group, successor=node, failure="", retry_at_ms=None)
     else:
         raise CommandRejected("conflict", f"the owner of {project} is changing already; see `orca status`")

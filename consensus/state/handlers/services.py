@@ -26,6 +26,7 @@ from consensus.state.commands import (
 from consensus.state.commands.base import Change
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.handlers.automatic_rollback import settle_rollout
+from consensus.state.handlers.copy_guard import checked_copies, put_copies
 from consensus.state.handlers.dependent_restarts import restart_dependents
 from consensus.state.handlers.deploy_jobs import (
     begin_jobs,
@@ -151,6 +152,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
         _check_spec(entry.spec)
         check_secrets(state, entry.spec, carried)
     pins = {entry.spec.id: deploy_pins(state, entry.spec, carried) for entry in command.entries}
+    copies = checked_copies(state, command)
     check_routes(state, command.entries, pruned)
     check_writers(state, [entry.spec for entry in command.entries], pruned)
     templates = [_template_for_jobs(state, entry, pins[entry.spec.id]) for entry in command.entries]
@@ -158,6 +160,9 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     check_quotas(state, quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned))
     set_marks(state, command.ticket or at, subjects_of(affected, command.prune_projects, carried), "deploy", command)
     make_present(state, list(changed.values()))
+    if command.copy is not None and command.copy.sources is not None:  # a failed attempt has ended its deploy jobs
+        for service in pruned_by(state, pruned, (command.copy.project,)):
+            _remove(state, service, command.at_ms)
     before = {service: state.services.get(service) for service in ids}
     changes = [_put(state, at, entry, pins[entry.spec.id], command) for entry in command.entries]
     approves = not command.is_edit and is_unlimited(state, command.actor)
@@ -174,7 +179,8 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
             touch_plans(state, at)
     changes += roll_out_secret_users(state, at, {secret: carried[secret] for secret in changed}, command)
     begin_releases(state, command, before, changes)
-    if changed or any(change.action is not ChangeAction.NOTHING for change in changes):
+    put_copies(state, copies, command)
+    if changed or command.copy is not None or any(change.action is not ChangeAction.NOTHING for change in changes):
         touch_plans(state, at)
     return HandlerResult(changes=tuple(changes), secrets=tuple(changed))
 

@@ -48,7 +48,7 @@ def replicated_data(state: ClusterState, volumes: Collection[str], owner: NodeId
     if (group := group_of_volumes(state, volumes)) is not None and group.owner == owner:
         found.append(group)
     pool = failover_group_of(state, volumes)
-    if pool is not None and pool.owner == owner and not pool.volume_ids.isdisjoint(volumes):
+    if pool and pool.settings.fails_over and pool.owner == owner and not pool.volume_ids.isdisjoint(volumes):
         found.append(ProjectVolumes(state, pool))
     return found
 
@@ -68,6 +68,9 @@ def takes_traffic(state: ClusterState, allocation: Allocation) -> bool:
 def transfer_conflict(state: ClusterState, volumes: Collection[str]) -> str:
     """Return why `volumes` can be neither moved nor given a standby; empty if no group replicates them."""
     if (pool := failover_group_of(state, volumes)) is not None:
+        if not pool.settings.fails_over:
+            command = f"`orca switchover {pool.project}/ --to NODE`"
+            return f"that volume is in the pool of its project, which keeps history; to move them, run {command}"
         return f"that volume fails over with its project; to move them, run `orca switchover {pool.project}`"
     if (service := replicating_service(state, volumes)) is None:
         return ""

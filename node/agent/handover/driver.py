@@ -63,7 +63,7 @@ class Handover:
             if group.primary == self._node:
                 _log.warning("no standby has taken over the primary", service=display_name(service))
         for project, pool in self._replica.state.failover.items():
-            if pool.owner == self._node and pool.volumes:
+            if pool.owner == self._node and pool.volumes and pool.settings.fails_over:
                 _log.warning("no standby has taken over the volumes", project=project)
         _log.info("handover ended", seconds=round(trio.current_time() - began_at, 2), leads=self._replica.is_leader)
 

@@ -114,7 +114,7 @@ def postgres(facts: Facts, service: ServiceView) -> list[Statement]:
 
 
 def _failover(facts: Facts) -> tuple[FailoverView, ...]:
-    return () if facts.volumes is None else facts.volumes.failover
+    return () if facts.volumes is None else tuple(one for one in facts.volumes.failover if not one.is_history_only)
 
 
 def _pool(service: ServiceView, view: FailoverView) -> Iterator[Check]:

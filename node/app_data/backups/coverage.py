@@ -6,8 +6,10 @@ from typing import NamedTuple
 
 from consensus.state.backup_queries import copy_name, is_standby_copy
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.copy_queries import is_withheld
 from consensus.state.volume_records import VolumeRecord
 from node.runtime.bind_source_inspection import is_directory_fingerprint
+from orca.model._copy import Allowance
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId, display_name
@@ -71,6 +73,8 @@ def coverage(
     mounts, copies, left_out = mounts_by_volume(state), list[Copy](), {}
     requested = {} if by_default else _requested_copies(state)
     for name in sorted(mounts.keys() | state.volumes.keys() | requested.keys()):
+        if is_withheld(state, name.partition("/")[0], Allowance.BACKUPS):
+            continue
         record = state.volumes.get(name)
         users = [mount for mount in mounts.get(name, ()) if mount.volume.mount.is_data]
         if name in requested:
@@ -165,6 +169,8 @@ def built_images(state: ClusterState) -> dict[str, list[ServiceSpec]]:
     """Return the specs in use whose image is in no registry, by digest."""
     found: dict[str, list[ServiceSpec]] = {}
     for _, record in sorted(state.services.items()):
+        if is_withheld(state, record.spec.project, Allowance.BACKUPS):
+            continue
         if not is_run(record.spec) or record.rollout.state is RolloutState.PROGRESSING:
             for spec in specs_in_use(record):
                 if pin_of(spec).is_local:

@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_copies
 from consensus.postgres.health import reports_of
 from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover_obstacles import describe_missing_standby
 from consensus.scheduler.failover_status import failover_view
-from consensus.scheduler.failover_switchover import fit_successors
+from consensus.scheduler.failover_switchover import fit_successors, move_obstacles
 from consensus.scheduler.failover_volumes import failover_projects
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.failover import SwitchProject
@@ -104,12 +105,25 @@ def choose_owner(situation: SchedulingContext, name: ProjectName, request: Switc
         if view.successor is not None:
             raise ConflictError(f"{name} is {view.change}", hint="wait for that, then switch back")
         return wanted
+    if view.is_history_only:
+        return _move_target(situation, view, move_obstacles(situation, project, view), wanted)
     for node in fit_successors(situation, project, view):
         if wanted in {None, node}:
             return node
     where = "" if wanted is None else f" on {situation.state.nodes[wanted].name}"
     why = next(iter(view.concerns), "it must be current, on a node that is not draining and can run the services")
     raise ConflictError(f"{name} has no standby{where} that can take over: {why}", hint="see orca status")
+
+
+def _move_target(
+    situation: SchedulingContext, view: FailoverView, obstacles: dict[NodeId, str], wanted: NodeId | None
+) -> NodeId:
+    if wanted is not None and (why := obstacles.get(wanted, "is unreachable")):
+        raise ConflictError(f"{view.project} cannot move to {situation.state.nodes[wanted].name}: {why}")
+    if missing := describe_missing_standby(situation, obstacles):
+        raise ConflictError(f"{view.project} cannot move: {missing}")
+    suitable = [node for node, obstacle in obstacles.items() if not obstacle]
+    return wanted or min(suitable, key=lambda node: (node not in view.members, node))
 
 
 def _surviving_standby(view: FailoverView, wanted: NodeId | None) -> NodeId:

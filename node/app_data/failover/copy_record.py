@@ -90,12 +90,16 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return None if group.volumes or self.snapshots else NO_SNAPSHOT
 
     def may_serve(self, mount: str) -> bool:
-        """Return whether replicas may use the live data while the pool is mounted as `mount`."""
-        return self.has_live and self.group.mount == mount
+        """Return whether replicas may use the live data while the pool is mounted as `mount`.
+
+        A node can take over only with a snapshot that this one has sent under a stored version that names it. So an
+        owner that is alone starts after a reboot without an election, which would need a quorum.
+        """
+        return self.has_live and (self.group.mount == mount or (self.group.is_alone and bool(self.group.volumes)))
 
     def may_send(self, mount: str) -> bool:
         """Return whether this node may take snapshots and confirm writes."""
-        return self.may_serve(mount) and self.group.phase is not FailoverPhase.ELECTING
+        return self.has_live and self.group.mount == mount and self.group.phase is not FailoverPhase.ELECTING
 
     def next_snapshot(self) -> SnapshotId:
         """Return the name of the owner's next snapshot."""

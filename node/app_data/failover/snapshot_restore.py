@@ -73,7 +73,7 @@ class SnapshotRestore:
         state = self.shared.transfers.state
         current = state.failover.get(group.project)
         is_current = current is not None and (current.id, current.epoch) == (group.id, group.epoch)
-        return pool_work(state, group) if is_current else None
+        return pool_work(state, group) if is_current and group.mount == self.store.pool.mount else None
 
     async def perform(self, group: FailoverGroup) -> None:
         """Do the work and report it, until that has been recorded. The caller cancels this when the work changes."""

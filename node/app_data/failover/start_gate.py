@@ -10,7 +10,6 @@ from consensus.state.failover_records import UNATTACHED, FailoverGroup
 from consensus.state.volume_groups import allocations_using
 from node.core.permit import NO_PERMIT, Permit
 from orca.model.ids import AllocationId, NodeId, ProjectName
-from orca.model.postgres import Priority
 from orca.model.storage import local_volumes
 
 ISOLATION_S: Final = 30.0
@@ -29,7 +28,7 @@ class MountedVolumes(NamedTuple):
 
 def must_stop_writers(group: FailoverGroup, standby_silence_s: float, quorum_silence_s: float) -> bool:
     """Return whether an owner should assume that it has been replaced. No confirmed write depends on this."""
-    may_be_replaced = bool(group.witnesses) and group.settings.prefer is Priority.DURABILITY
+    may_be_replaced = bool(group.witnesses) and group.settings.needs_standby
     return may_be_replaced and min(standby_silence_s, quorum_silence_s) >= ISOLATION_S
 
 

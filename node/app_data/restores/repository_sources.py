@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
+from node.app_data.backups.coverage import mounts_by_volume
 from node.app_data.backups.repository.catalog import Catalog
 from node.app_data.backups.repository.peer_rpc import FindFiles, WriteVolume
 from node.app_data.backups.repository.runner import RepositoryRunner
@@ -80,7 +81,10 @@ class RepositorySources:
 
     def _storage(self, source: VolumeSource) -> str | None:
         """The volume of a new copy may not exist yet. It is created for the runtime that mounts it."""
-        return None if source.origin == source.volume else "docker"
+        if source.origin == source.volume:
+            return None
+        users = mounts_by_volume(self._runner.proposer.state).get(source.volume, ())
+        return next((user.service.spec.runtime.value for user in users), "docker")
 
 
 def latest_backup(

@@ -69,7 +69,7 @@ class Kernel:
         chains, self._relay_port = self._chains, relay_port
         self.ports.forget()
         nat = (chains.local, chains.source, chains.direct)
-        for table, names in (("nat", nat), ("filter", (chains.forward, "DOCKER-USER"))):
+        for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, "DOCKER-USER"))):
             for chain in names:
                 await succeeds(_iptables(table, "-N", chain))
         await run_command(_RESTORE, chains.relay_rules(relay_port, upgraded_at_ms))
@@ -112,8 +112,9 @@ class Kernel:
         for table, hook, chain in (*self._hooks, ("raw", "PREROUTING", self._chains.raw)):
             for arguments in (["-D", hook, "-j", chain], ["-F", chain], ["-X", chain]):
                 await succeeds(_iptables(table, *arguments))
-        await succeeds(_iptables("nat", "-F", self._chains.local))
-        await succeeds(_iptables("nat", "-X", self._chains.local))
+        for table, chain in (("nat", self._chains.local), ("filter", self._chains.sealed)):
+            await succeeds(_iptables(table, "-F", chain))
+            await succeeds(_iptables(table, "-X", chain))
         await self.ports.uninstall()
         await succeeds(["ip", "address", "del", f"{self._node}/32", "dev", "lo"])
 

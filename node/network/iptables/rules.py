@@ -44,6 +44,7 @@ class Chains:
         self.raw = f"ORCA-RAW-{suffix}"
         self.source = f"ORCA-SNAT-{suffix}"
         self.input = f"ORCA-IN-{suffix}"
+        self.sealed = f"ORCA-SEAL-{suffix}"
         self.forward = f"ORCA-FWD-{suffix}"
         self.ports = f"ORCA-PORT-{suffix}"
 
@@ -55,7 +56,7 @@ class Chains:
             f"-d {self._node} -j RETURN",
             f"-i {BRIDGES} -d {self._own} -p tcp -j DNAT --to-destination {self._node}:{port}",
         ]
-        accepted = [f"-i {BRIDGES} -d {self._node} -j ACCEPT", f"! -i lo -d {self._node} -j DROP"]
+        accepted = [f"-j {self.sealed}", f"-i {BRIDGES} -d {self._node} -j ACCEPT", f"! -i lo -d {self._node} -j DROP"]
         accepted.append(f"-i {self._tunnel} -s {_UNTRANSLATED} -j DROP")
         return _section("nat", {self.entry: entry}) + _section("filter", {self.input: accepted})
 
@@ -96,7 +97,17 @@ class Chains:
         # Otherwise a datagram with no replica leaves by the default route, and its flow keeps going there.
         forward.append(f"-i {BRIDGES} -d {self._own} -j REJECT")
         nat = {self.local: local, self.source: source, self.direct: list(self._direct_rules(table, relay_port))}
-        return _section("filter", {self.forward: forward}) + _section("nat", nat)
+        filters = {self.forward: forward, self.sealed: list(self._sealed_rules(table, relay_port))}
+        return _section("filter", filters) + _section("nat", nat)
+
+    def _sealed_rules(self, table: Table, relay_port: int) -> Iterator[str]:
+        """An internal network still reaches its host, and so the ingress, published ports and any mail server."""
+        if table.sealed:
+            yield f"{_ESTABLISHED} -j RETURN"
+            yield f"-d {self._node} -p tcp --dport {relay_port} -j RETURN"
+            for protocol in ("udp", "tcp"):  # DNS, which is redirected to another port
+                yield f"-d {self._node} -p {protocol} -m conntrack --ctorigdstport 53 -j RETURN"
+            yield from (f"-i {bridge} -j REJECT" for bridge in sorted(table.sealed))
 
     def _tunnel_filter(self, table: Table, translated: str) -> Iterator[str]:
         tunnel = self._tunnel

@@ -66,7 +66,7 @@ class ClusterNetwork(Protocol):
         """Return a subnet outside `taken` for a new Docker network; None to let the engine choose."""
         ...
 
-    async def prepare_start(self) -> None:
+    async def prepare_start(self, project: ProjectName) -> None:
         """Return once a container on the networks that exist now can reach other hosts."""
         ...
 

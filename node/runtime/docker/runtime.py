@@ -455,7 +455,7 @@ class DockerRuntime:
                 body["HostConfig"].update(resolver_body(await self._names.resolving(spec.project, spec.networks), spec))
                 await trio.to_thread.run_sync(self._resolv_conf.mount, workload.allocation, body["HostConfig"])
             if self._cluster_network is not None:
-                await self._cluster_network.prepare_start()
+                await self._cluster_network.prepare_start(workload.spec.project)
             try:
                 container = await self.calls.change(
                     "create",

@@ -8,6 +8,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
+from consensus.state.copy_queries import is_withheld
 from node.core.wakeup import Wakeup
 from node.monitoring.event_feed import EventFeed
 from node.services.cron.event_trigger_queue import EventQueue, next_run
@@ -16,6 +17,7 @@ from node.services.cron.schedule_policy import Statuses
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
+from orca.model._copy import Allowance
 from orca.model.ids import ServiceId
 
 PAUSE_S: Final = 0.25
@@ -57,7 +59,8 @@ class EventListener:
             return []
         services = self._replica.state.services
         found = [(name, one) for name, one in services.items() if one.spec.schedule and one.spec.schedule.events]
-        return [record for _, record in sorted(found)]
+        state = self._replica.state
+        return [one for _, one in sorted(found) if not is_withheld(state, one.spec.project, Allowance.SCHEDULES)]
 
     async def run(self) -> None:
         """Run until cancelled."""

@@ -7,6 +7,8 @@ import msgspec
 
 from consensus.scheduler.run_overlap import active_runs, is_finished, may_interrupt
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.copy_queries import is_withheld
+from orca.model._copy import Allowance
 from orca.model.allocation import AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, RequestId, ServiceId, ServiceName, service_id
 from orca.model.job_derivation import SCHEDULED, job_of
@@ -50,7 +52,7 @@ def request_of(service: ServiceId, cause: str) -> RequestId:
 def scheduled(state: ClusterState) -> list[ServiceRecord]:
     """Return the services that have a schedule, sorted by ID."""
     found = [(name, one) for name, one in state.services.items() if one.spec.schedule]
-    return [record for _, record in sorted(found)]
+    return [one for _, one in sorted(found) if not is_withheld(state, one.spec.project, Allowance.SCHEDULES)]
 
 
 def runs_of(state: ClusterState, statuses: Statuses, record: ServiceRecord) -> list[Run]:

@@ -2,7 +2,7 @@
 
 import contextlib
 import re
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import trio
 
-from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import BuildQuery, SpecsQuery
 from node.api.routing import (
@@ -30,12 +29,14 @@ from node.api.routing import (
 )
 from node.api.streaming_responses import NDJSON, error_line, lines_response
 from node.cluster.endpoints.secrets import check_secrets
+from node.services.copies.data import RemotePlan
 from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
 from node.services.hidden_settings import HiddenSettings
 from node.services.host_access_policy import check_confined
 from node.services.operations import ServiceOperations
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.images.deploy_pinning import Deployer
+from orca.client._restores import PLAN_TIMEOUT_S, RestoreClient
 from orca.errors import (
     ConflictError,
     InvalidRequestError,
@@ -50,9 +51,10 @@ from orca.errors import (
     UnsupportedMediaTypeError,
 )
 from orca.http import Response, StreamResponse
+from orca.model._restore import RestorePlan, RestoreRequest
 from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
 from orca.model.deploy_ticket import TicketReply
-from orca.model.ids import BlobDigest, ProjectName, display_name
+from orca.model.ids import BlobDigest, NodeId, ProjectName, display_name
 from orca.model.plan_view import PlanReply
 
 if TYPE_CHECKING:
@@ -67,11 +69,12 @@ _SPECS: Final[_Errors] = (InvalidSpecError, ConflictError, QuotaExceededError, *
 
 @dataclass(frozen=True)
 class DeployEndpoints:
-    """Routes that deploy, plan, upload blobs and build images."""
+    """`repository_reader` returns the node that has to search the backup repository; None for this one."""
 
     operations: ServiceOperations
     registries: RegistryEndpoints
     hidden: HiddenSettings
+    repository_reader: Callable[[], NodeId | None]
 
     @route(
         "POST",
@@ -108,7 +111,7 @@ class DeployEndpoints:
             if not self.operations.has_blob(digest):
                 await self.operations.put_blob(digest, _Once(content))
         deployer = Deployer(call.caller.projects, partial(self.registries.store_login, call))
-        return await self.operations.deploy(request, by=call.author, deployer=deployer)
+        return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
 
     @route(
         "POST",
@@ -134,11 +137,30 @@ class DeployEndpoints:
         self, call: Call[SpecsQuery, NoBody], request: DeployRequest, *, is_plan: bool = False
     ) -> DeployRequest:
         """Return `request` with its hidden settings, which the caller must be allowed to deploy as well."""
-        _check_projects(call.caller, request)
+        caller = call.caller
+        for project in dict.fromkeys(spec.project for spec in request.specs):
+            caller.check_project(project)
+        if request.copy is not None and request.copy.source is not None:
+            caller.check_project(request.copy.source)
         complete = await self.hidden.restore(call.request, request, is_plan=is_plan)
-        if complete is not request:
-            _check_projects(call.caller, complete)
+        if caller.projects:  # what a copy does not get needs no permission
+            confined, entry, _ = await self.operations.prepare(complete)
+            if entry is not None:  # whoever changes a copy's restrictions or lifetime decides about the source's data
+                caller.check_project(entry.source)
+            for spec in confined.specs:
+                check_confined(caller, spec)
+        check_secrets(caller, request.secrets)
         return complete
+
+    def _remote(self, call: Call[SpecsQuery, NoBody]) -> RemotePlan | None:
+        if (far := call.far) is None or (node := self.repository_reader()) is None:
+            return None
+
+        async def plan(project: ProjectName, request: RestoreRequest) -> RestorePlan:
+            async with far.client(node, call.caller, answer_s=PLAN_TIMEOUT_S) as client:
+                return await RestoreClient(client).plan(project, request)
+
+        return plan
 
     @route(
         "PUT",
@@ -249,15 +271,6 @@ def _load(content: bytes, filename: str, project: ProjectName | None) -> "Loaded
     from orca.specs.text_loader import load_text  # imported lazily: the parsers take 2.5 MB that most nodes never need
 
     return load_text(content, filename=filename, project=project)
-
-
-def _check_projects(caller: Caller, request: DeployRequest) -> None:
-    """Reject the whole deploy if any part reaches another project, directly or through host access."""
-    for project in dict.fromkeys(spec.project for spec in request.specs):
-        caller.check_project(project)
-    for spec in request.specs:
-        check_confined(caller, spec)
-    check_secrets(caller, request.secrets)
 
 
 class _Once(AsyncIterator[bytes]):

@@ -98,6 +98,7 @@ class ServiceEndpoints:
             nodes=tuple(with_copies_of(node, call.caller.projects) for node in reply.nodes),
             services=with_alerts(reply.services, alerts, call.caller.projects),
             locks=tuple(one for one in reply.locks if call.caller.can_access(one.project)),
+            project_copies=tuple(one for one in reply.project_copies if call.caller.can_access(one.project)),
         )
 
     @route("GET", "/v1/node", Permission(VIEWER), summary="Get this node", tag="cluster", reply=NodeView)

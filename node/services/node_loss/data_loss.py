@@ -19,7 +19,7 @@ from node.services.node_loss.scenario import Scenario
 from node.services.node_loss.takeover import STANDBY_FIX
 from orca.model.event import Severity
 from orca.model.failover_view import UNCONFIRMED_WRITES
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, ProjectName
 from orca.model.node import NodeAvailability
 from orca.model.node_loss_view import LossImpact, LossTopic
 from orca.model.spec import ServiceSpec
@@ -47,6 +47,8 @@ def standby_fix(scenario: Scenario, volume: str) -> str:
 
 def protection_fix(scenario: Scenario, volume: str, writers: list[ServiceSpec]) -> str:
     """Return the settings that would let `volume` outlive the node without a command; empty if there are none."""
+    if copy := scenario.state.project_copies.get(ProjectName(volume.partition("/")[0])):
+        return f"a copy does not fail over; if it is lost, delete it and copy {copy.source} again"
     failover = failover_advice(scenario.state, volume)
     if failover and len(scenario.state.nodes) < 3:
         failover = f"have three nodes, and {failover}"
@@ -58,7 +60,7 @@ def data_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     for (volume, path), writers in _volumes(scenario).items():
         group = group_of_volumes(scenario.state, (volume,))
         pool = failover_group_of(scenario.state, (volume,))
-        if pool is not None and pool.owner == scenario.node and volume in pool.volume_ids:
+        if pool and pool.settings.fails_over and pool.owner == scenario.node and volume in pool.volume_ids:
             yield _pooled_volume(scenario, pool, volume, path, writers)
         elif group is None or scenario.node not in group.members:
             yield _lost_volume(scenario, volume, path, writers)

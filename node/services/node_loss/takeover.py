@@ -22,7 +22,7 @@ STANDBY_FIX: Final = "get its standbys following; `orca status` says why they ar
 def pool_outage(scenario: Scenario, spec: ServiceSpec) -> WriteOutage | None:
     """Return the effect on a service with pooled volumes; None if it has none, or the node has no copy of them."""
     group = scenario.state.failover.get(spec.project)
-    if group is None or scenario.node not in group.members:
+    if group is None or not group.settings.fails_over or scenario.node not in group.members:
         return None
     if not any(volume.id in group.volume_ids for volume in local_volumes(spec)):
         return None

@@ -14,7 +14,7 @@ from orca.specs.budget import FILE_STEPS
 from orca.specs.compose.environment import read_env_file
 from orca.specs.compose.merge import SERVICE, merge, without_tags
 from orca.specs.compose.relative_paths import join_path, rebase, with_build_contexts
-from orca.specs.compose.top_level_block import check_included_failover, failover_item, without_foreign_block
+from orca.specs.compose.top_level_block import check_included_settings, top_level_items, without_foreign_block
 from orca.specs.compose.x_orca import check_top_level
 from orca.specs.error_collector import shown
 from orca.specs.interpolation import Interpolator
@@ -42,13 +42,13 @@ def assemble(documents: Sequence[Node], context: Context) -> Node | None:
     assembler = _Assembler(context)
     document = assembler.merged(documents, _Scope(".", context.environment))
     if document is not None:
-        check_included_failover(assembler.included_failover, document, context.findings)
+        check_included_settings(assembler.included_settings, document, context.findings)
     return document
 
 
 class _Assembler:
     def __init__(self, context: Context) -> None:
-        self.included_failover: list[Item] = []
+        self.included_settings: list[tuple[str, Item]] = []
         self._context = context
         self._bases: dict[tuple[str, tuple[str, ...]], dict[str, Node] | None] = {}
 
@@ -131,8 +131,7 @@ class _Assembler:
         found = self.merged(documents, _Scope(inner, {**variables, **scope.environment}, (*scope.trail, files[0])))
         if found is None:
             return None
-        if (failover := failover_item(found, self._context.findings)) is not None:
-            self.included_failover.append(failover)
+        self.included_settings += top_level_items(found, self._context.findings).items()
         own = {name: value for name, value in variables.items() if name not in scope.environment}
         values, characters = size_of(found)
         item.spend(steps=2 * values + values * len(directory) // 64)

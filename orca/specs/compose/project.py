@@ -11,7 +11,7 @@ from orca.specs.compose.service import read_service
 from orca.specs.compose.top_level_block import read_top_level_failover
 from orca.specs.compose.top_level_declarations import ComposeService, Declared
 from orca.specs.compose.volumes import read_volume_definitions, share_volumes
-from orca.specs.compose.x_orca import FAILOVER
+from orca.specs.compose.x_orca import TOP_LEVEL_KEYS
 from orca.specs.error_collector import shown
 from orca.specs.parse_tree import Node
 from orca.specs.reader_types import SERVICES_MAX, Context, ReadService
@@ -23,7 +23,7 @@ FILE_UNSUPPORTED: Final = {
     "models": "run the model as a service",
 }
 
-_ELSEWHERE: Final = {FAILOVER: "put it in a top-level `x-orca:` block"}
+_ELSEWHERE: Final = dict.fromkeys(TOP_LEVEL_KEYS, "put it in a top-level `x-orca:` block")
 _EVERY_PROFILE: Final = "*"
 
 

@@ -1,11 +1,11 @@
-"""Read `failover` from the `x-orca` block at the top level of a Compose file, which may also define YAML anchors."""
+"""Read the `x-orca` block at the top level of a Compose file, which may also define YAML anchors."""
 
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from orca.model.failover import FailoverSpec
-from orca.specs.compose.x_orca import FAILOVER, FAILOVER_ADVICE, as_untyped
+from orca.specs.compose.x_orca import TOP_LEVEL_KEYS, as_untyped, top_level_advice
 from orca.specs.error_collector import Findings
 from orca.specs.extension_names import EXTENSION
 from orca.specs.failover_setting import read_file_failover
@@ -21,24 +21,25 @@ def without_foreign_block(document: Node) -> Node:
     return replace(document, value={key: node for key, node in table.items() if key != EXTENSION})
 
 
-def failover_item(document: Node, findings: Findings) -> Item | None:
-    """Return the top-level `failover` of `document`, if it has one."""
+def top_level_items(document: Node, findings: Findings) -> dict[str, Item]:
+    """Return the top-level settings that `document` has, by key."""
     block = as_table(document).get(EXTENSION)
-    node = None if block is None else as_table(block).get(FAILOVER)
-    return None if node is None or node.value is None else Item(node, f"{EXTENSION}.{FAILOVER}", findings)
+    table = {} if block is None else as_table(block)
+    given = (key for key in TOP_LEVEL_KEYS if key in table and table[key].value is not None)
+    return {key: Item(table[key], f"{EXTENSION}.{key}", findings) for key in given}
 
 
 def read_top_level_failover(document: Node, findings: Findings) -> FailoverSpec | None:
-    """Return the `failover` that the services of the merged `document` inherit."""
-    item = failover_item(document, findings)
-    return None if item is None else read_file_failover(as_untyped(item))
+    """Return the `failover` and `history` that the services of the merged `document` inherit."""
+    items = {key: as_untyped(item) for key, item in top_level_items(document, findings).items()}
+    return read_file_failover(items.get("failover"), items.get("history"))
 
 
-def check_included_failover(included: Iterable[Item], document: Node, findings: Findings) -> None:
-    """Report the `failover` of `included` files. The main `document` decides, because it affects the whole project."""
-    is_decided = failover_item(document, findings) is not None
-    for item in included:
-        if is_decided or as_untyped(item).is_false:
-            item.ignore(f"the main Compose file sets `{FAILOVER}` for the whole project")
+def check_included_settings(included: Iterable[tuple[str, Item]], document: Node, findings: Findings) -> None:
+    """Report the settings of `included` files. The main `document` decides, because they affect the whole project."""
+    decided = top_level_items(document, findings)
+    for key, item in included:
+        if key in decided or as_untyped(item).is_false:
+            item.ignore(f"the main Compose file sets `{key}` for the whole project")
         else:
-            item.refuse(f"an included file cannot turn on `{FAILOVER}` for the whole project; {FAILOVER_ADVICE}")
+            item.refuse(f"an included file cannot turn on `{key}` for the whole project; {top_level_advice(key)}")

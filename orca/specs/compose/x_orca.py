@@ -29,8 +29,8 @@ from orca.specs.shared_settings import (
 from orca.specs.typed_cursor import Item, Section
 
 FAILOVER: Final = "failover"
-"""The only setting of the block at the top level."""
-FAILOVER_ADVICE: Final = f"write `{EXTENSION}: {{ {FAILOVER}: true }}` at the top level of the main Compose file"
+TOP_LEVEL_KEYS: Final = (FAILOVER, "history")
+"""The settings of the block at the top level."""
 BLOCK_KEYS: Final = (*SHARED_KEYS, "port", "resources", "healthcheck")
 COMPOSE_WORDS: Final = {
     **{key: f"`{key}`" for key in SERVICE_KEYS if key not in {*BLOCK_KEYS, EXTENSION}},
@@ -90,14 +90,19 @@ def _untyped(node: Node, path: tuple[str, ...]) -> Node:
     return replace(node, value=value, is_loose=False, is_untyped=True)
 
 
+def top_level_advice(key: str) -> str:
+    """Say how to turn on one of `TOP_LEVEL_KEYS`."""
+    return f"write `{EXTENSION}: {{ {key}: true }}` at the top level of the main Compose file"
+
+
 def check_top_level(document: Item) -> None:
     """Report what has no effect in a block at the top level of a file, unless it is there to define YAML anchors."""
     for key, item in document.entries():
         if key == EXTENSION:
             _check_top_level_block(item)
         elif (is_own_extension(key) or is_misspelt_extension(key)) and not _has_anchor(item.node):
-            is_failover = FAILOVER in key or FAILOVER in as_table(item.node)
-            advice = FAILOVER_ADVICE if is_failover else placement_advice(key)
+            meant = (one for one in TOP_LEVEL_KEYS if one in key or one in as_table(item.node))
+            advice = next(map(top_level_advice, meant), placement_advice(key))
             item.ignore(f"{shown(key)} has no effect at the top level; {advice}")
 
 
@@ -106,13 +111,15 @@ def _check_top_level_block(block: Item) -> None:
         if block.node.value is not None and not block.node.has_anchor:
             block.refuse(f"{shown(EXTENSION)} at the top level must be a table", f"{{ {FAILOVER}: true }}")
         return
-    others = [(key, item) for key, item in block.entries() if key != FAILOVER]
+    others = [(key, item) for key, item in block.entries() if key not in TOP_LEVEL_KEYS]
     defines_anchors = block.node.has_anchor or any(_has_anchor(item.node) for _, item in others)
+    allowed = ", ".join(TOP_LEVEL_KEYS)
     for key, item in others:
-        if not _has_anchor(item.node) and (guess := item.suggestion(key, (FAILOVER,))) and key.lower().startswith("fa"):
-            item.refuse(f"unknown key {shown(key)}{guess}", FAILOVER)
+        similar = [one for one in TOP_LEVEL_KEYS if key.lower().startswith(one[:2])]
+        if not _has_anchor(item.node) and (guess := item.suggestion(key, similar)):
+            item.refuse(f"unknown key {shown(key)}{guess}", allowed)
         elif not defines_anchors:
-            item.refuse(f"{shown(key)} has no effect at the top level; {placement_advice(EXTENSION)}", FAILOVER)
+            item.refuse(f"{shown(key)} has no effect at the top level; {placement_advice(EXTENSION)}", allowed)
 
 
 def _has_anchor(node: Node) -> bool:

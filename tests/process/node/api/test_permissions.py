@@ -334,3 +334,14 @@ async def test_project_token_cannot_administer_nodes(
     assert (ServiceId("shop/new") in control.specs) == is_confined
     assert is_confined or (answer.status == 403 and b"requires an admin" in answer.body)
     assert (await deploy()).status < 300
+
+
+@pytest.mark.parametrize(("projects", "status"), [(("pr",), 403), (("shop",), 403), (("pr", "shop"), 202), ((), 202)])
+async def test_copy_needs_a_token_for_its_source(address, control, projects, status):
+    token = control.access.add("ci", ApiRole.DEPLOYER, *projects).text
+    spec = b'{"name": "web", "project": "pr", "source": {"type": "container", "image": "c:1"}}'
+    body = b'{"specs": [%s], "copy": {"source": "shop"}}' % spec
+    answer = await ask(
+        address, "POST", "/v1/deploys", body, authorization=f"Bearer {token}", content_type="application/json"
+    )
+    assert (answer.status, ServiceId("pr/web") in control.specs) == (status, status == 202)

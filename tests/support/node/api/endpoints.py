@@ -140,7 +140,7 @@ class Endpoints:
             SeriesEndpoints(series),
             DiagnosticsEndpoints(fake.metrics.scrape, fake.examine, firing),
             ServiceEndpoints(fake, fake, fake.membership, firing),
-            DeployEndpoints(fake, registries, HiddenSettings(fake, fake)),
+            DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None),
             WatchEndpoints(fake, fake, fake.membership, firing),
             ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
             NodeLossEndpoints(fake.predict_loss),

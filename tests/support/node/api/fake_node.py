@@ -12,6 +12,7 @@ from node.core.replica_selector import PlacedReplica, ReplicaSelector
 from node.monitoring.timeseries.aggregation import Recorder
 from node.monitoring.timeseries.reader import SeriesReader
 from node.runtime.interface import ExecRequest
+from node.services.copies.preparation import PreparedDeploy
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from orca.errors import ConflictError, NotFoundError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.core_api_view import (
@@ -279,7 +280,10 @@ class FakeControl(FakeBlobs):
     async def begin_deploy(self) -> int:
         return 0
 
-    async def deploy(self, request: DeployRequest, *, by: Author, deployer: Deployer = CLUSTER) -> ChangeReply:
+    async def prepare(self, request):
+        return PreparedDeploy(request)
+
+    async def deploy(self, request, *, by, deployer=CLUSTER, remote=None):
         self._note("deploy", by.actor, request)
         for entry in request.specs:
             self.specs[entry.id] = entry

@@ -105,6 +105,7 @@ from consensus.state.commands.backups import (
     RecordRestoreProgress,
     SetBackupRepository,
 )
+from consensus.state.commands.copies import CopyEntry, ExpireCopy
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
@@ -136,6 +137,8 @@ from consensus.state.commands.volume_transfers import (
     SwitchOwner,
 )
 from consensus.state.commands.volumes import RecordVolumeBackup
+from consensus.state.copy_records import ProjectCopy
+from consensus.state.copy_specs import confined
 from consensus.state.records import TunnelEndpoint
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
 from consensus.state.transfer_records import VolumeRef
@@ -574,6 +577,21 @@ OF_VOLUMES: list[Drawn] = [
     st.builds(ResetReplication, service=SERVICES, node=NODES, **STAMP),
     st.builds(RestoreProject, project=PROJECTS, sources=st.lists(SOURCES, max_size=2).map(tuple), **STAMP),
     st.builds(CancelRestore, project=PROJECTS, **STAMP),
+    st.builds(
+        PutServices,
+        entries=st.just(
+            (SpecEntry(spec=confined(make_spec(project="copy"), ProjectCopy(source="default")), template="t"),)
+        ),
+        copy=st.builds(
+            CopyEntry,
+            project=mostly(st.just("copy"), "default"),
+            source=PROJECTS,
+            expires_at_ms=st.none() | TIMES,
+            sources=st.sampled_from([None, ()]),
+        ),
+        **STAMP,
+    ),
+    st.builds(ExpireCopy, project=st.just("copy"), removal=mostly(st.just("r"), "../x"), at_ms=TIMES),
     st.builds(ForgetReplacedData, project=PROJECTS, **STAMP),
     st.builds(
         ReportRestore,

@@ -41,8 +41,8 @@ def test_one_host_needs_availability_or_an_existing_group():
 def test_project_has_one_setting():
     project = Project.running(make_spec("a", failover=STRICT), make_spec("b", failover=STRICT))
     changed = make_spec("a", failover=LENIENT)
-    assert "different `failover` settings" in project.put(changed).message
-    assert "different `failover` settings" in project.put(changed, make_spec("b", failover=STRICT)).message
+    assert "different `failover` or `history` settings" in project.put(changed).message
+    assert "different `failover` or `history` settings" in project.put(changed, make_spec("b", failover=STRICT)).message
     assert "different" in review_writers(project.state, project.state, DeployRequest(specs=(changed,)))[0]
     assert failover_conflict(project.state, [changed], ["default/b"]) == ""
     assert failover_conflict(project.state, [changed, make_spec("b")], ()) == ""

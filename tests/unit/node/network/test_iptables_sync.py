@@ -30,6 +30,7 @@ class Host:
             return uses_nftables
 
         directory = SimpleNamespace(table=lambda *_: self.table, local_specs=list, range=RANGE, node_address=NODE)
+        directory.is_sealed = "copy".__eq__
         containers = SimpleNamespace(attachments=lambda: {"db": DATABASE.attachments}, bridges=lambda _: {})
         self.bridges, self.precede_docker = SimpleNamespace(prepare=nothing), nothing
         self.forwarding = Forwarding(
@@ -80,3 +81,14 @@ async def test_rules_that_cannot_be_changed_are_not_reported_as_current():
     host.is_broken = True
     with pytest.raises(RuntimeUnavailableError, match="iptables-restore failed"):
         await host.forwarding.catch_up()
+
+
+async def test_copy_starts_only_once_its_bridge_is_closed_to_the_host():
+    host = Host(Table(sealed=frozenset({"br-back"})))
+    host.forwarding._is_installed = host.is_broken = True
+    await host.forwarding.prepare_start("shop")
+    with pytest.raises(RuntimeUnavailableError, match="cannot keep a copy from connecting to its host"):
+        await host.forwarding.prepare_start("copy")
+    host.is_broken = False
+    await host.forwarding.prepare_start("copy")
+    assert "-i br-back -j REJECT" in host.rules

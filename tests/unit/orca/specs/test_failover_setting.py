@@ -6,18 +6,20 @@ from msgspec.structs import replace
 from consensus.state.schema import schema_of_spec
 from node.core.spec_diff import field_changes
 from orca.errors import InvalidSpecError
-from orca.model.failover import HELD_METHODS, FailoverSpec
+from orca.model.failover import HELD_METHODS, FailoverSpec, HistorySpec
 from orca.model.postgres import Priority
 from orca.model.route_rules import RouteRules
 from orca.specs.file_loader import load_path
 from orca.specs.project_validation import check_services
-from orca.specs.service_file_export import inexact_fields
+from orca.specs.service_file_export import export_specs, inexact_fields
 from orca.specs.text_loader import load_text
 from tests.support.docker_compose import write_files
 
 SERVICES = "services:\n  web: {image: nginx}\n  db: {image: db, volumes: ['a:/a'], x-orca: {OWN}}\nvolumes: {a: }"
 TOML = '[[service]]\nname = "web"\nimage = "nginx"\nport = 80\n'
 ON, ONE = FailoverSpec(), FailoverSpec(standbys=1)
+HISTORY, FORGETFUL = FailoverSpec(standbys=0), FailoverSpec(history=HistorySpec(keep_s=0))
+SHORT = HistorySpec(keep_s=3600, bytes_max=2**30)
 
 
 def compose(top, own="", **options):
@@ -47,6 +49,13 @@ def settings(loaded):
         ("x-orca: {failover: true, shared: &a {priority: 1}}", "<<: *a", [ON, ON]),
         ("x-orca: &a {failover: true, priority: 1}", "<<: *a", [ON, ON]),
         ("x-orca: {failover: true}", "postgres: true", [ON, ON]),
+        ("x-orca: {history: true}", "", [HISTORY, HISTORY]),
+        ("x-orca: {history: true}", "failover: false", [HISTORY, HISTORY]),
+        ("x-orca: {history: true}", "history: false", [HISTORY, None]),
+        ("x-orca: {history: true, failover: false}", "failover: true", [HISTORY, ON]),
+        ("x-orca: {history: false}", "", [None, None]),
+        ("x-orca: {history: false, failover: true}", "failover: true", [FORGETFUL, FORGETFUL]),
+        ("x-orca: {history: {keep: 1h, space: 1Gi}}", "history: true", [replace(HISTORY, history=SHORT)] * 2),
     ],
 )
 def test_services_inherit_the_top_level_setting(top, own, expected):
@@ -58,6 +67,12 @@ def test_services_inherit_the_top_level_setting(top, own, expected):
     ("top", "own", "line", "advice"),
     [
         ("x-orca: {failover: {standbys: 5}}", "", 1, "out of range"),
+        ("x-orca: {failover: {standbys: 0}}", "", 1, "out of range"),
+        ("x-orca: {history: {keep: 0}}", "", 1, "out of range"),
+        ("", "history: {space: 5}", 4, "out of range"),
+        ("x-orca: {histroy: true, shared: &a {}}", "", 1, "did you mean 'history'"),
+        ("history: true", "", 1, "x-orca"),
+        ("x-orca: {history: true}", "standby: true", 4, "cannot be combined with `history`"),
         ("x-orca: {failover: {verify_every: 4s}}", "", 1, "out of range"),
         ("x-orca: {failover: {hold_timeout: 0}}", "", 1, "out of range"),
         ("x-orca: {failover: {standby: 1}}", "", 1, "did you mean 'standbys'"),
@@ -144,5 +159,17 @@ def test_route_inherits_or_overrides_hold(ingress, route, expected):
 def test_raw_spec_is_validated():
     spec = toml()
     ingress = replace(spec.ingress, rules=RouteRules(hold=("post",)))
-    problems = check_services([replace(spec, failover=FailoverSpec(standbys=0), ingress=ingress)])
+    problems = check_services([replace(spec, failover=FailoverSpec(standbys=5), ingress=ingress)])
     assert [one.key for one in problems] == ["services[0].ingress.rules.hold", "services[0].failover.standbys"]
+
+
+@pytest.mark.parametrize(
+    "top", ["history = true", 'history = { keep = "2h", space = "1Gi" }', "failover = true\nhistory = false"]
+)
+def test_history_is_exported_as_it_was_written(top):
+    spec = toml(top)
+    assert (inexact_fields(spec), "failover" in export_specs([spec])) == ((), "failover" in top)
+
+
+def test_plan_does_not_call_history_failover():
+    assert [(one.key, one.after) for one in field_changes(toml(), toml("history = true"))] == [("history", "true")]

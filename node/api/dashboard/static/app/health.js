@@ -10,9 +10,12 @@ export const SEVERITY_TONES = { error: "bad", warning: "warn", info: "info" };
 
 export const needsAttention = ({ tone }) => tone === "bad" || tone === "warn";
 
-const FAILOVER_TONES = { protected: "good", partial: "warn", unprotected: "warn", down: "bad", unneeded: "muted" };
+const FAILOVER_TONES = { protected: "good", partial: "warn", unprotected: "warn", down: "bad", unneeded: "muted", history: "muted" };
 
-export const failoverHealth = (failover) => state(capitalize(failover.state), FAILOVER_TONES[failover.state] ?? "info");
+export function failoverHealth(failover) {
+  const label = failover.is_history_only && failover.state === "unprotected" ? "No history" : capitalize(failover.state);
+  return state(label, FAILOVER_TONES[failover.state] ?? "info");
+}
 
 export function serviceHealth(service, hasErrorAlert, failover) {
   const { rollout, ready, replicas } = service;
@@ -33,7 +36,7 @@ export function serviceHealth(service, hasErrorAlert, failover) {
   if (replicas === 0) return state("Scaled to zero", "muted");
   if (service.postgres?.problem) return state("Cannot fail over", "warn");
   if (ready < replicas) return state("Partly ready", "warn");
-  if (failover?.state === "unprotected") return state("Cannot fail over", "warn");
+  if (failover?.state === "unprotected" && !failover.is_history_only) return state("Cannot fail over", "warn");
   return state("Healthy", "good");
 }
 

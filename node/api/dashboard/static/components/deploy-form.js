@@ -35,7 +35,7 @@ function servicePlan({ service, action, fields, placements, replaces_copies, sto
   );
 }
 
-function failoverPlan({ project, was_on, is_on, entering, leaving, stops, members, concerns }) {
+function failoverPlan({ project, was_on, is_on, entering, leaving, stops, members, concerns, is_history_only }) {
   const room = ({ node_name, is_owner, room_bytes }) => `${node_name} (${is_owner ? "owner" : "standby"}) has room for ${bytes(room_bytes)}`;
   const effects = [
     entering.length > 0 && el("li", `Moves ${entering.join(", ")} into the pool; ${members.map(room).join(", ")}`),
@@ -44,7 +44,7 @@ function failoverPlan({ project, was_on, is_on, entering, leaving, stops, member
     ...concerns.map((text) => el("li.problem", withCode(capitalize(text)))),
   ].filter(Boolean);
   const turn = was_on !== is_on && badge({ label: is_on ? "Turn on" : "Turn off", tone: is_on ? "good" : "warn" });
-  const title = el("div.row", el("strong", `Failover of ${project}`), turn);
+  const title = el("div.row", el("strong", `${is_history_only && !was_on ? "History" : "Failover"} of ${project}`), turn);
   return (turn || effects.length > 0) && el("div.plan", el("div.card-body", title, el("ul.effects", effects)));
 }
 

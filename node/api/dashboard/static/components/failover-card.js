@@ -36,8 +36,9 @@ const COLUMNS = [
 ];
 
 /** Everything that needs attention, the most urgent first. */
-export function failoverNotices({ state, problem, warnings, excluded }) {
-  const texts = [problem, ...warnings, ...excluded.map(({ volume, reason }) => `volume ${volume} cannot fail over: ${reason}`)];
+export function failoverNotices({ state, problem, warnings, excluded, is_history_only }) {
+  const lack = is_history_only ? "has no history" : "cannot fail over";
+  const texts = [problem, ...warnings, ...excluded.map(({ volume, reason }) => `volume ${volume} ${lack}: ${reason}`)];
   return texts.filter(Boolean).map((text) => notice(state === "down" && text === problem ? "bad" : "warn", withCode(capitalize(printable(text)))));
 }
 
@@ -51,5 +52,5 @@ export function failoverCard(failover) {
     ["Last change of owner", failover.takeover && lastTakeover(failover.takeover)],
   ]);
   const content = [members.length > 0 && table(COLUMNS, members, null, { rowKey: (one) => one.node }), el("div.card-body", details)];
-  return card("Failover", content, badge(failoverHealth(failover)));
+  return card(failover.is_history_only ? "History, without failover" : "Failover", content, badge(failoverHealth(failover)));
 }

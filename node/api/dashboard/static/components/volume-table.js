@@ -19,7 +19,7 @@ function poolOf({ project, name }) {
 
 function health(volume) {
   const { locations, mounts } = volume;
-  if (poolOf(volume)) return failoverHealth(poolOf(volume));
+  if (poolOf(volume) && !poolOf(volume).is_history_only) return failoverHealth(poolOf(volume));
   if (locations.some((one) => one.postgres_role === "primary" && !isAway(one))) {
     return locations.some(isAway) ? { label: "Standby missing", tone: "warn" } : { label: "Replicated", tone: "good" };
   }

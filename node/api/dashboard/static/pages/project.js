@@ -1,7 +1,7 @@
 // One project: its alerts, services, volumes and secrets, and the actions on all of its services.
 
 import { cluster, failoverOf, servicesOfAlert, withUserNames } from "../app/cluster.js";
-import { count } from "../app/format.js";
+import { count, dateTime } from "../app/format.js";
 import { projectHealth, replicaCounts } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
 import { logsLink } from "../app/router.js";
@@ -26,6 +26,7 @@ export default component(["id"], ({ id: project }) => {
     const alerts = cluster.firing.value.filter((alert) => servicesOfAlert(alert).some(isOwn));
     const lock = locks.find((one) => one.project === project);
     const failover = failoverOf(project);
+    const copy = cluster.status.data?.project_copies?.find((one) => one.project === project);
     const { ready, total } = replicaCounts(services);
     return [
       pageHeader({
@@ -36,6 +37,7 @@ export default component(["id"], ({ id: project }) => {
         actions: services.length > 0 && projectActions(project, services.flatMap((service) => [service, ...service.runs])),
       }),
       lock && notice("warn", `Deploys are locked by ${withUserNames(lock.holder)}`, lock.note && `: ${lock.note}`),
+      copy && notice("info", `A copy of ${copy.source}. `, copy.expires_at_ms ? `It is deleted with its data at ${dateTime(copy.expires_at_ms)}.` : "It does not expire."),
       failover && failoverNotices(failover),
       alerts.length > 0 && card("Firing alerts", alertList(alerts)),
       card("Services", serviceTable(byUrgency(services), empty("No services")), link(logsLink({ scope: project }), "Search logs")),

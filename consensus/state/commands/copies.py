@@ -1,0 +1,33 @@
+"""Commands about the copies of projects."""
+
+from typing import ClassVar
+
+from consensus.state.commands.base import CommandPart, SystemCommand
+from orca.model._copy import Allowance
+from orca.model._restore import VolumeSource
+from orca.model.ids import NodeId, ProjectName
+from orca.model.units import WallMs
+
+
+class CopyEntry(CommandPart, frozen=True, kw_only=True):
+    """Makes `project` a copy of `source` with the data in `sources`. With None, it is one already and keeps its data.
+
+    `pool_node` has the snapshot that `sources` name, if they do.
+    """
+
+    project: ProjectName
+    source: ProjectName
+    allows: tuple[Allowance, ...] = ()
+    expires_at_ms: WallMs | None = None
+    asked_at_ms: WallMs | None = None
+    sources: tuple[VolumeSource, ...] | None = None
+    pool_node: NodeId | None = None
+
+
+class ExpireCopy(SystemCommand, frozen=True, kw_only=True, tag="expire_copy"):
+    """Delete as much of an expired copy as nothing uses. `removal` names the cleanup of its volumes."""
+
+    since: ClassVar[int] = 4
+
+    project: ProjectName
+    removal: str

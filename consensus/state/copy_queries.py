@@ -1,0 +1,103 @@
+"""Queries about the projects that are copies of others."""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from consensus.state.backup_queries import running_restore
+from consensus.state.cluster import ClusterState
+from consensus.state.commands.copies import CopyEntry
+from consensus.state.copy_records import ProjectCopy
+from consensus.state.traffic_claims import DomainIndex, held_specs, is_shared
+from consensus.state.transfer_records import Cleanup
+from orca.model._copy import Allowance
+from orca.model.domains import ANY_DOMAIN, pattern_of
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId, display_name
+from orca.model.registry_credentials import LOGIN_PREFIX
+from orca.model.spec import ServiceSpec
+
+
+def is_withheld(state: ClusterState, project: str, allowance: Allowance) -> bool:
+    """Return whether `project` is a copy that lacks `allowance`."""
+    copy = state.project_copies.get(ProjectName(project))
+    return copy is not None and allowance not in copy.allows
+
+
+def has_failed(state: ClusterState, project: ProjectName) -> bool:
+    """Return whether `project` is a copy that did not get its data. Nothing has run in it."""
+    copy = state.project_copies.get(project)
+    return copy is not None and not copy.has_data and running_restore(state, project) is None
+
+
+def volumes_in(state: ClusterState, project: ProjectName) -> list[str]:
+    """Return the volumes that are recorded for `project`, or on their way into its pool."""
+    group = state.failover.get(project)
+    recorded = {name for name in state.volumes if name.startswith(f"{project}/")}
+    return sorted(recorded if group is None else recorded | group.claimed_ids)
+
+
+def secrets_in(state: ClusterState, project: ProjectName) -> list[SecretId]:
+    """Return the secrets and registry logins of `project`."""
+    return sorted(name for name in state.secrets if name.startswith((f"{project}/", f"{LOGIN_PREFIX}{project}@")))
+
+
+def is_in_use(state: ClusterState, project: ProjectName) -> bool:
+    """Return whether `project` has a service or a volume."""
+    return any(one.spec.project == project for one in state.services.values()) or bool(volumes_in(state, project))
+
+
+def copy_after(state: ClusterState, entry: CopyEntry) -> ProjectCopy:
+    """Return the record that `entry` leads to, unless it has a `copy_conflict`."""
+    copy = state.project_copies.get(entry.project)
+    if copy is None:
+        copy = ProjectCopy(source=entry.source, earlier_secrets=tuple(secrets_in(state, entry.project)))
+    if entry.sources is not None:
+        data = {source.volume: source.at_ms for source in entry.sources}
+        copy = replace(copy, source=entry.source, asked_at_ms=entry.asked_at_ms, data=data, pool_node=entry.pool_node)
+    allows = tuple(one for one in Allowance if one in copy.allows or one in entry.allows)
+    return replace(copy, allows=allows, expires_at_ms=entry.expires_at_ms or copy.expires_at_ms)
+
+
+def copy_conflict(state: ClusterState, entry: CopyEntry) -> str:
+    """Return why `entry` must not be applied; empty if it may. It never replaces data that a service has used."""
+    project, copy = entry.project, state.project_copies.get(entry.project)
+    if entry.sources is None:
+        is_same = copy is not None and copy.source == entry.source
+        return "" if is_same else f"{project} is no longer a copy of {entry.source}; deploy again"
+    if project in {entry.source, DEFAULT_PROJECT}:
+        return f"a copy of {entry.source} needs a project name of its own; choose one with -p"
+    if copy is None and is_in_use(state, project):
+        return f"{project} exists and is not a copy, so it cannot get the data of {entry.source}; choose another name"
+    if copy is not None and not has_failed(state, project):
+        return f"{project} has become a copy meanwhile; deploy again"
+    if copy is not None and entry.pool_node != copy.pool_node and volumes_in(state, project):
+        return f"{project} has the volumes of a failed attempt; first run `orca down {project} --volumes`"
+    deletions = (one for one in state.leftovers.values() if one.action is Cleanup.DELETE)
+    if entry.pool_node is None and any(one.volume.id.startswith(f"{project}/") for one in deletions):
+        return f"the volumes of an earlier {project} are still being deleted; see `orca volume ls`"
+    return ""
+
+
+def deploy_obstacle(state: ClusterState, project: ProjectName, *, is_given_data: bool) -> str:
+    """Return why nothing can be deployed in `project` because of what it is as a copy; empty if it can."""
+    copy = state.project_copies.get(project)
+    if copy is not None and copy.is_expired:
+        return (
+            f"the copy {project} has expired and is being deleted; deploy again when `orca status` no longer lists it"
+        )
+    if copy is not None and has_failed(state, project) and not is_given_data:
+        return f"the copy {project} did not get its data; deploy it with `--data-from {copy.source}` again"
+    return ""
+
+
+def domain_conflicts(state: ClusterState, project: ProjectName, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    """Describe the routes with which the copy `project` would take requests from another project's domains."""
+    routes = [(spec, pattern_of(route.domain)) for spec in specs for route in spec.routes]
+    index = DomainIndex(spec for spec in (held_specs(state) if routes else ()) if spec.project != project)
+    for spec, pattern in routes:
+        for other, _ in index.overlapping(pattern):
+            if other != ANY_DOMAIN and (other == pattern or not is_shared(state, project, pattern, other)):
+                yield (
+                    f"{display_name(spec.id)} is in a copy, and its domain {pattern[:253]} overlaps one that another "
+                    f"project serves; give it one that has {project} as a label, such as {project}.preview.example.com"
+                )

@@ -1,0 +1,28 @@
+"""The record of a project that is a copy of another. It exists since schema 4; `handlers.copies` has its rules."""
+
+import msgspec
+
+from consensus.state.records import Record
+from orca.model._copy import Allowance
+from orca.model.ids import NodeId, ProjectName, SecretId
+from orca.model.units import WallMs
+
+
+class ProjectCopy(Record, frozen=True, kw_only=True):
+    """A copy of `source`, which lasts as long as it has a service or a volume.
+
+    `data` has the instant of each copied volume, and `asked_at_ms` the time that was asked for, if any. If the data
+    comes from a snapshot, `pool_node` has that, and the copy keeps history. Nothing runs until it `has_data`.
+    `volumes` are all that it has ever mounted. The `earlier_secrets` of the project are not its to delete.
+    """
+
+    source: ProjectName
+    allows: tuple[Allowance, ...] = ()
+    expires_at_ms: WallMs | None = None
+    asked_at_ms: WallMs | None = None
+    data: dict[str, WallMs] = msgspec.field(default_factory=dict)
+    pool_node: NodeId | None = None
+    has_data: bool = False
+    is_expired: bool = False
+    volumes: tuple[str, ...] = ()
+    earlier_secrets: tuple[SecretId, ...] = ()

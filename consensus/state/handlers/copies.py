@@ -1,0 +1,97 @@
+"""End the copies of projects.
+
+A copy begins in a project that has neither services nor volumes, and `copy_specs` lets it mount only volumes of its
+own. So all of those are its to delete. It expires in two steps: its services are removed, and once their replicas have
+stopped, its volumes. Its record and its secrets go with the last of them, also if a user removes them first.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState, Outcome
+from consensus.state.commands import Command, DeleteSecrets, PutServices, RemoveService
+from consensus.state.commands.copies import ExpireCopy
+from consensus.state.commands.restores import ReportRestore
+from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.volume_transfers import RemoveVolume
+from consensus.state.copy_queries import is_in_use, secrets_in, volumes_in
+from consensus.state.handlers.audit import record_audit
+from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
+from consensus.state.handlers.secrets import apply_secret
+from consensus.state.handlers.services import apply_service
+from consensus.state.handlers.volume_cleanup import apply_cleanup, check_transfer_id
+from orca.model._restore import RestorePhase
+from orca.model.ids import LogIndex, ProjectName, RequestId, StateRevision
+from orca.model.units import WallMs
+
+EXPIRY_ACTOR: Final = "expiry"
+_REQUEST: Final = RequestId("expiry")
+
+
+def expire_copy(state: ClusterState, at: StateRevision, command: ExpireCopy) -> HandlerResult:
+    """Take the next step. A deploy that has extended the copy meanwhile wins."""
+    project, at_ms, copy = command.project, command.at_ms, state.project_copies.get(command.project)
+    if copy is None or copy.expires_at_ms is None or at_ms < copy.expires_at_ms:
+        raise CommandRejected("conflict", "that project is not a copy that has expired")
+    check_transfer_id(state, command.removal)
+    result = NOTHING
+    if not copy.is_expired:
+        removal = RemoveServices(request_id=_REQUEST, at_ms=at_ms, actor=EXPIRY_ACTOR, project=project)
+        result = apply_service(state, at, removal)
+        record_audit(state, LogIndex(at), removal, Outcome(revision=at))
+        state.project_copies[project] = replace(copy, is_expired=True)
+        state.restores.pop(project, None)
+    if not has_replicas(state, project):
+        for volume in sorted({*copy.volumes, *volumes_in(state, project)}):
+            _remove_volume(state, at, command, volume)
+        if not is_in_use(state, project):
+            _forget(state, at, project, at_ms)
+    touch_plans(state, at)
+    return result
+
+
+def has_replicas(state: ClusterState, project: ProjectName) -> bool:
+    """Return whether a replica of the project, or of a service that was removed from it, is still placed."""
+    return any(one.service.startswith(f"{project}/") for one in state.allocations.values())
+
+
+def _remove_volume(state: ClusterState, at: StateRevision, command: ExpireCopy, volume: str) -> None:
+    """A volume that is not data has no record, and may be on any node."""
+    record = state.volumes.get(volume)
+    nodes = tuple(state.nodes) if record is None else tuple(one.node for one in record.locations)
+    removal = RemoveVolume(
+        request_id=_REQUEST,
+        at_ms=command.at_ms,
+        actor=EXPIRY_ACTOR,
+        volume=volume,
+        removal=command.removal,
+        nodes=nodes,
+    )
+    with suppress(CommandRejected):  # it is being moved, for example; the next step tries again
+        apply_cleanup(state, at, removal)
+        apply_cleanup(state, at, replace(removal, is_set_aside=True))
+
+
+def settle_copies(state: ClusterState, at: StateRevision, command: Command) -> None:
+    """Record that a copy has got its data, or that a user has removed all of it."""
+    if isinstance(command, PutServices | ReportRestore):
+        for project, copy in list(state.project_copies.items()):
+            restore = state.restores.get(project)
+            if not copy.has_data and restore is not None and restore.is_copy and restore.phase is RestorePhase.DONE:
+                state.project_copies[project] = replace(copy, has_data=True)
+    elif isinstance(command, RemoveService | RemoveServices | RemoveVolume):
+        for project, copy in list(state.project_copies.items()):
+            if not copy.is_expired and not is_in_use(state, project):
+                _forget(state, at, project, command.at_ms)
+
+
+def _forget(state: ClusterState, at: StateRevision, project: ProjectName, at_ms: WallMs) -> None:
+    copy = state.project_copies.pop(project)
+    state.restores.pop(project, None)
+    for secret in secrets_in(state, project):
+        if secret not in copy.earlier_secrets:
+            with suppress(CommandRejected):  # a webhook or a channel needs it
+                deletion = DeleteSecrets(request_id=_REQUEST, at_ms=at_ms, actor=EXPIRY_ACTOR, secrets=(secret,))
+                apply_secret(state, at, deletion)

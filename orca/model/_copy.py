@@ -1,0 +1,48 @@
+"""Copies of a project, for staging and previews: the API's bodies."""
+
+import enum
+from typing import Annotated, Final
+
+import msgspec
+
+from orca.model.ids import ProjectName
+from orca.model.units import WallMs
+
+LIFETIME_S_MAX: Final = 366 * 86_400
+
+
+class Allowance(enum.Enum):
+    """What a copy does only on request."""
+
+    OUTGOING = "outgoing"
+    SCHEDULES = "schedules"
+    BACKUPS = "backups"
+
+
+class CopyRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """Makes a new project a copy of `source`, with the data that it had at `at_ms`, or has now.
+
+    A copy that exists keeps its data and what it `allows` already. It is deleted `expires_s` after this deploy.
+    """
+
+    source: ProjectName | None = None
+    at_ms: Annotated[WallMs, msgspec.Meta(ge=0, le=2**53)] | None = None
+    expires_s: Annotated[float, msgspec.Meta(ge=1, le=LIFETIME_S_MAX)] | None = None
+    allows: Annotated[tuple[Allowance, ...], msgspec.Meta(max_length=16)] = ()
+
+
+class CopyView(msgspec.Struct, frozen=True, kw_only=True):
+    """A copy of `source`. `data` has the instant of each copied volume, and `allows` the values of `Allowance`.
+
+    Until it `has_data`, that is being copied, or has ended in a `failure`. One that `is_expired` is being deleted.
+    """
+
+    project: ProjectName
+    source: ProjectName
+    data: dict[str, WallMs] = {}
+    has_data: bool = False
+    failure: str = ""
+    domains: tuple[str, ...] = ()
+    allows: tuple[str, ...] = ()
+    expires_at_ms: WallMs | None = None
+    is_expired: bool = False

@@ -1,0 +1,154 @@
+"""A project with `history` alone uses the pool, but has no standby, holds no response and claims no protection."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.scheduler.failover_obstacles import failover_advice
+from consensus.scheduler.failover_switchover import switchovers_left
+from consensus.state.commands import DrainNode
+from consensus.state.commands.failover import SwitchProject
+from consensus.state.commands.restores import ForgetReplacedData
+from consensus.state.replicated_data.lookup import replicated_data, transfer_conflict
+from node.app_data.endpoints.switchover import choose_owner
+from node.app_data.failover.copy_record import CopyRecord
+from node.app_data.failover_events import FailoverEvents
+from node.services.deploy_warnings import protection_warnings
+from orca.cli.failover_output import summary_line
+from orca.errors import ConflictError
+from orca.model.allocation import DesiredStatus
+from orca.model.failover import CopyFault, FailoverSpec, HistorySpec
+from orca.model.failover_view import FailoverState
+from orca.model.postgres import SwitchoverRequest
+from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
+from tests.support.node.restores import RestoreWorld
+
+HISTORY = FailoverSpec(standbys=0)
+
+
+def running(nodes="abc", **pools):
+    return FailoverWorld.running(app(failover=HISTORY), app("api", volume="", failover=HISTORY), nodes=nodes, **pools)
+
+
+def node(world, name):
+    return next(one.id for one in world.nodes if one.name == name)
+
+
+def replicas(world, service=""):
+    wanted = (one for one in world.state.allocations.values() if one.desired is DesiredStatus.RUNNING)
+    return {one.id: one.node for one in wanted if one.service.endswith(service)}
+
+
+@pytest.mark.parametrize("nodes", ["a", "abc"])
+def test_it_has_no_standby_no_hold_and_no_alert(nodes):
+    world = running(nodes)
+    view, events = world.view(), FailoverEvents()
+    assert (world.group.standbys, world.group.hold) == ((), None)
+    assert (view.state, view.concerns, view.can_fail_over) == (FailoverState.HISTORY, (), False)
+    assert summary_line(view, 0) == "shop: history on a, without failover"
+    assert [events.step(world.state, [view], now, is_leader=True) for now in (0, 600)] == [[], []]
+    assert replicated_data(world.state, ["shop/data"], world.group.owner) == []
+    assert "failover: true" in failover_advice(world.state, "shop/data")
+
+
+def test_it_runs_on_plain_volumes_where_no_pool_is_possible():
+    world = running("a", a={"problem": "btrfs-progs is missing"})
+    assert (world.state.failover, len(replicas(world))) == ({}, 2)
+    assert world.view().concerns == (
+        "volume shop/data has no history: its node has no pool (a: btrfs-progs is missing)",
+    )
+
+
+def test_changing_to_failover_and_back_stops_nothing():
+    world = running()
+    before = replicas(world)
+    for setting, state, standbys in [(FailoverSpec(), "protected", 2), (HISTORY, "history", 0)] * 2:
+        world.put(app(failover=setting), app("api", volume="", failover=setting))
+        while world.plan_once():
+            assert world.view().can_confirm
+        assert (world.view().state.value, len(world.group.standbys), replicas(world)) == (state, standbys, before)
+    assert world.group.is_asynchronous
+
+
+def test_drain_moves_it_through_a_temporary_standby():
+    world = running()
+    world.order(DrainNode, node=node(world, "a"))
+    world.run()
+    assert world.group.members == (node(world, "b"),) == tuple(replicas(world, "web").values())
+    assert (world.group.takeover.is_planned, world.group.is_asynchronous) == (True, True)
+
+
+def test_drain_of_the_only_node_says_why_it_is_stuck():
+    world = running("a")
+    world.order(DrainNode, node=node(world, "a"))
+    world.run()
+    (left,) = switchovers_left(world.situation(), node(world, "a"))
+    assert (left.is_stuck, "no other node" in left.reason) == (True, True)
+    with pytest.raises(ConflictError, match="no other node"):
+        choose_owner(world.situation(), "shop", SwitchoverRequest())
+
+
+def test_switchover_moves_it_and_restarts_no_stateless_service():
+    world = running()
+    stateless = replicas(world, "api")
+    assert "orca switchover shop/ --to NODE" in transfer_conflict(world.state, ["shop/data"])
+    target = choose_owner(world.situation(), "shop", SwitchoverRequest(to="c"))
+    world.order(SwitchProject, project="shop", node=target)
+    world.run()
+    assert (world.group.members, replicas(world, "api")) == ((node(world, "c"),), stateless)
+
+
+def test_move_to_a_full_node_is_called_off():
+    world = running()
+    world.faults["c"] = {"fault": CopyFault.FULL}
+    world.faults["a"] = {"following": ()}
+    world.order(SwitchProject, project="shop", node=node(world, "c"))
+    world.run()
+    assert (world.group.members, "called off" in world.view().failure) == ((node(world, "a"),), True)
+
+
+def test_temporary_standby_never_takes_over_by_itself():
+    """No response has waited for it, so it may lack acknowledged writes."""
+    world = running()
+    world.faults["a"] = {"has_stepped_down": False}
+    world.order(DrainNode, node=node(world, "a"))
+    world.run()
+    owner = world.group.owner
+    assert world.group.witnesses
+    world.lose("a")
+    world.run(120)
+    assert world.group.owner == owner
+
+
+def test_owner_that_is_alone_serves_after_a_reboot_without_an_election():
+    group = running().group
+    record = CopyRecord(node=group.owner, group=group, has_live=True)
+    assert (record.may_serve("another mount"), record.may_send("another mount")) == (True, False)
+    for changed in (replace(group, members=(*group.members, "b")), replace(group, settings=FailoverSpec())):
+        assert not replace(record, group=changed).may_serve("another mount")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "warned"),
+    [
+        (HISTORY, None, ["snapshots are deleted"]),
+        (HISTORY, FailoverSpec(), []),
+        (FailoverSpec(), HISTORY, ["lose their standbys"]),
+        (FailoverSpec(), FailoverSpec(history=HistorySpec(keep_s=0)), ["snapshots are deleted"]),
+        (FailoverSpec(), None, ["lose their standbys", "snapshots are deleted"]),
+    ],
+)
+def test_plan_warns_about_what_is_given_up(before, after, warned):
+    warnings = protection_warnings(FailoverWorld.running(app(failover=before)).state, [app(failover=after)])
+    assert all(words in warning for words, warning in zip(warned, warnings, strict=True))
+
+
+async def test_it_does_not_move_away_from_the_data_that_a_restore_has_replaced():
+    world = RestoreWorld.running(app(failover=HISTORY))
+    await world.complete(at_ms=world.at_ms)
+    world.order(DrainNode, node=node(world, "a"))
+    world.run()
+    (left,) = switchovers_left(world.situation(), node(world, "a"))
+    assert (world.group.standbys, left.is_stuck, "orca restore shop --forget" in left.reason) == ((), True, True)
+    world.order(ForgetReplacedData, project="shop")
+    world.run()
+    assert world.group.members == (node(world, "b"),)
