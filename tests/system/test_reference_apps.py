@@ -20,6 +20,7 @@ from tests.support.apps.failover import (
     wait_for_protection,
 )
 from tests.support.apps.images import push_app_images
+from tests.support.apps.previews import rehearse_in_preview
 from tests.support.apps.restores import destroy_a_column_and_restore, lose_posts_and_restore_through_a_power_cut
 from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs
 from tests.support.hosts.cluster import running_cluster, wait_for
@@ -348,6 +349,11 @@ def test_backup_of_a_pool_has_all_its_volumes_from_one_instant(cluster, sites):
 def test_restore_brings_back_a_column_that_a_migration_destroyed_and_is_undone(cluster, sites, docs):
     destroy_a_column_and_restore(docs)
     docs.check_integrity()
+
+
+def test_preview_migrates_a_copy_of_production_and_expires(cluster, sites, docs):
+    with docs.visitors:
+        rehearse_in_preview(docs)
 
 
 def test_restore_brings_back_posts_and_uploads_through_a_power_cut_and_is_undone(cluster, sites):
