@@ -19,7 +19,7 @@ from consensus.state.releases import services_of
 from consensus.state.restore_records import ReplacedData, ServiceGoal
 from node.app_data.failover.history_rpc import FindSnapshot, ListSnapshots
 from node.app_data.restores.repository_sources import WantedVolume
-from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore
+from node.app_data.restores.sources import SAME_INSTANT_MS, SNAPSHOTS, SourceFinder, volumes_to_restore
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import Proposer
 from node.services.restores.release_choice import KEEP_RELEASE, goals_at, last_deploy, release_at, release_began_at
@@ -29,7 +29,7 @@ from orca.errors import ConflictError, InvalidRequestError, NotFoundError, Upgra
 from orca.model._restore import RestorePlan, RestoreReply, RestoreRequest, ServiceReturn, SourceKind, VolumeSource
 from orca.model.ids import ProjectName, RequestId, ServiceId
 from orca.model.roles_and_ca_states import Author
-from orca.model.units import WallMs
+from orca.model.units import WallMs, format_duration
 
 CLOCK_SKEW_MS: Final = 5_000
 
@@ -155,7 +155,7 @@ class RestoreOperations:
         sources = tuple(best[one.key] for one in wanted)
         code_at_ms = at_ms if release else max((source.at_ms for source in sources), default=at_ms)
         goals = {} if request.keeps_release else goals_at(services, state.restores.get(project), code_at_ms)
-        return _Choice(at_ms, sources, goals, release_at(services, code_at_ms), found.warnings)
+        return _Choice(at_ms, sources, goals, release_at(services, code_at_ms), (*found.warnings, *_mismatch(sources)))
 
     async def _undo(self, project: ProjectName, skipped: frozenset[str]) -> _Choice:
         state = self.proposer.state
@@ -175,6 +175,17 @@ class RestoreOperations:
                     hint=f"a former owner may have it; `orca restore {project} --list` shows those of this one",
                 )
         return _Choice(last.at_ms, sources, last.services, release_at(services_of(state, project), last.at_ms))
+
+
+def _mismatch(sources: Sequence[VolumeSource]) -> list[str]:
+    instants = [source.at_ms for source in sources]
+    if (spread_ms := max(instants, default=0) - min(instants, default=0)) < SAME_INSTANT_MS:
+        return []
+    warning = (
+        f"the volumes return to instants {format_duration(spread_ms // 1000)} apart, so rows and files may not match"
+    )
+    has_snapshot = any(source.kind is SourceKind.SNAPSHOT for source in sources)
+    return [warning + "; `--from snapshots` gives all in the pool the same" * has_snapshot]
 
 
 def _require_project(state: ClusterState, project: ProjectName) -> None:

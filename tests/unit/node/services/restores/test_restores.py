@@ -306,6 +306,12 @@ async def test_the_repository_is_chosen_only_for_much_later_data(later_ms, kind)
     }
 
 
+async def test_a_plan_warns_if_its_volumes_are_from_different_instants():
+    (warning,) = (await mixed().plan_restore(before_release=0)).warnings
+    assert "instants 59s apart, so rows and files may not match" in warning
+    assert (await released().plan_restore(before_release=0)).warnings == ()
+
+
 async def test_snapshots_are_restored_with_a_warning_while_the_repository_is_unreachable():
     world = with_repository(released())
     world.stored, world.at_ms = NotAvailableError("no route to host"), world.at_ms + HOUR
