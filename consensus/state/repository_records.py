@@ -76,7 +76,8 @@ class RestoreItem(_Record, frozen=True, kw_only=True):
     """A volume that was on the node `source`, or an image if that is None.
 
     `target` is set once the volume is known to be empty there, so a repeated attempt may overwrite it. `holds` has the
-    services that would start without the item, because no lost volume blocks them.
+    services that would start without the item, because no lost volume blocks them. With `wal`, a Postgres is
+    recovered to `at_ms` in that bundle instead (schema 4).
     """
 
     name: str
@@ -86,6 +87,8 @@ class RestoreItem(_Record, frozen=True, kw_only=True):
     target: NodeId | None = None
     holds: tuple[ServiceId, ...] = ()
     failure: str = ""
+    wal: str = ""
+    at_ms: WallMs = WallMs(0)
 
 
 class RestoreProgress(_Record, frozen=True, kw_only=True):
@@ -112,3 +115,5 @@ class RepositoryRecord(_Record, frozen=True, kw_only=True):
     runner: NodeId
     status: RepositoryStatus = RepositoryStatus()
     restore: RestoreProgress | None = None
+    earlier_since_ms: tuple[WallMs, ...] = ()
+    """The `since_ms` of each cluster that this one descends from by restores, oldest first (schema 4)."""

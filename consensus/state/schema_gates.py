@@ -40,3 +40,4 @@ class SchemaGate:
     RELEASES: Final = 4  # a project's deploys are recorded, and rolled back, as releases
     SPEC_CREDENTIALS: Final = 4  # the credentials in stored specs are encrypted
     STOPPED_BASE: Final = 4  # stopping a service does not make an unfinished revision its base
+    WAL_ARCHIVE: Final = 4  # every node can send and replay the WAL of Postgres, and none deletes its base backups

@@ -95,7 +95,7 @@ class Agent:
             proxy=proxy,
             gpus=workloads.gpus,
             measure_replicas=local.measure,
-            backup_metrics=backups.service.metrics,
+            backup_metrics=backups.metrics,
             backup_findings=backups.findings,
             engine_root=None if runtimes.docker is None else runtimes.docker.data_root,
             network=network,

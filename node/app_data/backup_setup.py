@@ -20,6 +20,8 @@ from node.app_data.backups.repository.local_data import LocalData, TrialRunner
 from node.app_data.backups.repository.peer_rpc import BackupPeers
 from node.app_data.backups.repository.runner import RepositoryRunner
 from node.app_data.backups.repository.volume_reads import VolumeReads
+from node.app_data.backups.repository.wal_driver import WalDriver
+from node.app_data.backups.repository.wal_servers import LocalServers
 from node.app_data.backups.scheduler import BackupScheduler, Destination
 from node.app_data.backups.snapshots.driver import Snapshots
 from node.app_data.backups.volumes import VolumeBackups, VolumeData
@@ -84,6 +86,7 @@ class Backups:
             volumes=self.volumes,
             docker=local.docker,
             reads=VolumeReads(self.volumes, clock),
+            servers=LocalServers(identity.node, lambda: replica.state, open_exec),
             trials=trials,
             check=lambda: local_findings(list(self._destinations.values())),
         )
@@ -99,19 +102,23 @@ class Backups:
             catch_up=cluster.reader.catch_up,
             record_event=context.record,
         )
+        self._wal = WalDriver(self.runner, cluster.changes.decided)
         self._destinations: dict[str, Destination] = {
             "backups": FileDestination(context.config.backup, cluster.proposer, keys, self._open_file, context.record),
-            "backup repository": RepositoryDestination(self.runner, identity.name),
+            "backup repository": RepositoryDestination(self.runner, identity.name, self._wal.problems),
         }
         self.sources = RepositorySources(self.runner, self.volumes)
-        self.operations = RepositoryOperations(self.runner, self.volumes)
+        self.operations = RepositoryOperations(self.runner, self.volumes, self._wal.problems)
         self.findings = partial(cluster_findings, self.runner)
 
     def feature(self) -> Feature:
         """Return the routes, the mesh handler and the tasks."""
         cluster, data = self._cluster, self._data
         scheduler = BackupScheduler(self._context.clock, cluster.changes.decided, self._circumstances)
-        tasks: dict[str, Callable[[], Awaitable[None]]] = {"backup snapshots": data.reads.run}
+        tasks: dict[str, Callable[[], Awaitable[None]]] = {
+            "backup snapshots": data.reads.run,
+            "WAL archive": self._wal.run,
+        }
         tasks |= {name: partial(scheduler.run, destination) for name, destination in self._destinations.items()}
         if data.docker is not None:
             tasks["backup trials"] = partial(data.trials.remove_leftovers, data.docker)
@@ -121,6 +128,10 @@ class Backups:
             RepositoryEndpoints(self.operations),
         )
         return Feature(routes=routes, mesh_handlers={Purpose.BACKUP: self.runner.peers.serve}, tasks=tasks)
+
+    def metrics(self) -> dict[str, float]:
+        """Return the metrics that the alert about backups watches."""
+        return self.service.metrics() | {"wal_archive_lag_s": self._wal.lag_s()}
 
     def _live_nodes(self) -> list[NodeSnapshot]:
         nodes = snapshot_nodes(self._context.observed.nodes, self._cluster.replica.state.nodes)

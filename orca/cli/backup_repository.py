@@ -89,7 +89,11 @@ async def list_backups(session: Session, volume: str = "") -> StoredBackupsReply
     if not any(one.parts for one in found):
         names = sorted({part.name for one in reply.backups for part in one.parts if part.kind == "volume"})
         raise NotFoundError(f"the repository has no backup of {name}; it has: {', '.join(names) or 'no volumes'}")
-    return StoredBackupsReply(backups=tuple(one for one in found if one.parts))
+    return StoredBackupsReply(
+        backups=tuple(one for one in found if one.parts),
+        periods=tuple(period for period in reply.periods if period.volume == name),
+        wal_problems={one: reason for one, reason in reply.wal_problems.items() if one == name},
+    )
 
 
 async def list_all(session: Session) -> None:
@@ -97,12 +101,15 @@ async def list_all(session: Session) -> None:
     async with session.client() as client:
         reply = await client.about_backups.list()
     if session.console.as_json:
-        stored = {} if reply.repository is None else {"stored": (await list_backups(session)).backups}
+        stored = {} if reply.repository is None else asdict(await list_backups(session))
+        stored = {"stored" if name == "backups" else name: value for name, value in stored.items()}
         session.console.data(asdict(reply) | stored)
         return
     output.print_status(session.console, reply)
     if reply.repository is not None:
-        output.print_backups(session.console, (await list_backups(session)).backups)
+        listed = await list_backups(session)
+        output.print_backups(session.console, listed.backups)
+        output.print_periods(session.console, listed)
 
 
 async def list_volume(session: Session, volume: str) -> int:
@@ -112,6 +119,7 @@ async def list_volume(session: Session, volume: str) -> int:
         session.console.data(reply)
     else:
         output.print_parts(session.console, reply.backups)
+        output.print_periods(session.console, reply)
     return 0
 
 

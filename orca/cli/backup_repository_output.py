@@ -8,7 +8,13 @@ from orca.cli.console import Console
 from orca.cli.nodes_and_gossip import format_span
 from orca.cli.text_layout import Column, clean
 from orca.model.backup import BackupsReply, BackupView, SavedVolumeView
-from orca.model.backup_repository import RepositoryView, StoredBackupView, StoredPartView, VerificationView
+from orca.model.backup_repository import (
+    RepositoryView,
+    StoredBackupsReply,
+    StoredBackupView,
+    StoredPartView,
+    VerificationView,
+)
 from orca.model.units import format_bytes, format_duration
 
 _METHODS: Final = {
@@ -163,6 +169,22 @@ def print_parts(console: Console, backups: Sequence[StoredBackupView]) -> None:
         console.table(columns, rows)
     for part in backups[0].parts if backups else ():
         print_omissions(console, part.name, part.omissions)
+
+
+def print_periods(console: Console, reply: StoredBackupsReply) -> None:
+    """Print the periods to which each Postgres can be restored, and the gaps between them."""
+    rows = []
+    for earlier, period in zip((None, *reply.periods), reply.periods, strict=False):
+        names = [clean(period.volume), clean(period.copy)]
+        if earlier is not None and (earlier.volume, earlier.copy) == (period.volume, period.copy):
+            rows.append([*names, format_time(earlier.until_ms), format_end(period.from_ms), "gap"])
+        from_text = format_end(period.from_ms)
+        rows.append([*names, from_text, max(from_text, format_time(period.until_ms)), "any second"])
+    if rows:
+        columns = (Column("POSTGRES", shrinks_to=16), Column("COPY"), Column("FROM"), Column("TO"), Column("RESTORES"))
+        console.table(columns, rows)
+    for volume, reason in reply.wal_problems.items():
+        console.line(clean(f"the WAL of {volume} is not archived: {reason}"), "yellow")
 
 
 def _describe_method(part: StoredPartView) -> str:

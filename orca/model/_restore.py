@@ -24,8 +24,8 @@ class SourceKind(enum.Enum):
 class VolumeSource(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """The data that the volume `origin` had at `at_ms`, for `volume`. The two differ only in a copy of a project.
 
-    It is in `snapshot` of the failover `group`, or in the repository's `part`. `node` selects one of several separate
-    copies of `volume`. `omissions` name the application's data that it lacks.
+    It is in `snapshot` of the failover `group`, or in the repository's `part` and its WAL up to the bundle `wal`.
+    `node` selects one of several separate copies of `volume`. `omissions` name the application's data that it lacks.
     """
 
     volume: str
@@ -36,6 +36,7 @@ class VolumeSource(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     group: str = ""
     snapshot: SnapshotId | None = None
     part: str = ""
+    wal: str = ""
     omissions: tuple[str, ...] = ()
 
     @property

@@ -95,10 +95,21 @@ class StoredBackupView(msgspec.Struct, frozen=True, kw_only=True):
     until_ms: WallMs | None = None
 
 
+class RecoveryPeriodView(msgspec.Struct, frozen=True, kw_only=True):
+    """A period to any instant of which the Postgres in one copy of a volume can be restored."""
+
+    volume: str
+    copy: str
+    from_ms: WallMs
+    until_ms: WallMs
+
+
 class StoredBackupsReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The backups in the repository, newest first."""
+    """The backups in the repository, newest first. `wal_problems` says why each volume's periods do not grow."""
 
     backups: tuple[StoredBackupView, ...]
+    periods: tuple[RecoveryPeriodView, ...] = ()
+    wal_problems: dict[str, str] = {}
 
 
 class VerificationView(msgspec.Struct, frozen=True, kw_only=True):

@@ -84,18 +84,25 @@ class Server:
         drop = ["setpriv", "--reuid", str(user), "--regid", str(user), "--clear-groups"]
         return [*drop, "env", "-i", *(f"{name}={value}" for name, value in environment.items()), *words]
 
-    async def start(self):
+    async def start(self, *, is_plain=False):
         mounts = (
             f"mount -t tmpfs run /run; mkdir -m 777 {HOME} /run/postgresql; mount --rbind {self.directory} {HOME}; "
             "mount -t tmpfs tmp /tmp; mount -t tmpfs shm /dev/shm; cd /"
         )
         options = ("-c", f"listen_addresses={self.address}", "-c", "shared_buffers=8MB", "-c", "max_connections=20")
         supervisor = self._as_user(self.site.user, "bash", "-c", script(SUPERVISOR_FILES), "orca-postgres", *options)
+        if is_plain:
+            supervisor = self._as_user(self.site.user, "docker-entrypoint.sh", "postgres", *options)
         isolated = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
         with (self.directory / "log").open("ab") as log:
             command = [*isolated, "sh", "-ec", f"{mounts}; {shlex.join(supervisor)}; exit"]
             self._process = await trio.lowlevel.open_process(command, stdout=log, stderr=log)
-        self.start_daemon()
+        if is_plain:
+            ping = [PROGRAMS / "pg_isready", "-qh", self.address, "-p", str(self.site.port)]
+            await self.site.until(lambda: not subprocess.call(ping) or self._process.poll(), "the server has started")
+            assert self._process.poll() is None, self.log[-2500:]
+        else:
+            self.start_daemon()
 
     async def create_plain_database(self):
         """Leave a database as a plain server would, and give it to the site's user."""
@@ -129,7 +136,8 @@ class Server:
                 await self._process.wait()
                 await self.site.until(lambda: not init or not Path(f"/proc/{init}/root").exists(), "it has ended")
             self._process = None
-            self.stop_daemon()
+            if self._scope is not None:
+                self.stop_daemon()
 
     def _init(self):
         with contextlib.suppress(OSError):

@@ -75,12 +75,13 @@ def test_running_database_below_its_mount_is_backed_up_and_a_new_one_fails_verif
     path = replica.host.docker(*container, "-c", "checkpoint", "-c", "select pg_relation_filepath('orders')").strip()
     damage = f"umask 077; echo > $PGDATA/dump.sql; yes | head -c 100 | dd of=$PGDATA/{path} conv=notrunc"
     replica.host.docker("exec", replica.container["Id"], "sh", "-c", damage)
-    assert [one["method"] for one in host.json("backup", "now")["made"]["parts"]] == ["snapshot"]
+    damaged = host.json("backup", "now")["made"]
+    assert [one["method"] for one in damaged["parts"]] == ["snapshot"]
     assert "failed pg_amcheck" in host.orca("backup", "verify", "nested").out
 
     deploy_nested("19/docker")
 
-    assert "created an empty one" in host.orca("backup", "verify", "nested").out
+    assert "created an empty one" in host.orca("backup", "verify", "nested", "--at", damaged["id"]).out
     cluster.orca("backup", "repository", "off")
     cluster.orca("rm", "nested", "--yes")
     wait_for(lambda: not host.ask("/v1/allocations")["allocations"], "the replica is gone")

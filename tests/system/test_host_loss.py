@@ -13,7 +13,7 @@ from tests.support.hosts.engines import current_docker
 from tests.support.hosts.floating_ip import floating_ip
 from tests.support.hosts.image_layers import EXAMPLE
 from tests.support.hosts.name_server import managed_zone
-from tests.support.hosts.total_loss import back_up_destroy_and_restore
+from tests.support.hosts.total_loss import backed_up_to_s3, destroy_and_restore, wait_until_archived
 from tests.support.knot import ZONE, needs_knot
 from tests.support.s3_server import needs_s3
 from tests.system.guestbook import DB
@@ -175,14 +175,44 @@ def test_restart_of_the_daemon_moves_no_database(cluster, visitor):
     assert cluster.service(DB)["postgres"]["epoch"] == epoch
 
 
+def sql(cluster, statement):
+    """Run a statement on the primary."""
+    view = cluster.service(DB)["postgres"]
+    primary = next(one["node_name"] for one in view["members"] if one["node"] == view["primary"])
+    return next(replica for replica in cluster.replicas(DB) if replica.host.name == primary).sql(statement)
+
+
 @needs_s3
-def test_one_restore_brings_back_the_site_and_its_rows_after_all_hosts_are_destroyed(cluster, zone, visitor, floating):
-    wait_for_primary(cluster)
-    marker = f"guestbook._orca.{ZONE}"
-    rows, owner = set(visitor.acknowledged), zone.knot.values(marker, "TXT")
-    back_up_destroy_and_restore(cluster, service=DB)
-    wait_for(lambda: zone.knot.values(marker, "TXT") - owner, "the restored cluster owns the records")
-    zone.wait_for_hosts(DOMAIN, cluster.hosts)
-    visitor.wait_served(time.monotonic())
-    visitor.assert_stored(rows)
-    wait_for(lambda: floating.request(DOMAIN, "/").status == 200, "the floating IP serves the site")
+def test_after_a_failover_and_the_loss_of_all_hosts_the_rows_return_to_the_second_before_a_delete(
+    cluster, zone, visitor, floating
+):
+    host, marker = cluster.hosts[0], f"guestbook._orca.{ZONE}"
+    if wait_for_primary(cluster) != host.name:
+        cluster.orca("switchover", DB, "--to", host.name)
+    assert wait_for_primary(cluster) == host.name
+    owner = zone.knot.values(marker, "TXT")
+    with backed_up_to_s3(cluster, service=DB) as url:
+        assert host.json("backup", "repository")["repository"]["node"] == host.name
+        host.cut_power()
+        visitor.wait_served(time.monotonic())
+        deleted = set(visitor.acknowledged)
+        second = int(time.time()) + 1
+        time.sleep(second + 0.5 - time.time())
+        sql(cluster, "delete from guests")
+        deleted_at, later = time.monotonic(), len(visitor.acknowledged) + 1
+        visitor.wait_served(deleted_at)
+        rows = set(visitor.acknowledged[later:])
+        assert len(wait_until_archived(cluster, time.time() * 1000)) == 1, "the failover leaves no gap"
+
+        destroy_and_restore(cluster, url)
+        wait_for(lambda: zone.knot.values(marker, "TXT") - owner, "the restored cluster owns the records")
+        zone.wait_for_hosts(DOMAIN, cluster.hosts)
+        visitor.wait_served(time.monotonic())
+        visitor.assert_stored(rows)
+        assert deleted.isdisjoint(sql(cluster, "select name from guests"))
+        wait_for(lambda: floating.request(DOMAIN, "/").status == 200, "the floating IP serves the site")
+
+        cluster.orca("restore", "guestbook", "--at", str(second), "--yes")
+        visitor.wait_served(time.monotonic())
+        visitor.assert_stored(deleted)
+        assert rows.isdisjoint(sql(cluster, "select name from guests"))

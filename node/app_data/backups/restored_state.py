@@ -142,6 +142,7 @@ class _StateRestorer:
         state, replace = self._state, msgspec.structs.replace
         if (record := state.known_backups.repository) is None:
             return
+        record = replace(record, earlier_since_ms=(*record.earlier_since_ms, record.since_ms))
         record = replace(record, since_ms=self._at_ms, runner=self._keys.node, restore=None)
         if source is not None:
             record = source.plan(state, record)

@@ -16,6 +16,7 @@ CHUNK_BYTES: Final = 256 * 1024
 """Large, because each hand-off between a thread and a task costs two wake-ups."""
 CHUNKS_AHEAD: Final = 2
 """Chunks buffered ahead of the consumer."""
+_INTERRUPTED: Final = "the backup was interrupted: "
 
 
 @contextmanager
@@ -46,7 +47,9 @@ async def stream_from_thread(write: "Callable[[Sink], None]") -> AsyncGenerator[
 
 
 @asynccontextmanager
-async def stream_from_task(source: AsyncGenerator[bytes, None]) -> AsyncGenerator[AsyncIterator[bytes], None]:
+async def stream_from_task(
+    source: AsyncGenerator[bytes, None], prefix: str = _INTERRUPTED
+) -> AsyncGenerator[AsyncIterator[bytes], None]:
     """Like `stream_from_thread`, for a generator that holds cancel scopes and so needs a task of its own."""
     failures: list[Exception] = []
     sender, receiver = trio.open_memory_channel[bytes](CHUNKS_AHEAD)
@@ -61,7 +64,7 @@ async def stream_from_task(source: AsyncGenerator[bytes, None]) -> AsyncGenerato
         sender.close()
 
     with unwrap_single_exception():
-        async with trio.open_nursery() as nursery, aclosing(_received(receiver, failures)) as pieces:
+        async with trio.open_nursery() as nursery, aclosing(_received(receiver, failures, prefix)) as pieces:
             nursery.start_soon(pump)
             yield pieces
             nursery.cancel_scope.cancel()
@@ -93,12 +96,11 @@ async def _send(
 
 
 async def _received(
-    receiver: "trio.MemoryReceiveChannel[bytes]", failures: "list[Exception]"
+    receiver: "trio.MemoryReceiveChannel[bytes]", failures: "list[Exception]", prefix: str = _INTERRUPTED
 ) -> AsyncGenerator[bytes, None]:
     async for piece in receiver:
         yield piece
     if failures:
-        prefix = "the backup was interrupted: "
         raise NotAvailableError(prefix + str(failures[0]).removeprefix(prefix)) from failures[0]
 
 

@@ -4,10 +4,13 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
+from consensus.state.cluster import ClusterState
 from node.app_data.backups.repository.catalog import Catalog
 from node.app_data.backups.repository.peer_rpc import FindFiles, WriteVolume
 from node.app_data.backups.repository.runner import RepositoryRunner
 from node.app_data.backups.repository.session import RepositorySession
+from node.app_data.backups.repository.wal_archive import Lineage, WalArchive, lineage
+from node.app_data.backups.repository.wal_recovery import Recovery, recorded_point
 from node.app_data.backups.repository.writer import BackupWriter
 from node.app_data.backups.volumes import VolumeBackups
 from orca.errors import NotFoundError
@@ -47,8 +50,15 @@ class RepositorySources:
 
     async def find(self, wanted: Sequence[WantedVolume], at_ms: WallMs) -> list[VolumeSource]:
         """Return the latest data of each volume that has nothing from after `at_ms`, if there is any."""
-        catalog, writer = await self._runner.restic().catalog(), (self._runner.cluster, self._runner.record.since_ms)
-        return [source for one in wanted if (source := latest_backup(catalog, writer, one, at_ms)) is not None]
+        session = self._runner.shared_session()
+        await self._runner.wal.catch_up(session, {one.origin for one in wanted}, at_ms)
+        catalog, writers = await session.restic.catalog(), lineage(session.cluster, session.record)
+        archive, found = WalArchive(catalog), []
+        for one in wanted:
+            backup = latest_backup(catalog, (session.cluster, session.since_ms), one, at_ms)
+            sources = filter(None, (backup, latest_wal(session.state, archive, writers, one, at_ms)))
+            found.append(max(sources, key=lambda source: source.at_ms, default=None))
+        return list(filter(None, found))
 
     async def keep(self, session: RepositorySession, source: VolumeSource) -> VolumeSource | None:
         """Store the stopped volume that `source` will replace, and return where; None if it has no files."""
@@ -57,7 +67,7 @@ class RepositorySources:
             return None
         if not (await session.peers.call(node, FindFiles(volume=source.volume))).files:
             return None
-        part = await BackupWriter(session, self._runner.prepare).store_alone(source.volume, node)
+        part = await BackupWriter(session, self._runner.prepare, self._runner.wal).store_alone(source.volume, node)
         return VolumeSource(
             volume=source.volume,
             origin=source.volume,
@@ -69,9 +79,14 @@ class RepositorySources:
 
     async def write(self, session: RepositorySession, source: VolumeSource, restore: tuple[str, RestorePhase]) -> None:
         """Replace a stopped volume with `source`, unless the restore leaves that phase first. It can be repeated."""
-        if (snapshot := (await session.restic.catalog()).snapshots.get(source.part)) is None:
-            raise NotFoundError("its backup is no longer in the repository")
+        catalog = await session.restic.catalog()
         request = WriteVolume(volume=source.volume, storage=self._storage(source), overwrite=True, restore=restore)
+        if source.kind is SourceKind.WAL:
+            point = recorded_point(catalog, source.wal, source.at_ms)
+            await Recovery(session, catalog, point).write(self._target(source), request)
+            return
+        if (snapshot := catalog.snapshots.get(source.part)) is None:
+            raise NotFoundError("its backup is no longer in the repository")
         await session.peers.call(self._target(source), request, produce=partial(session.restic.read, snapshot))
 
     def _target(self, source: VolumeSource) -> NodeId:
@@ -81,6 +96,26 @@ class RepositorySources:
     def _storage(self, source: VolumeSource) -> str | None:
         """The volume of a new copy may not exist yet. It is created for the runtime that mounts it."""
         return None if source.origin == source.volume else "docker"
+
+
+def latest_wal(
+    state: ClusterState, archive: WalArchive, writers: Lineage, wanted: WantedVolume, at_ms: WallMs
+) -> VolumeSource | None:
+    """Choose the latest instant to which a Postgres can be recovered."""
+    is_only_copy = wanted.node is None and len({one.copy for one in archive.bundles(writers, wanted.origin)}) == 1
+    point = archive.find(writers, wanted.origin, "" if is_only_copy else wanted.copy, at_ms)
+    if point is None or not point.is_better_than(None, state):
+        return None
+    return VolumeSource(
+        volume=wanted.volume,
+        origin=wanted.origin,
+        kind=SourceKind.WAL,
+        at_ms=point.at_ms,
+        node=wanted.node,
+        part=point.base.id,
+        wal=point.bundle.id,
+        omissions=point.omissions,
+    )
 
 
 def latest_backup(

@@ -130,6 +130,15 @@ RULES: Final = (
                 severity=Severity.ERROR,
                 text="{number} failed in the last verification of a backup",
             ),
+            ThresholdRule(
+                figure="wal_archive_lag_s",
+                warn=120.0,
+                clear=60.0,
+                error=3600.0,
+                hold_s=0.0,
+                calm_s=0.0,
+                text="{duration} of a Postgres's commits cannot be restored from the repository",
+            ),
         ),
         headline="A backup is overdue or failed its verification; reported by {where}.",
         causes=(

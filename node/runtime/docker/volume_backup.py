@@ -166,7 +166,12 @@ class DockerVolumeData:
 
         Raises NotFoundError, RuntimeFailedError or RuntimeUnavailableError.
         """
-        name = await self._existing(project, volume)
+        async with self.read_named(await self._existing(project, volume)) as pieces:
+            yield pieces
+
+    @asynccontextmanager
+    async def read_named(self, name: str) -> AsyncGenerator[AsyncIterator[bytes], None]:
+        """Like `read`, for the Docker volume `name`."""
         async with self._mounted(name) as container, self._archive(container, name) as pieces:
             yield pieces
 

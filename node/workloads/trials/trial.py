@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -11,6 +11,8 @@ from msgspec.structs import replace
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.state.records import RevisionRecord
 from node.app_data.backups.repository.peer_rpc import Result, RunTrial
+from node.app_data.backups.repository.wal_positions import Replay
+from node.app_data.backups.repository.wal_replay import recover, wal_tar
 from node.app_data.backups.tar_streams import checked_tar
 from node.app_data.backups.tar_summary import TarSummary
 from node.app_data.volumes.config_bundles import unpack_bundle
@@ -20,20 +22,22 @@ from node.core.wakeup import Wakeup
 from node.feature import NodeContext
 from node.runtime.bind_source_inspection import PathKind, inspect_path
 from node.runtime.bind_sources import BindSources
+from node.runtime.image_identity import LocalImage
 from node.runtime.interface import Workload
 from node.runtime.workload_files import WorkloadFiles, memory_places
 from node.workloads.health.probe_selection import probes_of
 from node.workloads.trials.trial_health import TrialHealth
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
-from orca.model.ids import AllocationId
+from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.image_pin import image_of, pin_of
-from orca.model.spec import MountKind, MountSpec, ServiceSpec, blobs_of
+from orca.model.spec import ContainerImage, MountKind, MountSpec, ServiceSpec, blobs_of
 from orca.model.storage import volumes_of
 
 if TYPE_CHECKING:
     from node.runtime.docker import DockerRuntime
 
 _ID: Final = AllocationId("backup-trial")
+_VOLUME, _WAL = "/orca/volume", "/orca/wal"
 _CLEANUP_S: Final = 60.0
 _RETRY_S: Final = 2.0
 
@@ -68,13 +72,63 @@ class Trials:
 
     async def run(self, docker: "DockerRuntime", request: RunTrial, pieces: AsyncIterator[bytes]) -> Result:
         """Return the outcome. Raises OrcaError if the data or the service is broken."""
+        async with self._sandbox(docker, request.service):
+            return await self._run(docker, request, pieces)
+
+    async def replay(
+        self, docker: "DockerRuntime", replay: Replay, pieces: AsyncIterator[bytes]
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the archive of the recovered volume. It needs a task of its own. Raises OrcaError."""
+        async with self._sandbox(docker, replay.volume):
+            source, volume = _Splitter(pieces), await docker.sandbox.add_volume()
+            async with aclosing(source.take(replay.base_bytes)) as base, checked_tar(base) as tar:
+                await docker.volume_data.fill(volume, tar)
+            await self._recover(docker, replay, volume, source)
+            async for _ in pieces:  # the sender may still fail after its last byte
+                pass
+            async with docker.volume_data.read_named(volume) as files, checked_tar(files) as tar:
+                async for piece in tar:
+                    yield piece
+
+    async def _recover(self, docker: "DockerRuntime", replay: Replay, volume: str, source: "_Splitter") -> None:
+        """The container has only the image, so that a worker can run it without the service's secrets."""
+        wal, identity = await docker.sandbox.add_volume(), self._context.identity
+        async with aclosing(source.take(replay.mark.end - replay.start)) as own, aclosing(wal_tar(replay, own)) as tar:
+            await docker.volume_data.fill(wal, tar)
+        revision, image = await self._server_image(docker, replay)
+        idle = ContainerImage(image=image_of(revision.spec), entrypoint=("sleep", "2147483647"), command=(), user="0")
+        mounts = (MountSpec(target=_VOLUME, source=volume), MountSpec(target=_WAL, source=wal, read_only=True))
+        workload = Workload(
+            allocation=_ID,
+            service=revision.spec.id,
+            revision=revision.revision,
+            template=revision.template,
+            slot=0,
+            cluster=identity.cluster,
+            node=identity.node,
+            spec=ServiceSpec(name=revision.spec.name, project=revision.spec.project, source=idle, mounts=mounts),
+        )
+        await recover((await docker.sandbox.start(workload, image.id)).exec, replay, _VOLUME, _WAL)
+
+    async def _server_image(self, docker: "DockerRuntime", replay: Replay) -> tuple[RevisionRecord, LocalImage]:
+        """Prefer the image that wrote the WAL, because the service may have another major version by now."""
+        if (record := self._cluster.replica.state.services.get(ServiceId(replay.mark.service))) is None:
+            raise NotFoundError(f"only {replay.mark.service} can replay the WAL, and it was removed")
+        if (writer := record.find(SpecRevision(replay.mark.revision))) is not None:
+            with suppress(OrcaError):
+                return writer, await _image(docker, writer.spec)
+        revision = serving_revision(record) or record.current
+        return revision, await _image(docker, revision.spec)
+
+    @asynccontextmanager
+    async def _sandbox(self, docker: "DockerRuntime", subject: str) -> AsyncGenerator[None, None]:
         async with self._turn:
             try:
                 await self._clean_up(docker)
                 await self._marker.touch()
-                return await self._run(docker, request, pieces)
+                yield
             except (OSError, ValueError) as error:
-                raise NotAvailableError(f"cannot prepare the files of {request.service}: {error}") from error
+                raise NotAvailableError(f"cannot prepare the files of {subject}: {error}") from error
             finally:
                 with trio.move_on_after(_CLEANUP_S, shield=True), suppress(OrcaError):
                     await self._clean_up(docker)
@@ -94,12 +148,9 @@ class Trials:
                 await docker.volume_data.fill(scratch[part.name], tar)
             if (files := contents[part.name].files) != part.files:
                 raise NotAvailableError(f"{part.name} has {files} files in the repository instead of {part.files}")
-        await docker.fetch_image(spec, lambda _: None)
-        name, pin = image_of(spec), pin_of(spec)
-        if (
-            image := await (docker.inventory.find(name, pin) if pin.digest else docker.inventory.inspect(name))
-        ) is None:
-            raise NotFoundError(f"image {name} is not on the node")
+            for replay in (replay for replay in request.replays if replay.volume == part.name):
+                await self._recover(docker, replay, scratch[part.name], source)
+        image = await _image(docker, spec)
         volumes = volumes_of(spec, request.slot)
         for volume in volumes:
             if volume.id not in scratch and not volume.path:
@@ -149,6 +200,14 @@ class Trials:
                 await trio.to_thread.run_sync(unpack_bundle, self._context.blobs.path(mount.content), destination)
                 mounts.append(replace(mount, source=str(destination), content=None, read_only=True))
         return mounts
+
+
+async def _image(docker: "DockerRuntime", spec: ServiceSpec) -> LocalImage:
+    await docker.fetch_image(spec, lambda _: None)
+    name, pin = image_of(spec), pin_of(spec)
+    if (image := await (docker.inventory.find(name, pin) if pin.digest else docker.inventory.inspect(name))) is None:
+        raise NotFoundError(f"image {name} is not on the node")
+    return image
 
 
 class _Splitter:

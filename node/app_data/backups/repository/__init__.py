@@ -13,4 +13,21 @@ reaches it over the mesh (`peer_rpc`, `local_data`), so workers get no credentia
 
 **Restore** (`bootstrap`, `restore_plan`, `restorer`). The first node adopts the state and records in it what is left to
 restore. The scheduler holds every service meanwhile, and any runner continues from that record.
+
+**WAL** (`wal_capture`). In each round, a Postgres commits a transaction that changes nothing, and its node sends the
+bytes of `pg_wal` since the last round. That commit lets a recovery reach any time up to the round, also if the database
+is idle. `wal_keep_size` holds the WAL meanwhile. Unlike an `archive_command` it needs no restart, and unlike a slot it
+is bounded without anyone's help, and is already in force on a standby that is promoted.
+
+**Histories** (`wal_archive`). Timelines do not tell them apart: a server that is rolled back writes other WAL under the
+same names. A round therefore continues the last one only if the server still has the very bytes of that one's commits.
+Otherwise, after a fork or a gap, it begins a new history, which gets a base backup of its own (`wal_driver`).
+
+**Bundles** (`wal_shipper`). A bundle is a range of WAL, with a file for each round. It names its parent, so each path
+through the bundles is one history, whoever else has written meanwhile. Each round stores the whole open bundle, of
+which restic uploads only the new file, and the snapshots that this supersedes are forgotten later. A bundle also names
+the base backups that began and ended within its history. Earlier releases ignore these snapshots.
+
+**Recovery** (`wal_recovery`, `wal_replay`). Postgres replays in a scratch container, and only a database that has
+reached its target and was shut down is written to a volume. No service ever starts in recovery, or with its settings.
 """

@@ -1,5 +1,7 @@
 """Repository operations of the API. They run on the node that `RepositoryOperations.executor` names."""
 
+import math
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -19,6 +21,8 @@ from node.app_data.backups.repository.peer_rpc import WriteVolume
 from node.app_data.backups.repository.runner import RepositoryRunner
 from node.app_data.backups.repository.session import ACCESS_SECRET
 from node.app_data.backups.repository.views import backup_view, repository_view, verification_view
+from node.app_data.backups.repository.wal_archive import WalArchive, lineage
+from node.app_data.backups.repository.wal_recovery import Recovery
 from node.app_data.backups.restore_target import replaced_node
 from node.app_data.backups.volumes import VolumeBackups
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
@@ -39,9 +43,12 @@ from orca.repository_address import parse_repository
 
 
 class RepositoryOperations:
-    """Methods raise OrcaError."""
+    """Methods raise OrcaError. `wal_problems` is `WalDriver.problems`."""
 
-    def __init__(self, runner: RepositoryRunner, volumes: VolumeBackups) -> None:
+    def __init__(
+        self, runner: RepositoryRunner, volumes: VolumeBackups, wal_problems: Callable[[], dict[str, str]] = dict
+    ) -> None:
+        self._wal_problems = wal_problems
         self._runner, self._proposer, self._volumes = runner, runner.proposer, volumes
 
     def executor(self, url: str = "") -> NodeId | None:
@@ -122,7 +129,11 @@ class RepositoryOperations:
     async def backups(self) -> StoredBackupsReply:
         """List what the repository holds."""
         catalog = await self._runner.restic().catalog()
-        return StoredBackupsReply(backups=tuple(backup_view(one, catalog) for one in catalog.backups))
+        return StoredBackupsReply(
+            backups=tuple(backup_view(one, catalog) for one in catalog.backups),
+            periods=tuple(WalArchive(catalog).periods(lineage(self._runner.cluster, self._runner.record))),
+            wal_problems=self._wal_problems(),
+        )
 
     async def back_up(self) -> RepositoryReply:
         """Make a backup now."""
@@ -147,6 +158,8 @@ class RepositoryOperations:
         """Restore one volume."""
         source, (project, name) = "/".join(_split(request.volume)), _split(request.into or request.volume)
         async with self._runner.session() as session:
+            if request.at:
+                await self._runner.wal.catch_up(session, {source}, math.inf)
             catalog = await session.restic.catalog()
             latest = None if request.at else catalog.find(session.record.status.backup)
             backup = latest or catalog.select(request.at, (session.cluster, session.since_ms), source)
@@ -159,6 +172,11 @@ class RepositoryOperations:
             target = self._volumes.restore_target(project, name, request.on, storage)
             part = self._choose(parts, volume, target, request.copy)
             write = WriteVolume(volume=volume, storage=storage, overwrite=request.overwrite)
+            writers, at_ms = lineage(session.cluster, session.record), catalog.time_ms(request.at)
+            point = None if at_ms is None else WalArchive(catalog).find(writers, source, part.copy, at_ms)
+            if point is not None and point.is_better_than(part, session.state):
+                await Recovery(session, catalog, point).write(target, write)
+                return VolumeRestored(volume=volume, node=target, made_at_ms=point.at_ms, omissions=point.omissions)
             await session.peers.call(target, write, produce=partial(session.restic.read, catalog.snapshots[part.id]))
         return VolumeRestored(volume=volume, node=target, made_at_ms=part.until_ms, omissions=part.omissions)
 

@@ -38,10 +38,11 @@ class RepositorySource:
     catalog: Catalog
     manifest: Manifest
     nodes: int
+    at: str = ""
 
     def plan(self, state: ClusterState, record: RepositoryRecord) -> RepositoryRecord:
         """Return `record` with the restore of all that `state` needs."""
-        pending = tuple(restore_items(state, self.manifest, self.catalog))
+        pending = tuple(restore_items(state, self.manifest, self.catalog, self.at))
         at_ms, volumes = record.since_ms, (one for one in self.manifest.parts if one.kind == VOLUME)
         copies = tuple(
             CopyStatus(volume=one.name, copy=one.copy, at_ms=one.at_ms, method=one.method) for one in volumes
@@ -89,7 +90,7 @@ async def fetch_state(
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
     return backup, RepositorySource(
-        access, await is_off_hosts(access.url, ClusterState()), catalog, manifest, options.nodes
+        access, await is_off_hosts(access.url, ClusterState()), catalog, manifest, options.nodes, options.at
     )
 
 

@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl, urlencode
 import msgspec
 from msgspec.structs import replace
 
+from node.app_data.backups.repository.wal_positions import Mark
 from orca.backup_times import format_end, format_time
 from orca.errors import ConflictError, NotAvailableError, NotFoundError
 from orca.model.units import WallMs
@@ -86,6 +87,33 @@ class Manifest(Origin, frozen=True, kw_only=True):
         return next((one for one in self.parts if (one.kind, one.name, one.copy) == (VOLUME, name, copy)), None)
 
 
+class Base(Part, frozen=True, kw_only=True):
+    """A base backup that began after the LSN `start` of a history, and ended before `end`."""
+
+    start: int
+    end: int = 0
+
+
+class _BundleHead(Origin, frozen=True, kw_only=True):
+    volume: str
+    copy: str
+    start: int
+    parent: str = ""
+
+
+class Bundle(_BundleHead, frozen=True, kw_only=True):
+    """The WAL of one copy of a volume from the LSN `start`, at `at_ms`, to `mark`. It goes on from `parent`'s."""
+
+    mark: Mark
+    parts: tuple[Base, ...] = ()
+
+
+def bundle_tags(bundle: Bundle) -> list[str]:
+    """Return the tags of a bundle's snapshot."""
+    bases = (_tag("orca-base", base) for base in bundle.parts)
+    return [f"wal:{bundle.volume}", _tag("orca-wal", bundle), _tag("orca-mark", bundle.mark), *bases]
+
+
 def part_tags(origin: Origin, name: str) -> list[str]:
     """Return the tags of a part. The name is for people who use restic directly."""
     return [name, _tag("orca-part", origin)]
@@ -97,7 +125,8 @@ def backup_tags(backup: Manifest) -> list[str]:
 
 
 def _tag(label: str, value: msgspec.Struct) -> str:
-    fields = {name: one for name, one in msgspec.structs.asdict(value).items() if name != "parts" and one != ""}
+    own = msgspec.structs.asdict(value).items()
+    fields = {name: one for name, one in own if name not in {"parts", "mark"} and one != ""}
     return f"{label}?{urlencode(fields, safe='/:@')}"
 
 
@@ -135,10 +164,27 @@ class Catalog:
                 self.backups.append(replace(backup, parts=parts, is_complete=backup.is_complete and parts == named))
                 self.snapshots[backup.id] = one.id
         self.backups.sort(key=lambda one: -one.at_ms)
+        versions = [
+            (Bundle(**msgspec.structs.asdict(head), mark=mark, parts=tuple(_read(one, "orca-base", Base))), one.id)
+            for one in listed
+            for head, mark in zip(_read(one, "orca-wal", _BundleHead), _read(one, "orca-mark", Mark), strict=False)
+        ]
+        self._versions = sorted(versions, key=lambda pair: pair[0].mark.end)
+        self.bundles = {bundle.id: bundle for bundle, _ in self._versions}
+        self.snapshots |= {bundle.id: snapshot for bundle, snapshot in self._versions}
+
+    def superseded(self, writer: tuple[str, int]) -> list[str]:
+        """Return the snapshots of `writer`'s bundles that a later one includes."""
+        own = ((bundle.id, snapshot) for bundle, snapshot in self._versions if bundle.writer == writer)
+        return [snapshot for bundle, snapshot in own if snapshot != self.snapshots[bundle]]
 
     def find(self, backup: str) -> Manifest | None:
         """Return the backup with this ID."""
         return next((one for one in self.backups if one.id == backup), None)
+
+    def time_ms(self, at: str) -> float | None:
+        """Return the time that `at` names; None if it is empty or a backup's ID. Raises NotFoundError."""
+        return None if not at or self.find(at) is not None else _milliseconds(at)
 
     def select(self, at: str, writer: tuple[str, int] | None = None, volume: str = "") -> Manifest:
         """Return the backup with the ID `at`, or the last one with nothing from after that time.

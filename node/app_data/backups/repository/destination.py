@@ -1,5 +1,6 @@
 """The repository as a destination of the scheduler: when this node takes it over, verifies it or restores from it."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -22,10 +23,11 @@ _OPEN_S: Final = 12.0
 
 @dataclass(frozen=True)
 class RepositoryDestination:
-    """A `Destination`. `name` is this node's."""
+    """A `Destination`. `name` is this node's, and `wal_problems` is `WalDriver.problems`."""
 
     runner: RepositoryRunner
     name: str
+    wal_problems: Callable[[], dict[str, str]] = dict
 
     def poll_s(self) -> float | None:
         """Poll quickly while a user may be waiting for the first backup or for a restore."""
@@ -86,4 +88,7 @@ class RepositoryDestination:
             message = f"cannot open the repository: {error.message}"
             fix = "check the storage; `orca backup repository URL` renews the credentials"
             return [Finding(severity=Severity.ERROR, subject=f"backups on {self.name}", message=message, mend=fix)]
-        return []
+        return [
+            Finding(severity=Severity.WARNING, subject="backups", message=f"lack the WAL of {volume}: {reason}")
+            for volume, reason in self.wal_problems().items()
+        ]

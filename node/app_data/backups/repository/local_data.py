@@ -1,7 +1,7 @@
 """Perform the requests of the repository's runner on this node's volumes and images."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, assert_never
 
@@ -15,6 +15,8 @@ from node.app_data.backups.repository.peer_rpc import (
     PrepareVolume,
     ReadImage,
     ReadVolume,
+    ReadWal,
+    ReleaseWal,
     Request,
     Result,
     RunTrial,
@@ -22,8 +24,10 @@ from node.app_data.backups.repository.peer_rpc import (
 )
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.volume_reads import VolumeReads
+from node.app_data.backups.repository.wal_positions import Replay
+from node.app_data.backups.repository.wal_servers import LocalServers
 from node.app_data.backups.tar_streams import checked_tar
-from node.app_data.backups.thread_streams import gzipped
+from node.app_data.backups.thread_streams import gzipped, stream_from_task
 from node.app_data.backups.volumes import VolumeBackups
 from node.core.retained_revisions import retained_specs
 from orca.errors import ConflictError, NotFoundError, RuntimeUnavailableError
@@ -42,6 +46,11 @@ class TrialRunner(Protocol):
     async def run(self, docker: "DockerRuntime", request: RunTrial, chunks: AsyncIterator[bytes], /) -> Result:
         """Run one trial on the archives in `chunks`."""
 
+    def replay(
+        self, docker: "DockerRuntime", replay: Replay, chunks: AsyncIterator[bytes], /
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the archive of the volume that results from `replay`."""
+
     async def remove_leftovers(self, docker: "DockerRuntime", /) -> None:
         """Remove what the trials of an earlier daemon left."""
 
@@ -58,6 +67,7 @@ class LocalData:
     volumes: VolumeBackups
     docker: "DockerRuntime | None"
     reads: VolumeReads
+    servers: LocalServers
     trials: TrialRunner
     check: Callable[[], Awaitable[list[Finding]]]
 
@@ -70,15 +80,11 @@ class LocalData:
                 await self._create_with_driver(request.volume)
                 await self.volumes.create_empty(*_split(request.volume), request.storage)
             case WriteVolume():
-                await self._create_with_driver(request.volume)
-                async with aclosing(self._while_wanted(request, pieces)) as wanted, aclosing(gzipped(wanted)) as packed:
-                    await self.volumes.restore(
-                        *_split(request.volume),
-                        packed,
-                        overwrite=request.overwrite,
-                        create=request.storage,
-                        old_node=request.source,
-                    )
+                await self._write(request, pieces)
+            case ReadWal():
+                return await self.servers.read(request, send)
+            case ReleaseWal():
+                await self.servers.release(request)
             case FindFiles():
                 return Result(files=int(await self.volumes.has_files(*_split(request.volume))))
             case ReadImage():
@@ -92,6 +98,21 @@ class LocalData:
             case _:
                 assert_never(request)
         return Result()
+
+    async def _write(self, request: WriteVolume, pieces: AsyncIterator[bytes]) -> None:
+        await self._create_with_driver(request.volume)
+        async with AsyncExitStack() as stack:
+            if request.replay is not None:
+                replayed = self.trials.replay(self._engine, request.replay, pieces)
+                pieces = await stack.enter_async_context(stream_from_task(replayed, prefix=""))
+            async with aclosing(self._while_wanted(request, pieces)) as wanted, aclosing(gzipped(wanted)) as packed:
+                await self.volumes.restore(
+                    *_split(request.volume),
+                    packed,
+                    overwrite=request.overwrite,
+                    create=request.storage,
+                    old_node=request.source,
+                )
 
     async def _while_wanted(self, request: WriteVolume, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
         """A runner that has hung may send its data long after another has finished the restore."""

@@ -13,6 +13,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from node.app_data.backups.repository.catalog import Part
 from node.app_data.backups.repository.restic import Send
+from node.app_data.backups.repository.wal_positions import Mark, Replay
 from node.app_data.backups.thread_streams import unwrap_single_exception
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -52,7 +53,8 @@ class PrepareVolume(_Message, frozen=True, tag="prepare_volume"):
 class WriteVolume(_Message, frozen=True, tag="write_volume"):
     """Restores a volume from the input. In a restored cluster, `source` is the node that had it.
 
-    With `restore`, nothing is replaced unless that restore of the volume's project is still in that phase.
+    With `restore`, nothing is replaced unless that restore of the volume's project is still in that phase. With
+    `replay`, the volume gets the result of that.
     """
 
     volume: str
@@ -60,6 +62,20 @@ class WriteVolume(_Message, frozen=True, tag="write_volume"):
     overwrite: bool
     source: NodeId | None = None
     restore: tuple[str, RestorePhase] | None = None
+    replay: Replay | None = None
+
+
+class ReadWal(_Message, frozen=True, tag="read_wal"):
+    """Outputs the WAL of a volume's Postgres up to a new mark, from the `previous` one if it continues that."""
+
+    volume: str
+    previous: Mark | None = None
+
+
+class ReleaseWal(_Message, frozen=True, tag="release_wal"):
+    """Tells a volume's Postgres that its WAL is no longer archived."""
+
+    volume: str
 
 
 class FindFiles(_Message, frozen=True, tag="find_files"):
@@ -81,11 +97,15 @@ class LoadImage(_Message, frozen=True, tag="load_image"):
 
 
 class RunTrial(_Message, frozen=True, tag="trial"):
-    """Starts a replica in isolation. The input has the tars of `parts`, one after the other."""
+    """Starts a replica in isolation. The input has the tars of `parts`, one after the other.
+
+    A part for which there is one of `replays` is followed by its WAL.
+    """
 
     service: ServiceId
     slot: int
     parts: tuple[Part, ...]
+    replays: tuple[Replay, ...] = ()
 
 
 class CheckDestinations(_Message, frozen=True, tag="check"):
@@ -109,10 +129,21 @@ class Result(_Message, frozen=True):
     omissions: tuple[str, ...] = ()
     examined: tuple[str, ...] = ()
     """The databases, as `<volume>:<path>`, about whose integrity the `note` of a trial reports."""
+    mark: Mark | None = None
+    continues: bool = False
 
 
 Request: TypeAlias = (
-    ReadVolume | PrepareVolume | WriteVolume | FindFiles | ReadImage | LoadImage | RunTrial | CheckDestinations
+    ReadVolume
+    | PrepareVolume
+    | WriteVolume
+    | FindFiles
+    | ReadImage
+    | LoadImage
+    | RunTrial
+    | CheckDestinations
+    | ReadWal
+    | ReleaseWal
 )
 Handle: TypeAlias = Callable[[Request, AsyncIterator[bytes], Send], Awaitable[Result]]
 Produce: TypeAlias = Callable[[Send], Awaitable[None]]

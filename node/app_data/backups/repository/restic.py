@@ -81,10 +81,10 @@ class Restic:
 
         return await self._unlocking(attempt)
 
-    async def store_directory(self, tags: Iterable[str], directory: Path) -> None:
+    async def store_directory(self, tags: Iterable[str], directory: Path, timeout_s: float = PRUNE_S) -> None:
         """Store the files in `directory`."""
         _added_bytes(
-            await self._unlocking(partial(self._output, *_backup(tags), ".", cwd=directory, timeout_s=PRUNE_S))
+            await self._unlocking(partial(self._output, *_backup(tags), ".", cwd=directory, timeout_s=timeout_s))
         )
 
     async def read(self, snapshot: str, send: Send, path: str = _FILE) -> None:
@@ -96,9 +96,10 @@ class Restic:
         """Write the files of a snapshot into `directory`."""
         await self._output("restore", "--no-lock", snapshot, "--target", str(directory), timeout_s=PRUNE_S)
 
-    async def delete(self, snapshots: Sequence[str]) -> None:
-        """Delete snapshots and the data that only they use."""
-        await self._unlocking(partial(self._output, "forget", "--quiet", "--prune", *snapshots, timeout_s=PRUNE_S))
+    async def delete(self, snapshots: Sequence[str], *, prunes: bool = True) -> None:
+        """Delete snapshots, and by default the data that only they use."""
+        arguments = ("forget", "--quiet", *["--prune"] * prunes, *snapshots)
+        await self._unlocking(partial(self._output, *arguments, timeout_s=PRUNE_S if prunes else 3 * OPEN_S))
 
     async def _unlocking(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """`unlock` removes only the locks of dead local processes and those not refreshed for 30 minutes."""

@@ -1,7 +1,10 @@
 """What a restored cluster has to fetch from the repository, and to which nodes. No I/O."""
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from consensus.scheduler.feasible import check_static_fit
 from consensus.scheduler.node_snapshot import NodeSnapshot
@@ -10,6 +13,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.repository_records import RestoreItem, RestoreProgress
 from node.app_data.backups.coverage import built_images, holders, mounts_by_volume
 from node.app_data.backups.repository.catalog import IMAGE, Catalog, Manifest
+from node.app_data.backups.repository.wal_archive import WalArchive
 from orca.errors import NotAvailableError
 from orca.model.ids import NodeId
 from orca.model.storage import local_volumes
@@ -17,11 +21,13 @@ from orca.model.storage import local_volumes
 ENGINE_WAIT_MS: Final = 120_000
 
 
-def restore_items(state: ClusterState, backup: Manifest, catalog: Catalog) -> Iterator[RestoreItem]:
+def restore_items(state: ClusterState, backup: Manifest, catalog: Catalog, at: str = "") -> Iterator[RestoreItem]:
     """Yield the images and volumes that `state`, still with its old nodes, needs.
 
-    One that the backup lacks has no `snapshot`. It stays pending, so that the restore does not pass for complete.
+    One that the backup lacks has no `snapshot`. It stays pending, so that the restore does not pass for complete. A
+    Postgres goes on to the end of its WAL, or to `at` if that is a time. It does not if `at` is the backup's ID.
     """
+    archive, until_ms = WalArchive(catalog), catalog.time_ms(at) if at else math.inf
     images = {one.name: catalog.snapshots[one.id] for one in backup.parts if one.kind == IMAGE}
     for digest, specs in built_images(state).items():
         holds = tuple(dict.fromkeys(one.id for one in specs)) if digest in images else ()
@@ -34,7 +40,10 @@ def restore_items(state: ClusterState, backup: Manifest, catalog: Catalog) -> It
         for node in sorted({one.node for one in record.homes}) or (holders(state, record) if writers else ()):
             if part := backup.volume(record.id, copy_name(state, record, node)):
                 snapshot = catalog.snapshots[part.id]
-                yield RestoreItem(name=record.id, snapshot=snapshot, storage=part.storage, source=node, holds=holds)
+                item = RestoreItem(name=record.id, snapshot=snapshot, storage=part.storage, source=node, holds=holds)
+                point = archive.find({backup.writer: math.inf}, record.id, part.copy, until_ms or 0)
+                is_later = point is not None and point.is_better_than(part, state)
+                yield replace(item, wal=point.bundle.id, at_ms=point.at_ms) if point and is_later else item
             elif writers:
                 yield RestoreItem(name=record.id, snapshot="", source=node, holds=holds)
 

@@ -9,7 +9,9 @@ from consensus.state.repository_records import RestoreItem, RestoreProgress
 from node.app_data.backups.repository.peer_rpc import LoadImage, PrepareVolume, WriteVolume
 from node.app_data.backups.repository.restore_plan import choose_target, is_wanted
 from node.app_data.backups.repository.session import RepositorySession, reason_of
+from node.app_data.backups.repository.wal_recovery import Recovery, recorded_point
 from orca.errors import ConflictError, NotAvailableError, NotFoundError, OrcaError
+from orca.model.ids import NodeId
 
 _log = structlog.get_logger("orca.backup")
 
@@ -74,7 +76,19 @@ async def _fetch(session: RepositorySession, item: RestoreItem) -> RestoreItem |
         await session.peers.call(nodes[0].id, LoadImage(digest=item.name), produce=produce)
     elif item.target is not None and item.target in session.state.nodes:
         request = WriteVolume(volume=item.name, storage=item.storage, overwrite=True, source=item.source)
-        await session.peers.call(item.target, request, produce=produce)
+        if item.wal:
+            await _recover(session, item, item.target, request)
+        else:
+            await session.peers.call(item.target, request, produce=produce)
     else:
         return item
     return None
+
+
+async def _recover(session: RepositorySession, item: RestoreItem, target: NodeId, request: WriteVolume) -> None:
+    try:
+        catalog = await session.restic.catalog()
+        await Recovery(session, catalog, recorded_point(catalog, item.wal, item.at_ms)).write(target, request)
+    except OrcaError as error:
+        way = f"`orca backup restore --volume {item.name} --overwrite` restores its backup without the later WAL"
+        raise NotAvailableError(f"{error.message[:500]}; {way}") from error

@@ -3,19 +3,27 @@
 from collections.abc import Collection, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from consensus.state.repository_records import RepositorySettings
 from node.app_data.backups.repository.catalog import Catalog, Manifest
+from node.app_data.backups.repository.wal_archive import WalArchive
+from orca.model._restore import VolumeSource
 
 _DAY_MS: Final = 86_400_000
 _MONDAY_MS: Final = 4 * _DAY_MS
 
 
 def expired(
-    catalog: Catalog, latest: Manifest, settings: RepositorySettings, verified: str, spared: Collection[str] = ()
+    catalog: Catalog,
+    latest: Manifest,
+    settings: RepositorySettings,
+    verified: str,
+    spared: Collection[VolumeSource] = (),
 ) -> list[str]:
     """Return the snapshots that the writer of `latest` made and no kept backup, of any writer, needs.
 
-    The parts in `spared` stay in any case.
+    What `spared` needs stays in any case. WAL goes back to the oldest of the last and the daily backups.
     """
     own = [one for one in catalog.backups if one.writer == latest.writer]
     complete = [one for one in own if one.is_complete]
@@ -24,9 +32,15 @@ def expired(
     last_with_files = {(part.name, part.copy): one.id for one in reversed(own) for part in one.parts if part.files}
     kept.update(last_with_files.values())
     gone = {one.id for one in own} - kept
-    needed = {part.id for one in catalog.backups if one.id not in gone for part in one.parts}.union(spared)
+    needed = {part.id for one in catalog.backups if one.id not in gone for part in one.parts}
+    needed.update(source.part for source in spared)
+    recent = {latest.id, *_by_age(own, replace(settings, keep_weekly=0))}
+    horizon_ms = min(one.until_ms() for one in (latest, *own) if one.id in recent)
+    needed |= WalArchive(catalog).needed(latest.writer, horizon_ms, [source.at_ms for source in spared if source.wal])
+    bundles = [one.id for one in catalog.bundles.values() if one.writer == latest.writer]
     parts = [one.id for one in catalog.uploads if one.writer == latest.writer and one.at_ms <= latest.at_ms]
-    return [catalog.snapshots[one] for one in (*sorted(gone), *parts) if one not in needed]
+    unneeded = [catalog.snapshots[one] for one in (*sorted(gone), *parts, *bundles) if one not in needed]
+    return unneeded + catalog.superseded(latest.writer)
 
 
 def _by_age(backups: Sequence[Manifest], settings: RepositorySettings) -> list[str]:

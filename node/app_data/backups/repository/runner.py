@@ -17,6 +17,7 @@ from node.app_data.backups.repository.peer_rpc import BackupPeers
 from node.app_data.backups.repository.restic import Restic
 from node.app_data.backups.repository.session import ACCESS_SECRET, RepositorySession, reason_of
 from node.app_data.backups.repository.verifier import CLUSTER, verify
+from node.app_data.backups.repository.wal_shipper import WalShipper
 from node.app_data.backups.repository.writer import BackupWriter
 from node.cluster.secrets import SecretControl
 from node.core.proposer import Proposer
@@ -42,6 +43,7 @@ class RepositoryRunner:
     catch_up: Callable[[], Awaitable[None]]
     record_event: Callable[[EventKind, str, Severity], None]
     turn: trio.Lock = field(default_factory=trio.Lock)
+    wal: WalShipper = field(default_factory=WalShipper)
 
     @property
     def record(self) -> RepositoryRecord:
@@ -72,30 +74,34 @@ class RepositoryRunner:
         """Wait for this node's other work, and become the runner if the repository opens from here."""
         async with self.turn:
             await self.catch_up()
-            record, restic = self.record, self.restic()
+            record, session = self.record, self.shared_session()
             if record.runner != self.node:
-                await restic.check_open()
+                await session.restic.check_open()
                 at_ms = self.proposer.clock.wall()
                 await self.proposer.commit(
                     ClaimRepository(at_ms=at_ms, runner=self.node, since_ms=record.since_ms, previous=record.runner)
                 )
-            yield RepositorySession(
-                cluster=self.cluster,
-                node=self.node,
-                since_ms=record.since_ms,
-                restic=restic,
-                peers=self.peers,
-                proposer=self.proposer,
-                live_nodes=self.live_nodes,
-                directory=self.directory,
-            )
+            yield session
+
+    def shared_session(self) -> RepositorySession:
+        """Return a session without the turn, which may only add WAL. Raises OrcaError."""
+        return RepositorySession(
+            cluster=self.cluster,
+            node=self.node,
+            since_ms=self.record.since_ms,
+            restic=self.restic(),
+            peers=self.peers,
+            proposer=self.proposer,
+            live_nodes=self.live_nodes,
+            directory=self.directory,
+        )
 
     async def back_up(self, session: RepositorySession) -> tuple[Manifest, Catalog]:
         """Make a backup and record the outcome. Raises OrcaError if there is none, not even an incomplete one."""
         if session.record.restore is not None and session.record.restore.holds_all:
             raise ConflictError("the cluster is being restored", hint="`orca backup ls` shows the progress")
         try:
-            backup, catalog = await BackupWriter(session, self.prepare).run()
+            backup, catalog = await BackupWriter(session, self.prepare, self.wal).run()
         except (OrcaError, OSError) as error:
             reason, failures = reason_of(error), session.record.status.failures + 1
             self.record_event(EventKind.BACKUP_FAILED, f"backup failed: {reason}", Severity.ERROR)

@@ -1,5 +1,6 @@
 """Verify a backup: read all of it back, start each service with data on a scratch copy, and check the databases."""
 
+import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -17,10 +18,13 @@ from node.app_data.backups.repository.peer_rpc import Result, RunTrial, discard
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.session import RepositorySession, reason_of
 from node.app_data.backups.repository.verification_plan import Trial, trial_node, trials, why_not_started
+from node.app_data.backups.repository.wal_archive import WalArchive, lineage
+from node.app_data.backups.repository.wal_recovery import Recovery
 from node.app_data.backups.tar_summary import Database, TarSummary, describe_database
 from orca.backup_times import format_time
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
 from orca.model.backup_repository import VerifyRequest
+from orca.model.ids import NodeId
 
 CLUSTER: Final = "cluster"
 """The subject for what no service's trial covers: the state, images and unused volumes."""
@@ -43,7 +47,7 @@ async def verify(session: RepositorySession, request: VerifyRequest) -> list[Ver
                 f"{request.service[:80]!r} is not a service with data; those are: {', '.join(names) or 'none'}"
             )
         planned = [one for one in planned if one.spec.id in chosen]
-    verifier = _Verifier(session, catalog, backup)
+    verifier = _Verifier(session, catalog, backup, catalog.time_ms(request.at) if request.at else math.inf)
     results = [await verifier.service(one) for one in planned if request.service or verifier.is_expected(one)]
     if not request.service:
         covered = {part for one in planned for part in one.parts}
@@ -71,6 +75,7 @@ class _Reading:
     catalog: Catalog
     report: IntegrityReport = field(default_factory=IntegrityReport)
     summaries: dict[str, TarSummary] = field(default_factory=dict)
+    recoveries: dict[str, Recovery] = field(default_factory=dict)
 
     async def read(self, parts: Sequence[Part], send: Send) -> None:
         for part in parts:
@@ -79,6 +84,8 @@ class _Reading:
                 inspection = PartInspection(self.session.directory / "inspection")
                 await inspection.run(read, send, self.report)
                 self.summaries[part.name] = inspection.summary
+                if part.name in self.recoveries:
+                    await self.recoveries[part.name].send_wal(send)
             else:
                 await read(send)
 
@@ -94,13 +101,39 @@ class _Reading:
 
 
 class _Verifier:
-    def __init__(self, session: RepositorySession, catalog: Catalog, backup: Manifest) -> None:
+    """The WAL after the backup is replayed up to `until_ms`, unless that is None."""
+
+    def __init__(self, session: RepositorySession, catalog: Catalog, backup: Manifest, until_ms: float | None) -> None:
+        self._archive, self._until_ms = WalArchive(catalog), until_ms
         self._session, self._catalog, self._backup = session, catalog, backup
         self._covered = {one.volume for one in coverage(session.state, session.record.settings.exclude)[0]}
 
     def is_expected(self, trial: Trial) -> bool:
         """Return whether the backup has, or should have, data of the replica."""
         return bool(trial.parts) or not (self._backup.is_complete or self._covered.isdisjoint(trial.missing))
+
+    def _recoveries(self, trial: Trial) -> dict[str, Recovery]:
+        session, found = self._session, {}
+        for part in trial.parts if self._until_ms is not None else ():
+            point = self._archive.find(
+                lineage(session.cluster, session.record), part.name, part.copy, self._until_ms or 0
+            )
+            if point is not None and point.is_better_than(part, session.state):
+                found[part.name] = Recovery(session, self._catalog, point)
+        return found
+
+    async def _start(self, trial: Trial, node: NodeId, reading: _Reading) -> Result:
+        """After a fork or a gap, the WAL has a base backup of its own. The backup's is then only read."""
+        recoveries = self._recoveries(trial)
+        parts = [recoveries[part.name].point.base if part.name in recoveries else part for part in trial.parts]
+        await reading.read([old for old, new in zip(trial.parts, parts, strict=True) if old.id != new.id], discard)
+        reading.recoveries = recoveries
+        replays = tuple(recovery.replay for recovery in recoveries.values())
+        request = RunTrial(service=trial.spec.id, slot=trial.slot, parts=tuple(parts), replays=replays)
+        outcome = await self._session.peers.call(node, request, produce=partial(reading.read, parts))
+        notes = [outcome.note, *reading.notes(outcome.examined, "the trial did not reach its server")]
+        notes += [f"replayed WAL up to {format_time(replay.at_ms)}" for replay in replays]
+        return replace(outcome, note="; ".join(filter(None, notes)))
 
     async def service(self, trial: Trial) -> Verification:
         spec, node = trial.spec, trial_node(trial, self._session.docker_nodes())
@@ -120,10 +153,7 @@ class _Verifier:
                 return Result(note="; ".join((f"not started: {reason}", *reading.notes((), "it was not started"))))
             if node is None:
                 raise NotAvailableError("no member has a working Docker engine")
-            request = RunTrial(service=spec.id, slot=trial.slot, parts=trial.parts)
-            outcome = await self._session.peers.call(node.id, request, produce=partial(reading.read, trial.parts))
-            notes = [outcome.note, *reading.notes(outcome.examined, "the trial did not reach its server")]
-            return replace(outcome, note="; ".join(filter(None, notes)))
+            return await self._start(trial, node.id, reading)
 
         result = await self._timed(spec.id, trial.parts, check)
         notes = [result.note]

@@ -3,6 +3,7 @@
 import secrets
 import shutil
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -29,6 +30,7 @@ from node.app_data.backups.repository.peer_rpc import ReadImage, ReadVolume, Res
 from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.session import REASON_MAX, RepositorySession, reason_of
+from node.app_data.backups.repository.wal_shipper import WalShipper
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.image_pin import image_of
@@ -38,8 +40,10 @@ from orca.model.units import WallMs
 class BackupWriter:
     """Makes one backup. `prepare` collects the state (`Collector.prepare`)."""
 
-    def __init__(self, session: RepositorySession, prepare: Callable[[], Awaitable[PreparedBackup]]) -> None:
-        self._session, self._prepare = session, prepare
+    def __init__(
+        self, session: RepositorySession, prepare: Callable[[], Awaitable[PreparedBackup]], wal: WalShipper
+    ) -> None:
+        self._session, self._prepare, self._wal = session, prepare, wal
         self._failures: dict[tuple[str, str], str] = {}
         self._added_bytes = 0
         self._instants: dict[tuple[NodeId, int], WallMs] = {}
@@ -79,7 +83,7 @@ class BackupWriter:
         return backup, catalog
 
     async def store_alone(self, volume: str, node: NodeId) -> Part:
-        """Store a volume that is part of no backup. The next one deletes it, unless a restore needs it."""
+        """Store a volume that is part of no backup. The next one deletes it, unless a restore or WAL needs it."""
         return await self._store(node, ReadVolume(volume=volume), VOLUME, volume)
 
     def _origin(self) -> Origin:
@@ -107,7 +111,8 @@ class BackupWriter:
                     raise ConflictError("its data is lost")
                 if all(one.id != copy.node for one in self._session.live_nodes()):
                     raise NotAvailableError("its node is down")
-                part = await self._store(copy.node, request, VOLUME, copy.volume)
+                store = partial(self._store, copy.node, request, VOLUME, copy.volume)
+                part = await self._wal.with_base(self._session, copy, store)
                 parts[copy.volume, copy.name] = replace(part, copy=copy.name)
             except OrcaError as error:
                 self._failures[copy.volume, copy.name] = reason_of(error)
@@ -202,9 +207,10 @@ class BackupWriter:
     async def _prune(self, backup: Manifest, catalog: Catalog) -> None:
         record, failure = self._session.record, ""
         try:
-            spared = {source.part for source in needed_sources(self._session.state, self._session.now_ms())}
+            spared = needed_sources(self._session.state, self._session.now_ms())
             if snapshots := expired(catalog, backup, record.settings, record.status.verified_backup, spared):
-                await self._session.restic.delete(snapshots)
+                async with self._wal.paused():
+                    await self._session.restic.delete(snapshots)
         except OrcaError as error:
             failure = reason_of(error)
         if failure != record.status.prune_failure:
