@@ -11,7 +11,7 @@ from consensus.state.handlers.restores import abandon_restores
 from consensus.state.repository_records import RepositorySettings
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.failover.snapshot_restore import pool_work
-from node.app_data.restores.events import restore_events
+from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import next_work
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model._restore import UNDO_MS, RestorePhase, SourceKind
@@ -73,6 +73,34 @@ async def test_undo_brings_back_the_kept_data_and_the_later_code_and_can_be_undo
     assert world.running_code() == NEW
     await world.complete(is_undo=True)
     assert world.running_code() == OLD
+
+
+async def test_repeating_the_command_returns_to_the_same_data_and_code():
+    world = released()
+    first = await world.plan_restore(before_release=0)
+    await world.complete(before_release=0)
+    await world.complete(before_release=0)
+    assert (world.restore.sources, world.running_code()) == (first.sources, OLD)
+
+
+async def test_the_first_snapshot_of_restored_data_belongs_to_the_restored_code():
+    world = released()
+    await world.begin(before_release=0)
+    world.report_work()
+    world.snapshots.append(world.at_ms - 1)
+    world.report_work()
+    await world.complete(at_ms=world.at_ms)
+    assert world.running_code() == OLD
+
+
+async def test_undo_does_not_skip_a_restore_that_had_nothing_to_keep():
+    world = released()
+    await world.complete(before_release=0)
+    await world.begin(before_release=0)
+    world.report_work(kept=())
+    world.report_work()
+    with pytest.raises(NotFoundError, match="replaced only empty or lost volumes"):
+        await world.begin(is_undo=True)
 
 
 async def test_keep_release_restores_only_the_data():
@@ -159,10 +187,11 @@ async def test_a_job_that_has_finished_does_not_run_again():
 async def test_a_failure_to_keep_the_data_changes_nothing():
     world = released()
     await world.begin(before_release=0)
-    before = dict(world.state.restores)
+    events = RestoreEvents()
+    assert events.step(world.state, 0, is_leader=True) == []
     world.report_work(failure="no room")
     assert (world.restore.phase, world.restore.replaced, world.running_code()) == (RestorePhase.FAILED, (), NEW)
-    assert [event.message for event in restore_events(before, world.state)] == [
+    assert [event.message for event in events.step(world.state, 1, is_leader=True)] == [
         "the restore of project shop has failed: no room"
     ]
 
@@ -202,6 +231,15 @@ async def stuck():
         world.report_work(failure=failure)
     assert (world.restore.is_stuck, world.running_code()) == (True, {})
     return world
+
+
+async def test_a_stuck_restore_is_reported_until_it_ends():
+    world, events = await stuck(), RestoreEvents()
+    kinds = [[draft.kind.value for draft in events.step(world.state, now, is_leader=True)] for now in (0, 180, 400)]
+    assert kinds == [[], ["restore.stalled"], []]
+    world.report_work()
+    kinds = [draft.kind.value for draft in events.step(world.state, 401, is_leader=True)]
+    assert (kinds, world.running_code()) == (["restore.failed", "restore.resumed"], NEW)
 
 
 async def test_giving_up_a_stuck_restore_starts_nothing_and_undo_brings_all_back():
