@@ -25,7 +25,7 @@ _AT: Final = option(
     "--at",
     type=BackupSelector(),
     default="",
-    help="Use this backup, or the last with nothing after a UTC time or an age such as 6h (default: the latest).",
+    help="Use this backup, or the last data up to a UTC time or an age such as 6h (default: the latest backup).",
 )
 
 backup_command = CommandGroup(

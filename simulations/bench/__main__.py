@@ -60,7 +60,7 @@ BENCHES: Final[dict[str, Callable[[], list[Measurement]]]] = {
     "wasm": wasm.measure,
 }
 
-IN_CHECKOUT: Final = ("network", "postgres", "rollouts", "smuggling", "swarm", "takeover", "volumes")
+IN_CHECKOUT: Final = ("network", "postgres", "rollouts", "smuggling", "swarm", "takeover", "volumes", "wal_archive")
 """Programs in `system/`, which needs the test hosts and is not packaged. Each prints its own table."""
 PARTS: Final = {"join"}
 """Benchmarks that run as part of another one, but can also run alone."""

@@ -138,5 +138,5 @@ class Archive:
             shutil.rmtree(self.server.directory / name, ignore_errors=True)
             with tarfile.open(fileobj=io.BytesIO(content)) as tar:
                 tar.extraction_filter = lambda entry, _: entry
-                tar.extractall(self.server.directory / name, numeric_owner=True)  # noqa: S202
+                tar.extractall(self.server.directory / name, numeric_owner=True)
         await recover(partial(run_in, self.server), replay, f"{HOME}/base/volume", f"{HOME}/wal/volume")

@@ -16,7 +16,6 @@ CHUNK_BYTES: Final = 256 * 1024
 """Large, because each hand-off between a thread and a task costs two wake-ups."""
 CHUNKS_AHEAD: Final = 2
 """Chunks buffered ahead of the consumer."""
-_INTERRUPTED: Final = "the backup was interrupted: "
 
 
 @contextmanager
@@ -48,9 +47,12 @@ async def stream_from_thread(write: "Callable[[Sink], None]") -> AsyncGenerator[
 
 @asynccontextmanager
 async def stream_from_task(
-    source: AsyncGenerator[bytes, None], prefix: str = _INTERRUPTED
+    source: AsyncGenerator[bytes, None], *, keeps_error: bool = False
 ) -> AsyncGenerator[AsyncIterator[bytes], None]:
-    """Like `stream_from_thread`, for a generator that holds cancel scopes and so needs a task of its own."""
+    """Like `stream_from_thread`, for a generator that holds cancel scopes and so needs a task of its own.
+
+    With `keeps_error`, its error is raised as it is, and not as an interruption that may be worth a retry.
+    """
     failures: list[Exception] = []
     sender, receiver = trio.open_memory_channel[bytes](CHUNKS_AHEAD)
 
@@ -60,11 +62,13 @@ async def stream_from_task(
                 async for piece in source:
                     await sender.send(piece)
         except OrcaError as error:
+            if keeps_error:
+                raise
             failures.append(error)
         sender.close()
 
     with unwrap_single_exception():
-        async with trio.open_nursery() as nursery, aclosing(_received(receiver, failures, prefix)) as pieces:
+        async with trio.open_nursery() as nursery, aclosing(_received(receiver, failures)) as pieces:
             nursery.start_soon(pump)
             yield pieces
             nursery.cancel_scope.cancel()
@@ -96,11 +100,12 @@ async def _send(
 
 
 async def _received(
-    receiver: "trio.MemoryReceiveChannel[bytes]", failures: "list[Exception]", prefix: str = _INTERRUPTED
+    receiver: "trio.MemoryReceiveChannel[bytes]", failures: "list[Exception]"
 ) -> AsyncGenerator[bytes, None]:
     async for piece in receiver:
         yield piece
     if failures:
+        prefix = "the backup was interrupted: "
         raise NotAvailableError(prefix + str(failures[0]).removeprefix(prefix)) from failures[0]
 
 

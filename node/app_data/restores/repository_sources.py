@@ -55,7 +55,7 @@ class RepositorySources:
         catalog, writers = await session.restic.catalog(), lineage(session.cluster, session.record)
         archive, found = WalArchive(catalog), []
         for one in wanted:
-            backup = latest_backup(catalog, (session.cluster, session.since_ms), one, at_ms)
+            backup = latest_backup(catalog, writers, one, at_ms)
             sources = filter(None, (backup, latest_wal(session.state, archive, writers, one, at_ms)))
             found.append(max(sources, key=lambda source: source.at_ms, default=None))
         return list(filter(None, found))
@@ -118,12 +118,10 @@ def latest_wal(
     )
 
 
-def latest_backup(
-    catalog: Catalog, writer: tuple[str, int], wanted: WantedVolume, at_ms: WallMs
-) -> VolumeSource | None:
-    """Choose among the backups of `writer`, and those that the cluster which it was restored from had made by then."""
-    cluster, since_ms = writer
-    own = (one for one in catalog.backups if one.writer == writer or (one.cluster == cluster and one.at_ms < since_ms))
+def latest_backup(catalog: Catalog, writers: Lineage, wanted: WantedVolume, at_ms: WallMs) -> VolumeSource | None:
+    """Choose among the backups of `writers`, and those from before the first of them, as before a `repository off`."""
+    cluster, since_ms = min(writers)
+    own = (one for one in catalog.backups if one.cluster == cluster and one.at_ms < writers.get(one.writer, since_ms))
     parts = [part for backup in own for part in backup.parts if part.name == wanted.origin and part.until_ms <= at_ms]
     if wanted.copy and any(part.copy != parts[0].copy or wanted.node is not None for part in parts):
         parts = [part for part in parts if part.copy == wanted.copy]

@@ -16,10 +16,10 @@ from consensus.state.commands.backups import RecordRestoreProgress, SetBackupRep
 from consensus.state.repository_records import RepositorySettings
 from consensus.state.schema import check_proposable
 from node.app_data.backups.destination_checks import is_off_hosts
-from node.app_data.backups.repository.catalog import VOLUME, Part
+from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, Part
 from node.app_data.backups.repository.peer_rpc import WriteVolume
 from node.app_data.backups.repository.runner import RepositoryRunner
-from node.app_data.backups.repository.session import ACCESS_SECRET
+from node.app_data.backups.repository.session import ACCESS_SECRET, RepositorySession
 from node.app_data.backups.repository.views import backup_view, repository_view, verification_view
 from node.app_data.backups.repository.wal_archive import WalArchive, lineage
 from node.app_data.backups.repository.wal_recovery import Recovery
@@ -160,9 +160,9 @@ class RepositoryOperations:
         async with self._runner.session() as session:
             if request.at:
                 await self._runner.wal.catch_up(session, {source}, math.inf)
-            catalog = await session.restic.catalog()
-            latest = None if request.at else catalog.find(session.record.status.backup)
-            backup = latest or catalog.select(request.at, (session.cluster, session.since_ms), source)
+            catalog, writers = await session.restic.catalog(), lineage(session.cluster, session.record)
+            archive, at_ms = WalArchive(catalog), catalog.time_ms(request.at)
+            backup = _select(session, catalog, request.at, source)
             stored = [one for one in backup.parts if one.kind == VOLUME]
             if not (parts := [one for one in stored if one.name == source]):
                 names = ", ".join(dict.fromkeys(one.name for one in stored)) or "none"
@@ -172,11 +172,14 @@ class RepositoryOperations:
             target = self._volumes.restore_target(project, name, request.on, storage)
             part = self._choose(parts, volume, target, request.copy)
             write = WriteVolume(volume=volume, storage=storage, overwrite=request.overwrite)
-            writers, at_ms = lineage(session.cluster, session.record), catalog.time_ms(request.at)
-            point = None if at_ms is None else WalArchive(catalog).find(writers, source, part.copy, at_ms)
-            if point is not None and point.is_better_than(part, session.state):
+            is_too_late = at_ms is not None and part.until_ms > at_ms
+            point = None if at_ms is None else archive.find(writers, source, part.copy, at_ms)
+            if point is not None and point.is_better_than(None if is_too_late else part, session.state):
                 await Recovery(session, catalog, point).write(target, write)
                 return VolumeRestored(volume=volume, node=target, made_at_ms=point.at_ms, omissions=point.omissions)
+            if is_too_late:
+                message = f"the repository has no backup without data from after {request.at}"
+                raise NotFoundError(message, hint="see `orca backup ls`")
             await session.peers.call(target, write, produce=partial(session.restic.read, catalog.snapshots[part.id]))
         return VolumeRestored(volume=volume, node=target, made_at_ms=part.until_ms, omissions=part.omissions)
 
@@ -192,6 +195,17 @@ class RepositoryOperations:
                 hint="choose one with --copy",
             )
         return found[0]
+
+
+def _select(session: RepositorySession, catalog: Catalog, at: str, volume: str) -> Manifest:
+    """WAL may go back further than the oldest backup. The latest then only tells which copies the volume has."""
+    latest = catalog.find(session.record.status.backup)
+    try:
+        return (None if at else latest) or catalog.select(at, (session.cluster, session.since_ms), volume)
+    except NotFoundError:
+        if latest is None or all(bundle.volume != volume for bundle in catalog.bundles.values()):
+            raise
+        return latest
 
 
 def _split(volume: str) -> tuple[ProjectName, str]:

@@ -104,7 +104,7 @@ class LocalData:
         async with AsyncExitStack() as stack:
             if request.replay is not None:
                 replayed = self.trials.replay(self._engine, request.replay, pieces)
-                pieces = await stack.enter_async_context(stream_from_task(replayed, prefix=""))
+                pieces = await stack.enter_async_context(stream_from_task(replayed, keeps_error=True))
             async with aclosing(self._while_wanted(request, pieces)) as wanted, aclosing(gzipped(wanted)) as packed:
                 await self.volumes.restore(
                     *_split(request.volume),

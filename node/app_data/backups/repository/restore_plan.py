@@ -28,6 +28,7 @@ def restore_items(state: ClusterState, backup: Manifest, catalog: Catalog, at: s
     Postgres goes on to the end of its WAL, or to `at` if that is a time. It does not if `at` is the backup's ID.
     """
     archive, until_ms = WalArchive(catalog), catalog.time_ms(at) if at else math.inf
+    lineage = archive.with_successors(backup.writer)
     images = {one.name: catalog.snapshots[one.id] for one in backup.parts if one.kind == IMAGE}
     for digest, specs in built_images(state).items():
         holds = tuple(dict.fromkeys(one.id for one in specs)) if digest in images else ()
@@ -41,7 +42,7 @@ def restore_items(state: ClusterState, backup: Manifest, catalog: Catalog, at: s
             if part := backup.volume(record.id, copy_name(state, record, node)):
                 snapshot = catalog.snapshots[part.id]
                 item = RestoreItem(name=record.id, snapshot=snapshot, storage=part.storage, source=node, holds=holds)
-                point = archive.find({backup.writer: math.inf}, record.id, part.copy, until_ms or 0)
+                point = archive.find(lineage, record.id, part.copy, until_ms or 0)
                 is_later = point is not None and point.is_better_than(part, state)
                 yield replace(item, wal=point.bundle.id, at_ms=point.at_ms) if point and is_later else item
             elif writers:

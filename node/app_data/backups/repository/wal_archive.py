@@ -65,6 +65,13 @@ class WalArchive:
         found = (bundle for bundle in self._catalog.bundles.values() if bundle.writer in writers)
         return [bundle for bundle in found if volume in {"", bundle.volume} and copy in {"", bundle.copy}]
 
+    def with_successors(self, writer: tuple[str, int]) -> Lineage:
+        """Add the clusters that were restored after `writer` had ended. They have WAL before their first backup."""
+        own = self.bundles({writer: math.inf})
+        ended_ms = max((bundle.mark.until_ms for bundle in own), default=math.inf)
+        later = (one for one in self._catalog.bundles.values() if one.cluster == writer[0] and one.since_ms > ended_ms)
+        return dict.fromkeys((writer, *(bundle.writer for bundle in later)), math.inf)
+
     def point(self, bundle: Bundle, at_ms: float) -> RecoveryPoint | None:
         """Return the latest point of `bundle` that is not after `at_ms`."""
         reached_ms = WallMs(int(min(at_ms, bundle.mark.until_ms)))

@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -22,7 +22,6 @@ from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.wal_positions import Mark, parse_history
 from node.app_data.postgres.statements import COMMIT, Login, connection
 from orca.errors import UNREADABLE, ConflictError
-from orca.model.units import WallMs
 
 KEEP_SIZES_MB: Final = (1023, 511, 255, 127, 63)
 """The values that Orca gives `wal_keep_size`. They are odd, which tells them from the owner's."""
@@ -86,21 +85,29 @@ done
 printf .
 """
 
+_SEGMENTS_MAX: Final = 20_000
+"""What fits on a command line. A longer backlog counts as a gap."""
+_Lsn: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+
 
 class ServerReport(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a `Mark`, and the server's `wal_keep_size`, which `is_altered` by ALTER SYSTEM or `is_fixed`."""
 
-    system: str
-    segment_bytes: int
-    timeline: int
-    history: str
-    tail: int
-    end: int
-    until_ms: WallMs
+    system: Annotated[str, msgspec.Meta(pattern=r"^-?\d{1,20}$")]
+    segment_bytes: Annotated[int, msgspec.Meta(ge=2**20, le=2**30, multiple_of=2**20)]
+    timeline: Annotated[int, msgspec.Meta(ge=1, le=2**32)]
+    history: Annotated[str, msgspec.Meta(max_length=60_000)]
+    tail: _Lsn
+    end: _Lsn
+    until_ms: Annotated[int, msgspec.Meta(ge=0, le=2**43)]
     wal_bytes: int
     keep_mb: int
     is_altered: bool
     is_fixed: bool
+
+    def __post_init__(self) -> None:
+        if self.end <= self.tail:
+            raise ValueError("its commit has written no WAL")
 
 
 def keep_size_mb(report: ServerReport, free_bytes: int) -> int | None:
@@ -168,17 +175,20 @@ class WalSource:
             digest.update(piece)
 
         is_later = (previous.system, previous.path) == (mark.system, mark.path) and previous.end <= mark.tail
-        is_present = is_later and await self._read(mark, previous.tail, previous.end, add)
+        is_near = mark.end - previous.tail <= _SEGMENTS_MAX * mark.segment_bytes
+        is_present = is_later and is_near and await self._read(mark, previous.tail, previous.end, add)
         return is_present and digest.hexdigest()[:32] == previous.digest
 
     async def _read(self, mark: Mark, start: int, end: int, send: Send) -> bool:
         """Return whether all of the range was there. The script confirms that with one more byte."""
-        left = end - start
+        if (left := end - start) > _SEGMENTS_MAX * mark.segment_bytes:
+            return False
         async with aclosing(self._output(mark, start, end)) as pieces:
             async for piece in pieces:
                 if left > 0:
                     await send(piece[:left])
-                left -= len(piece)
+                if (left := left - len(piece)) < -1:
+                    break
         return left == -1
 
     def _output(self, mark: Mark, start: int, end: int) -> AsyncGenerator[bytes, None]:

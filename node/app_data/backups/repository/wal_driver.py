@@ -104,8 +104,8 @@ class WalDriver:
         runner = self._runner
         is_vacant = record is not None and record.runner != runner.node and not runner.is_alive(record.runner)
         if record is not None and is_vacant and record.status.copies and not runner.secrets.sealers():
-            if any(copy.method == "postgres" for copy in record.status.copies):
-                self._vacant_since = self._vacant_since or trio.current_time()
+            if self._vacant_since is None and any(copy.method == "postgres" for copy in record.status.copies):
+                self._vacant_since = trio.current_time()
             self._start_chore(nursery, self._take_over)
         else:
             self._vacant_since = None

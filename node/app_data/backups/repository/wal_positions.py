@@ -75,5 +75,7 @@ def parse_history(text: str) -> str:
     found = []
     for timeline, end, *_ in (line.split() for line in text.splitlines() if line.strip()[:1].isdigit()):
         high, low = end.split("/")
-        found.append(f"{int(timeline)}:{int(high, 16) << 32 | int(low, 16)}")
+        if not 0 <= (lsn := int(high, 16) << 32 | int(low, 16)) < 2**64 or int(timeline) >= 2**32:
+            raise ValueError("a timeline's history is out of range")
+        found.append(f"{int(timeline)}:{lsn}")
     return " ".join(found)

@@ -116,7 +116,8 @@ class WalShipper:
             if not archives_wal(state) or not containers_writing(state, copy.node, copy.volume):
                 track.is_current, track.behind_since, track.failure = False, None, ""
                 return
-            track.behind_since = track.behind_since or trio.current_time()
+            if track.behind_since is None:
+                track.behind_since = trio.current_time()
             try:
                 track.is_current = await self._round(session, track)
             except (OrcaError, OSError) as error:

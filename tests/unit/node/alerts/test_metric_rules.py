@@ -152,6 +152,7 @@ def test_custom_rule_alerts_per_service_and_node_with_its_message_quoted() -> No
         ("voters_to_spare", AlertRule.QUORUM_AT_RISK, "orca quorum"),
         ("address_failures", AlertRule.ADDRESS_FAILED, "orca address"),
         ("backup_overdue_s", AlertRule.BACKUP_OVERDUE, "orca backup ls"),
+        ("wal_archive_lag_s", AlertRule.BACKUP_OVERDUE, "orca backup ls"),
     ],
 )
 def test_cluster_problem_is_one_alert_whichever_node_reports_it(figure: str, rule: AlertRule, command: str) -> None:
