@@ -4,6 +4,7 @@ import itertools
 import shutil
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -16,6 +17,7 @@ from tests.support.hosts.name_server import managed_zone
 from tests.support.hosts.total_loss import backed_up_to_s3, destroy_and_restore, wait_until_archived
 from tests.support.knot import ZONE, needs_knot
 from tests.support.s3_server import needs_s3
+from tests.support.waiting import pause
 from tests.system.guestbook import DB
 
 pytestmark = [pytest.mark.steps, pytest.mark.alone, needs_knot]
@@ -182,37 +184,55 @@ def sql(cluster, statement):
     return next(replica for replica in cluster.replicas(DB) if replica.host.name == primary).sql(statement)
 
 
-@needs_s3
-def test_after_a_failover_and_the_loss_of_all_hosts_the_rows_return_to_the_second_before_a_delete(
-    cluster, zone, visitor, floating
-):
-    host, marker = cluster.hosts[0], f"guestbook._orca.{ZONE}"
+@pytest.fixture(scope="module")
+def bucket(cluster, visitor):
+    """The URL of a repository that the primary's host writes to."""
+    host = cluster.hosts[0]
     if wait_for_primary(cluster) != host.name:
         cluster.orca("switchover", DB, "--to", host.name)
     assert wait_for_primary(cluster) == host.name
-    owner = zone.knot.values(marker, "TXT")
     with backed_up_to_s3(cluster, service=DB) as url:
         assert host.json("backup", "repository")["repository"]["node"] == host.name
-        host.cut_power()
-        visitor.wait_served(time.monotonic())
-        deleted = set(visitor.acknowledged)
-        second = int(time.time()) + 1
-        time.sleep(second + 0.5 - time.time())
-        sql(cluster, "delete from guests")
-        deleted_at, later = time.monotonic(), len(visitor.acknowledged) + 1
-        visitor.wait_served(deleted_at)
-        rows = set(visitor.acknowledged[later:])
-        assert len(wait_until_archived(cluster, time.time() * 1000)) == 1, "the failover leaves no gap"
+        yield url
 
-        destroy_and_restore(cluster, url)
-        wait_for(lambda: zone.knot.values(marker, "TXT") - owner, "the restored cluster owns the records")
-        zone.wait_for_hosts(DOMAIN, cluster.hosts)
-        visitor.wait_served(time.monotonic())
-        visitor.assert_stored(rows)
-        assert deleted.isdisjoint(sql(cluster, "select name from guests"))
-        wait_for(lambda: floating.request(DOMAIN, "/").status == 200, "the floating IP serves the site")
 
-        cluster.orca("restore", "guestbook", "--at", str(second), "--yes")
-        visitor.wait_served(time.monotonic())
-        visitor.assert_stored(deleted)
-        assert rows.isdisjoint(sql(cluster, "select name from guests"))
+@pytest.fixture(scope="module")
+def mistake(cluster, visitor, bucket):
+    """A failover, and then a DELETE within `second`, of the rows `deleted`. `later` were written after it."""
+    cluster.hosts[0].cut_power()
+    visitor.wait_served(time.monotonic())
+    deleted, second = set(visitor.acknowledged), int(time.time()) + 1
+    pause(second + 0.1 - time.time())
+    sql(cluster, "delete from guests")
+    first_later = len(visitor.acknowledged) + 1
+    visitor.wait_served(time.monotonic())
+    later = set(visitor.acknowledged[first_later:])
+    return SimpleNamespace(second=second, deleted=deleted, later=later, until_ms=time.time() * 1000)
+
+
+@needs_s3
+def test_wal_reaches_s3_without_a_gap_after_the_host_of_the_primary_and_the_runner_is_lost(cluster, mistake):
+    assert len(wait_until_archived(cluster, mistake.until_ms)) == 1
+
+
+@needs_s3
+def test_one_restore_brings_back_the_site_and_its_rows_after_all_hosts_are_destroyed(
+    cluster, zone, visitor, floating, bucket, mistake
+):
+    marker = f"guestbook._orca.{ZONE}"
+    owner = zone.knot.values(marker, "TXT")
+    destroy_and_restore(cluster, bucket)
+    wait_for(lambda: zone.knot.values(marker, "TXT") - owner, "the restored cluster owns the records")
+    zone.wait_for_hosts(DOMAIN, cluster.hosts)
+    visitor.wait_served(time.monotonic())
+    visitor.assert_stored(mistake.later)
+    assert mistake.deleted.isdisjoint(sql(cluster, "select name from guests"))
+    wait_for(lambda: floating.request(DOMAIN, "/").status == 200, "the floating IP serves the site")
+
+
+@needs_s3
+def test_restored_cluster_returns_to_the_second_before_the_delete(cluster, visitor, mistake):
+    cluster.orca("restore", "guestbook", "--at", str(mistake.second), "--yes")
+    visitor.wait_served(time.monotonic())
+    visitor.assert_stored(mistake.deleted)
+    assert mistake.later.isdisjoint(sql(cluster, "select name from guests"))

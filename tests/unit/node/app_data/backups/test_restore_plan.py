@@ -16,9 +16,10 @@ from consensus.state.records import BackupsRecord
 from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
 from consensus.state.volume_records import VolumeHome, VolumeRecord
 from node.app_data.backups.coverage import coverage
-from node.app_data.backups.repository.catalog import Catalog, Manifest, Part
+from node.app_data.backups.repository.catalog import Base, Bundle, Catalog, Manifest, Part
 from node.app_data.backups.repository.restore_plan import choose_target, is_wanted, restore_items
 from node.app_data.backups.repository.verification_plan import trials
+from node.app_data.backups.repository.wal_positions import Mark
 from node.runtime.bind_source_inspection import PathKind
 from orca.errors import NotAvailableError
 from orca.model.postgres import PostgresSpec
@@ -55,6 +56,18 @@ def items_of(world, copies):
     catalog = Catalog([])
     catalog.snapshots = {one: f"snapshot {one}" for one in copies}
     return tuple(restore_items(world.state, backup_of(copies), catalog))
+
+
+@pytest.mark.parametrize(("at", "at_ms"), [("", 9000), ("1970-01-01T00:00:05Z", 5000), ("b", 0)])
+def test_postgres_is_restored_to_the_end_of_its_wal_or_to_a_time_but_not_beyond_a_named_backup(at, at_ms):
+    backup, catalog = backup_of(["1"]), Catalog([])
+    mark = Mark(system="7", segment_bytes=2**24, timeline=1, tail=8, end=9, until_ms=9000, service="default/web")
+    base = Base(id="1", kind="volume", name="default/data", at_ms=1, until_ms=2, start=1, end=2)
+    names = {"id": "w", "cluster": "c", "volume": "default/data", "copy": "1"}
+    catalog.bundles = {"w": Bundle(**names, since_ms=0, at_ms=1, start=1, mark=mark, parts=(base,))}
+    catalog.backups, catalog.snapshots = [backup], {"1": "snapshot"}
+    (item,) = restore_items(running(make_spec(mounts=(DATA,))).state, backup, catalog, at)
+    assert (item.wal, item.at_ms) == ("w" if at_ms else "", at_ms)
 
 
 def test_every_volume_with_data_is_either_backed_up_or_named():
