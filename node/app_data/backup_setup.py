@@ -87,7 +87,7 @@ class Backups:
             volumes=self.volumes,
             docker=local.docker,
             reads=VolumeReads(self.volumes, clock),
-            servers=LocalServers(identity.node, lambda: replica.state, open_exec),
+            servers=LocalServers(identity.node, lambda: replica.state, open_exec, self.volumes.check_current),
             trials=trials,
             check=lambda: local_findings(list(self._destinations.values())),
         )

@@ -185,7 +185,7 @@ def sql(cluster, statement):
 
 
 @pytest.fixture(scope="module")
-def bucket(cluster, visitor):
+def bucket(cluster, visitor, floating):
     """The URL of a repository that the primary's host writes to."""
     host = cluster.hosts[0]
     if wait_for_primary(cluster) != host.name:

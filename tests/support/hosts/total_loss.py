@@ -2,6 +2,7 @@
 
 import contextlib
 
+from orca.model._drill import TAKE_OVER
 from tests.support.hosts.cluster import wait_for
 from tests.support.s3_server import CREDENTIALS, running_s3
 from tests.support.waiting import until
@@ -44,7 +45,7 @@ def destroy_and_restore(cluster, url):
     for host in cluster.live:
         host.cut_power()
     cluster.provision(hosts)
-    cluster.form("--restore", url, "--restore-nodes", str(len(hosts)))
+    cluster.form("--restore", url, "--restore-nodes", str(len(hosts)), TAKE_OVER)  # or it waits for more WAL
 
     def is_restored():
         return hosts[0].ask("/v1/backups/repository")["repository"]["restore"] is None

@@ -1,6 +1,6 @@
 """Find the Postgres that writes a volume on this node, and send its WAL to the repository's runner."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -24,8 +24,8 @@ from orca.model.storage import volumes_of, written_volumes
 
 
 def archives_wal(state: ClusterState) -> bool:
-    """Return whether the cluster keeps WAL in its repository, if it has one."""
-    return state.schema >= SchemaGate.WAL_ARCHIVE
+    """Return whether the cluster keeps WAL in its repository, if it has one. A drill only reads that."""
+    return state.schema >= SchemaGate.WAL_ARCHIVE and not state.settings.is_drill
 
 
 def containers_writing(state: ClusterState, node: NodeId, volume: str) -> list[Allocation]:
@@ -40,11 +40,12 @@ def containers_writing(state: ClusterState, node: NodeId, volume: str) -> list[A
 
 @dataclass(frozen=True)
 class LocalServers:
-    """Methods raise OrcaError."""
+    """Methods raise OrcaError. `check_current` does so if another node may have taken over a volume in a pool."""
 
     node: NodeId
     state: Callable[[], ClusterState]
     open_exec: Exec
+    check_current: Callable[[str], Awaitable[None]]
 
     async def read(self, request: ReadWal, send: Send) -> Result:
         """Return no mark if no Postgres runs on the volume, and a note if its WAL cannot be archived."""
@@ -58,6 +59,7 @@ class LocalServers:
         if refusal := await source.refusal(is_replicated=spec.postgres is not None):
             return Result(note=refusal)
         mark, continues = await source.read(request.previous, send)
+        await self.check_current(request.volume)
         return Result(mark=replace(mark, service=spec.id, revision=replica.revision), continues=continues)
 
     async def release(self, request: ReleaseWal) -> None:

@@ -35,6 +35,7 @@ from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.wal_archive import WalArchive, lineage
 from node.app_data.backups.repository.wal_capture import ServerReport, keep_size_mb
 from node.app_data.backups.repository.wal_positions import Mark, Span, parse_history
+from node.app_data.backups.repository.wal_servers import archives_wal
 from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError
 from orca.model._restore import SourceKind, VolumeSource
@@ -180,6 +181,14 @@ def test_impossible_report_of_a_container_is_rejected(changes):
         msgspec.convert(REPORT | changes, ServerReport)
 
 
+def test_neither_a_drill_nor_a_cluster_with_released_nodes_archives():
+    state = ClusterState(schema=SCHEMA)
+    assert archives_wal(state)
+    state.settings = replace(state.settings, is_drill=True)
+    assert not archives_wal(state)
+    assert not archives_wal(ClusterState(schema=3))
+
+
 class Site(wal_shipper.WalShipper):
     """A runner, its sessions and its shipper, whose rounds only count."""
 
@@ -220,7 +229,7 @@ class Site(wal_shipper.WalShipper):
         return SimpleNamespace(method="postgres")
 
 
-async def test_rounds_go_on_during_a_backup_and_an_outage_or_a_fork_shows_until_it_is_over(monkeypatch, autojump_clock):
+async def test_rounds_go_on_during_a_backup_and_an_outage_shows_until_it_is_over(monkeypatch, autojump_clock):
     async def at_once(work):
         return work()
 
