@@ -1,5 +1,7 @@
 """Repository operations of the API. They run on the node that `RepositoryOperations.executor` names."""
 
+import math
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -14,11 +16,13 @@ from consensus.state.commands.backups import RecordRestoreProgress, SetBackupRep
 from consensus.state.repository_records import RepositorySettings
 from consensus.state.schema import check_proposable
 from node.app_data.backups.destination_checks import is_off_hosts
-from node.app_data.backups.repository.catalog import VOLUME, Part
+from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, Part
 from node.app_data.backups.repository.peer_rpc import WriteVolume
 from node.app_data.backups.repository.runner import RepositoryRunner
-from node.app_data.backups.repository.session import ACCESS_SECRET
+from node.app_data.backups.repository.session import ACCESS_SECRET, RepositorySession
 from node.app_data.backups.repository.views import backup_view, repository_view, verification_view
+from node.app_data.backups.repository.wal_archive import WalArchive, lineage
+from node.app_data.backups.repository.wal_recovery import Recovery
 from node.app_data.backups.restore_target import replaced_node
 from node.app_data.backups.volumes import VolumeBackups
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
@@ -39,9 +43,12 @@ from orca.repository_address import parse_repository
 
 
 class RepositoryOperations:
-    """Methods raise OrcaError."""
+    """Methods raise OrcaError. `wal_problems` is `WalDriver.problems`."""
 
-    def __init__(self, runner: RepositoryRunner, volumes: VolumeBackups) -> None:
+    def __init__(
+        self, runner: RepositoryRunner, volumes: VolumeBackups, wal_problems: Callable[[], dict[str, str]] = dict
+    ) -> None:
+        self._wal_problems = wal_problems
         self._runner, self._proposer, self._volumes = runner, runner.proposer, volumes
 
     def executor(self, url: str = "") -> NodeId | None:
@@ -122,7 +129,11 @@ class RepositoryOperations:
     async def backups(self) -> StoredBackupsReply:
         """List what the repository holds."""
         catalog = await self._runner.restic().catalog()
-        return StoredBackupsReply(backups=tuple(backup_view(one, catalog) for one in catalog.backups))
+        return StoredBackupsReply(
+            backups=tuple(backup_view(one, catalog) for one in catalog.backups),
+            periods=tuple(WalArchive(catalog).periods(lineage(self._runner.cluster, self._runner.record))),
+            wal_problems=self._wal_problems(),
+        )
 
     async def back_up(self) -> RepositoryReply:
         """Make a backup now."""
@@ -147,9 +158,11 @@ class RepositoryOperations:
         """Restore one volume."""
         source, (project, name) = "/".join(_split(request.volume)), _split(request.into or request.volume)
         async with self._runner.session() as session:
-            catalog = await session.restic.catalog()
-            latest = None if request.at else catalog.find(session.record.status.backup)
-            backup = latest or catalog.select(request.at, (session.cluster, session.since_ms), source)
+            if request.at:
+                await self._runner.wal.catch_up(session, {source}, math.inf)
+            catalog, writers = await session.restic.catalog(), lineage(session.cluster, session.record)
+            archive, at_ms = WalArchive(catalog), catalog.time_ms(request.at)
+            backup = _select(session, catalog, request.at, source)
             stored = [one for one in backup.parts if one.kind == VOLUME]
             if not (parts := [one for one in stored if one.name == source]):
                 names = ", ".join(dict.fromkeys(one.name for one in stored)) or "none"
@@ -159,6 +172,14 @@ class RepositoryOperations:
             target = self._volumes.restore_target(project, name, request.on, storage)
             part = self._choose(parts, volume, target, request.copy)
             write = WriteVolume(volume=volume, storage=storage, overwrite=request.overwrite)
+            is_too_late = at_ms is not None and part.until_ms > at_ms
+            point = None if at_ms is None else archive.find(writers, source, part.copy, at_ms)
+            if point is not None and point.is_better_than(None if is_too_late else part, session.state):
+                await Recovery(session, catalog, point).write(target, write)
+                return VolumeRestored(volume=volume, node=target, made_at_ms=point.at_ms, omissions=point.omissions)
+            if is_too_late:
+                message = f"the repository has no backup without data from after {request.at}"
+                raise NotFoundError(message, hint="see `orca backup ls`")
             await session.peers.call(target, write, produce=partial(session.restic.read, catalog.snapshots[part.id]))
         return VolumeRestored(volume=volume, node=target, made_at_ms=part.until_ms, omissions=part.omissions)
 
@@ -174,6 +195,17 @@ class RepositoryOperations:
                 hint="choose one with --copy",
             )
         return found[0]
+
+
+def _select(session: RepositorySession, catalog: Catalog, at: str, volume: str) -> Manifest:
+    """WAL may go back further than the oldest backup. The latest then only tells which copies the volume has."""
+    latest = catalog.find(session.record.status.backup)
+    try:
+        return (None if at else latest) or catalog.select(at, (session.cluster, session.since_ms), volume)
+    except NotFoundError:
+        if latest is None or all(bundle.volume != volume for bundle in catalog.bundles.values()):
+            raise
+        return latest
 
 
 def _split(volume: str) -> tuple[ProjectName, str]:
