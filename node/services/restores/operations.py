@@ -19,7 +19,7 @@ from consensus.state.releases import services_of
 from consensus.state.restore_records import ReplacedData, ServiceGoal
 from node.app_data.failover.history_rpc import FindSnapshot, ListSnapshots
 from node.app_data.restores.repository_sources import WantedVolume
-from node.app_data.restores.sources import SAME_INSTANT_MS, SNAPSHOTS, SourceFinder, volumes_to_restore
+from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import Proposer
 from node.services.restores.release_choice import KEEP_RELEASE, goals_at, last_deploy, release_at, release_began_at
@@ -179,7 +179,7 @@ class RestoreOperations:
 
 def _mismatch(sources: Sequence[VolumeSource]) -> list[str]:
     instants = [source.at_ms for source in sources]
-    if (spread_ms := max(instants, default=0) - min(instants, default=0)) < SAME_INSTANT_MS:
+    if (spread_ms := max(instants, default=0) - min(instants, default=0)) < 1000:
         return []
     warning = (
         f"the volumes return to instants {format_duration(spread_ms // 1000)} apart, so rows and files may not match"
