@@ -20,14 +20,14 @@ def compare(cluster, seconds):
     deploy(cluster, "bench", {"db": DATABASE}, volumes={"data": {}})
     inside = ("exec", *host.container_ids("bench/db"))
     wait_for(lambda: host.run("docker", *inside, "pg_isready", "-h", "127.0.0.1").code == 0, "Postgres is up")
-    host.docker(*inside, "pgbench", "-U", "postgres", "-i", "-I", "dtGvp", "-s", "8")
+    host.docker(*inside, "pgbench", "-U", "postgres", "-i", "-I", "dtGvp", "-s", "8", "postgres")
     cluster.create_recovery_key()
     host.path("/srv/restic").mkdir()
 
     def rate(total_s):
         """Each part begins after a checkpoint, as the one after the backup does."""
         host.docker(*inside, "psql", "-U", "postgres", "-c", "checkpoint")
-        command = ("pgbench", "-U", "postgres", "-n", "-c", "8", "-T", str(max(1, round(total_s / 3))))
+        command = ("pgbench", "-U", "postgres", "-n", "-c", "8", "-T", str(max(1, round(total_s / 3))), "postgres")
         return statistics.mean(float(re.search(r"tps = ([\d.]+)", host.docker(*inside, *command))[1]) for _ in range(3))
 
     before = rate(seconds / 3)
