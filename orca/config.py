@@ -20,6 +20,8 @@ from orca.model.ingress_facts import host_address
 from orca.model.node import Transport
 from orca.model.remedy import RemedyAction
 
+_CLUSTER_NAME_MAX: Final = 64
+
 
 class TelemetrySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Export of metrics, traces and logs to an OpenTelemetry collector. `/metrics` works without it."""
@@ -241,7 +243,7 @@ class AiSection(_Section, frozen=True):
 
 
 class ClusterSection(_Section, frozen=True):
-    """The Raft group."""
+    """The Raft group, and the cluster's name."""
 
     voters: int | None = None
     """Number of voters: 1, 3, 5 or 7. Default: based on the cluster size."""
@@ -252,7 +254,12 @@ class ClusterSection(_Section, frozen=True):
     A value above the reboot time avoids a state transfer; a lower one restores fault tolerance sooner.
     """
 
+    name: str = ""
+    """The name in the titles of notifications. Default: after the oldest node."""
+
     def __post_init__(self) -> None:
+        if len(self.name) > _CLUSTER_NAME_MAX or not self.name.isprintable():
+            raise ValueError(f"cluster.name must be one line of at most {_CLUSTER_NAME_MAX} printable characters")
         if self.voters is not None and self.voters not in {1, 3, 5, 7}:
             raise ValueError(f"cluster.voters is {self.voters}; must be 1, 3, 5 or 7")
         if not self.voter_replace_after_s > 0:

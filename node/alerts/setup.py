@@ -53,7 +53,8 @@ def alerts_feature(
     identity, clock, config = context.identity, context.clock, context.config.ai
     proposer, reader, membership, secrets = cluster.proposer, cluster.reader, cluster.membership, cluster.secrets
     admin = AlertService(proposer, reader)
-    channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open)
+    cluster_name = context.config.cluster.name
+    channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open, cluster_name)
     model = LocalModel(config, clock, context.rng(), cache_dir=context.data_path / "model-cache")
     completions = BackgroundCompletions(model)
     state = _cluster_reader(context, cluster, tunnels)

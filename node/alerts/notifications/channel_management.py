@@ -26,12 +26,14 @@ class ChannelService:
         proposer: Proposer,
         reader: StateReader,
         open_secret: Callable[[SecretId], bytes],
+        configured_name: str = "",
     ) -> None:
         self._node = node
         self._cluster = cluster
         self._proposer = proposer
         self._reader = reader
         self._open_secret = open_secret
+        self._configured_name = configured_name
 
     @property
     def _state(self) -> ClusterState:
@@ -40,7 +42,8 @@ class ChannelService:
     def cluster_name(self) -> str:
         """Return the cluster's name for notifications. One without a name is called after its oldest node."""
         oldest = min(self._state.nodes.values(), key=lambda one: (one.admitted_at_ms, one.name), default=None)
-        return self._state.settings.name or (self._cluster if oldest is None else f"cluster of {oldest.name}")
+        name = self._configured_name or self._state.settings.name
+        return name or (self._cluster if oldest is None else f"cluster of {oldest.name}")
 
     def address(self, secret: SecretId) -> str:
         """Return the channel address stored in `secret`. Raises NotAvailableError."""
