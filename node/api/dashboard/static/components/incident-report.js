@@ -6,6 +6,7 @@ import { capitalize, dateTime, dayAndTime, printable } from "../app/format.js";
 import { el, shallowReactive, watch } from "../app/vue.js";
 import { button, card, errorBox, muted, notice, tag, time } from "./basics.js";
 
+const RECONNECT_MS = 2000;
 const SECTION_TAGS = { symptoms: "Symptom", changes: "Change", observations: "Observed", logs: "Log", metrics: "Metric" };
 const isLog = ({ section }) => section.startsWith("log");
 const multiline = (text) => text.split("\n").map(printable).join("\n");
@@ -25,7 +26,10 @@ export function useReport(current) {
         for (const { report = state.report, account = null } of updates) Object.assign(state, { report, account });
       }
     } catch (error) {
-      if (!signal.aborted) state.error = error;
+      if (signal.aborted) return;
+      // Without a status, the connection broke, and the account so far must not pass for a complete one.
+      if (!error.status) return setTimeout(() => signal.aborted || state.refresh(), RECONNECT_MS);
+      state.error = error;
     }
     if (!signal.aborted) state.isComplete = true;
   }
