@@ -25,6 +25,7 @@ CONTEXT_LINES: Final = 6
 LOGGED: Final = " logged: "
 """Separates the service from the line in a log item."""
 _SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential", re.IGNORECASE)
+_DIGEST: Final = re.compile(r'"sha256:[0-9a-f]{64}"')
 _S = ReportSection
 _SECTIONS: Final = {EvidenceKind.LOG: _S.LOGS, EvidenceKind.CHANGE: _S.CHANGES}
 _Entry = tuple[ReportSection, str, WallMs | None]
@@ -100,6 +101,8 @@ def _differences(fields: Sequence[FieldChange], redact: Redact) -> Iterator[str]
         key, before, after = (_safe(one, redact) for one in (change.key, change.before, change.after))
         if _SENSITIVE.search(f"{change.key} {change.before} {change.after}"):
             yield f"{'changed' if before and after else 'set' if after else 'removed'} {key} (value not shown)"
+        elif _DIGEST.fullmatch(before) and _DIGEST.fullmatch(after):
+            yield f"changed {key}"
         elif before and after:
             yield f"changed {key} from {before} to {after}"
         else:

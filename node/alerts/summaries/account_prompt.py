@@ -65,11 +65,15 @@ class AccountPrompt(msgspec.Struct, frozen=True):
     def grammar(self) -> str:
         """The GBNF of an account: lines that cite existing evidence, and an empty line.
 
-        `UNKNOWN` can only replace the explanation, because small models also append it to a good one.
+        `UNKNOWN` can only replace the explanation, because small models also append it to a good one. If the
+        symptom is followed by a log line, the explanation cites that line, or they may copy one from the examples.
         """
+        logged = [f'"[{number}]"' for number, text in self.items[1:2] if LOGGED in text]
         return (
-            f'root ::= (unknown | line (unknown | line{{0,{SENTENCES_MAX - 1}}})) "\\n"\n'
-            'line ::= number number? " " [^\\n\\[ ] [^\\n]+ "\\n"\n'
+            f'root ::= (unknown | line (unknown | explanation line{{0,{SENTENCES_MAX - 2}}})?) "\\n"\n'
+            "line ::= number rest\n"
+            f"explanation ::= {logged[0] if logged else 'number'} rest\n"
+            'rest ::= number? " " [^\\n\\[ ] [^\\n]+ "\\n"\n'
             f"number ::= {one_of(f'[{number}]' for number, _ in self.items)}\n"
             f'unknown ::= "{UNKNOWN}\\n"\n'
         )

@@ -64,7 +64,7 @@ async def test_unfinished_response_is_empty_and_an_oversized_prompt_is_rejected(
 
 
 async def test_lines_of_an_account_are_streamed_and_cite_only_existing_evidence(tiny):
-    grammar = AccountPrompt(((2, ""), (17, ""))).grammar.replace("[^\\n]+", "[a-z]{3}")
+    grammar = AccountPrompt(((2, ""), (17, "web logged: no disk"))).grammar.replace("[^\\n]+", "[a-z]{3}")
     request = Completion(prefix="", prompt="x", grammar=grammar, tokens_max=100, is_streamed=True)
     lines = []
     async with running(tiny) as model:
@@ -72,6 +72,7 @@ async def test_lines_of_an_account_are_streamed_and_cite_only_existing_evidence(
     assert "".join(lines) == answer.text
     assert lines[-1] == "\n"
     assert all(one.startswith(("[2]", "[17]", "unknown\n")) for one in lines[:-1])
+    assert all(one.startswith(("[17]", "unknown\n", "\n")) for one in lines[1:2])
 
 
 async def test_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache_is_replaced(tiny, tmp_path):

@@ -35,6 +35,12 @@ def texts(found, section):
     return [one.text for one in found.evidence if one.section.value == section]
 
 
+def test_changed_file_is_named_without_its_digests():
+    change = {"mounts./app.cfg.content": (f'"sha256:{"a1" * 32}"', f'"sha256:{"b2" * 32}"')}
+    found = report(revisions=[revision(2, 500, **change)])
+    assert texts(found, "changes") == ["revision 2 of web changed mounts./app.cfg.content"]
+
+
 def test_evidence_is_numbered_in_the_order_of_its_sections():
     found = report([ERROR], [revision(2, 500, image=('"web:1"', '"web:2"'))])
     assert [one.number for one in found.evidence] == list(range(1, len(found.evidence) + 1))
