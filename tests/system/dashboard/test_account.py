@@ -1,0 +1,88 @@
+"""The real language model gives an account of Isso's broken release, on a host that reaches only its registry."""
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from simulations.bench.browser import running_browser
+from tests.support.apps.images import push_app_image
+from tests.support.apps.sites import PASSWORD_MARK, Comments
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
+from tests.support.hosts.network import entered
+from tests.support.llama_model import INSTALLED_MODEL
+from tests.system.dashboard.page import Page
+
+pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.model]
+
+ERROR = "unable to open database file"
+CITED_SENTENCE = re.compile(r"^  \S.*\n(?:  \S.*\n)*((?:    .*\n)+)", re.MULTILINE)
+
+
+@pytest.fixture(scope="module")
+def model():
+    if not os.environ[INSTALLED_MODEL]:
+        pytest.skip("no language model is installed (orca model get)")
+    return Path(os.environ[INSTALLED_MODEL])
+
+
+@pytest.fixture(scope="module")
+def cluster(model):
+    def install_model(host):
+        directory = host.path("/var/cache/orca/models")
+        directory.mkdir(parents=True)
+        shutil.copy(model, directory)
+
+    with running_cluster([current_docker()], has_registry=True, configure=install_model) as running:
+        push_app_image(running.registry, "isso:0.14")
+        yield running
+
+
+@pytest.fixture(scope="module")
+def alert(cluster):
+    (host,) = cluster.hosts
+    site = Comments(cluster, host)
+    site.install()
+    site.prepare(2, is_broken=True)
+    assert site.shell("orca deploy").code == 1
+
+    def crash_loop():
+        return next((one["id"] for one in host.get("/v1/alerts")["alerts"] if one["rule"] == "crash-loop"), None)
+
+    return wait_for(crash_loop, "Isso has an alert")
+
+
+def test_command_prints_each_sentence_above_its_evidence(cluster, alert, model):
+    shown = cluster.orca("alerts", "explain", alert).out
+
+    finding, name, account = re.split(r"account written by the model (\S+); check it against the evidence:\n", shown)
+    assert model.name.startswith(name)
+    assert "summary" in finding
+    citations = CITED_SENTENCE.findall(account)
+    assert citations, shown
+    assert all(re.match(r"    \[\d+\] \S", one) for one in citations), shown
+    assert any(ERROR in one for one in citations), shown
+    assert PASSWORD_MARK not in shown
+
+
+def test_alert_page_shows_each_sentence_beside_its_evidence(cluster, alert, model):
+    (host,) = cluster.hosts
+    link = host.json("web")["url"]
+    with entered(f"/run/netns/{host.network.name}"), running_browser() as driver:
+        page = Page(driver)
+        page.load(link)
+        page.click("Crash loop: comments/isso")
+
+        def finished_account():
+            cards = page.texts(".card:has(.cited-sentence)")
+            return cards and "The model is writing" not in cards[0] and cards[0]
+
+        account = wait_for(finished_account, "the model has finished")
+
+        assert model.name.startswith(re.search(r"Written by the model (\S+)", account)[1])
+        assert ERROR in account
+        assert PASSWORD_MARK not in page.see("main", "Export Markdown")
+        assert page.problems() == []
