@@ -46,8 +46,13 @@ async def stream_from_thread(write: "Callable[[Sink], None]") -> AsyncGenerator[
 
 
 @asynccontextmanager
-async def stream_from_task(source: AsyncGenerator[bytes, None]) -> AsyncGenerator[AsyncIterator[bytes], None]:
-    """Like `stream_from_thread`, for a generator that holds cancel scopes and so needs a task of its own."""
+async def stream_from_task(
+    source: AsyncGenerator[bytes, None], *, keeps_error: bool = False
+) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    """Like `stream_from_thread`, for a generator that holds cancel scopes and so needs a task of its own.
+
+    With `keeps_error`, its error is raised as it is, and not as an interruption that may be worth a retry.
+    """
     failures: list[Exception] = []
     sender, receiver = trio.open_memory_channel[bytes](CHUNKS_AHEAD)
 
@@ -57,6 +62,8 @@ async def stream_from_task(source: AsyncGenerator[bytes, None]) -> AsyncGenerato
                 async for piece in source:
                     await sender.send(piece)
         except OrcaError as error:
+            if keeps_error:
+                raise
             failures.append(error)
         sender.close()
 
