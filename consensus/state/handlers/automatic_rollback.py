@@ -27,7 +27,8 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
     """Roll back to the last complete revision, if configured, because the current one failed with `message`.
 
     A rollback that fails too is not rolled back again, and none returns to a volume that another service took over.
-    A database that fails to become replicated always returns, because its plain server has been stopped for that.
+    A service that was stopped meanwhile stays so. A database that fails to become replicated always returns, because
+    its plain server has been stopped for that.
     """
     base = record.base
     is_wanted = record.spec.deploy.auto_rollback or (state.schema >= SchemaGate.RELEASES and is_turning_on(record))
@@ -38,7 +39,10 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
     if pooled_database_conflict(state, base.spec):
         return
     roll_back_followers(state, record, base.revision, at_ms)
-    _return_to(state, record, base, f"revision {record.current.revision} failed: {message}", at_ms, is_stopped=False)
+    is_stopped = record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE
+    _return_to(
+        state, record, base, f"revision {record.current.revision} failed: {message}", at_ms, is_stopped=is_stopped
+    )
 
 
 def roll_back_followers(

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.scheduler.context import build_context
 from consensus.scheduler.placement_explanation import explain_allocation
@@ -219,3 +220,19 @@ def test_removing_a_service_removes_its_jobs_but_prune_keeps_them() -> None:
     assert not world.state.services
     world.put(make_spec("web-before"))
     assert "another service" in world.put(make_spec(deploy=MIGRATE)).message
+
+
+@pytest.mark.parametrize(("schema", "job_fails"), [(1, False), (4, False), (4, True)])
+def test_automatic_rollback_does_not_start_a_service_that_was_stopped_during_its_job(schema, job_fails) -> None:
+    world = rolled_out(replicas=1)
+    world.state.schema = schema
+    for node, record in world.state.nodes.items():
+        world.state.nodes[node] = replace(record, schema=schema)
+    world.put(make_spec(image="web:2", replicas=1, deploy={**MIGRATE, "auto_rollback": True, "before_timeout_s": 3.0}))
+    world.think_all()
+    world.stop("default/web")
+    if job_fails:
+        end(world, BEFORE, Phase.FAILED, exit_code=1)
+    world.at_ms += 4_000
+    world.think_all()
+    assert (world.record().is_stopped, images(world)) == (True, set())

@@ -25,6 +25,7 @@ VALUES = {
     "ContainerImage.extra_hosts": ("db:10.0.0.5",),
     "IngressSpec.proxy_protocol": 2,
     "ScaleSpec.cpu_percent": 70,
+    "FailoverSpec.standbys": 3,
     "RouteSpec.methods": ("GET",),
     "RouteRules.hold": ("GET",),
     "WasmModule.module": DIGEST,
