@@ -367,8 +367,19 @@ async def test_standby_follows_a_return_to_an_earlier_snapshot_although_no_file_
         assert await owner.digest(owner.record.newest) == await pair.standby.digest(owner.record.newest)
 
 
-@pytest.mark.parametrize(("needed", "expected"), [((), [4, 5, 6]), ((1,), [1, 5, 6])])
-async def test_history_beyond_its_budget_loses_the_oldest_snapshots_that_no_restore_needs(directory, needed, expected):
+@pytest.mark.parametrize(
+    ("table_mib", "free_mib", "needed", "now_ms", "expected"),
+    [
+        pytest.param(10, None, (), 70_000, [4, 5, 6], id="over its budget"),
+        pytest.param(10, None, (1,), 70_000, [1, 5, 6], id="over its budget, with a restore"),
+        pytest.param(10, 0, (2,), 70_000, [2, 6], id="in a full pool"),
+        pytest.param(1, 0, (), 70_000, [1, 2, 3, 4, 5, 6], id="small, in a full pool"),
+        pytest.param(1, None, (2,), 30 * 86_400_000, [2, 6], id="too old"),
+    ],
+)
+async def test_history_gives_way_oldest_first_but_not_what_a_restore_needs(
+    directory, table_mib, free_mib, needed, now_ms, expected
+):
     settings = FailoverSpec(history=HistorySpec(bytes_max=15 * MIB))
     group = FailoverGroup(id="g", project="shop", settings=settings, members=("owner",), owner="owner")
     pool = await PoolLocation(directory / "owner", "", SMALL).open()
@@ -377,13 +388,14 @@ async def test_history_beyond_its_budget_loses_the_oldest_snapshots_that_no_rest
     await store.make_live(NO_SNAPSHOT)
     (store.live / "unchanged").write_bytes(os.urandom(20 * MIB))
     for number in range(1, 7):
-        (store.live / "a table").write_bytes(os.urandom(10 * MIB))
+        (store.live / "a table").write_bytes(os.urandom(table_mib * MIB))
         run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
         await store.update(lambda record: record.with_taken(snapshot, 0, {}, (), number * 10_000))  # noqa: B023
     await pool.maintain()
+    pool.space = pool.space if free_mib is None else pool.space._replace(free=free_mib * MIB)
     kept = [VolumeSource(volume="", origin="", kind="", at_ms=0, group="g", snapshot=SnapshotId(1, n)) for n in needed]
     context = SimpleNamespace(
-        clock=SimpleNamespace(wall=lambda: 70_000),
+        clock=SimpleNamespace(wall=lambda: now_ms),
         replica=SimpleNamespace(read_barrier=trio.lowlevel.checkpoint),
         state=SimpleNamespace(restores={"shop": SimpleNamespace(needed=lambda _now: kept)}),
     )

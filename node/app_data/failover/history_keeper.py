@@ -65,8 +65,10 @@ class HistoryKeeper:
     async def maintain(self) -> None:
         """Drop what is too old, and the oldest of the rest while it takes too much space. Raises OrcaError."""
         settings, space = self._store.record.group.settings.history, self._store.pool.space
-        await self._change(lambda history: history.thinned(self._context.clock.wall(), settings.keep_s))
-        if space.is_low:
+        now_ms = self._context.clock.wall()
+        renewed = [Pin(snapshot, WallMs(now_ms + FOUND_PIN_MS)) for snapshot in self._needed()]
+        await self._change(lambda history: history.with_pins(renewed).thinned(now_ms, settings.keep_s))
+        if space.is_low and sum(await self._measure()) > space.negligible_bytes:
             expendable = await self._expendable()
             await self._drop(expendable if space.is_full else expendable[: (len(expendable) + 1) // 2], "pool space")
             return
@@ -146,13 +148,15 @@ class HistoryKeeper:
 
     async def _expendable(self) -> list[SnapshotId]:
         """Without a current state, any pin that is not for a release may be for a restore."""
-        record = self._store.record
-        needed = {pin.snapshot for pin in record.history.pins if not pin.release}
+        needed = [pin.snapshot for pin in self._store.record.history.pins if not pin.release]
         with trio.move_on_after(STANDBYS_TIMEOUT_S), suppress(OrcaError):
             await self._context.replica.read_barrier()
-            sources = needed_sources(self._context.state, self._context.clock.wall())
-            needed = {source.snapshot for source in sources if source.snapshot and source.group == record.group.id}
+            needed = self._needed()
         return self._store.record.history.expendable(needed)
+
+    def _needed(self) -> list[SnapshotId]:
+        sources, group = needed_sources(self._context.state, self._context.clock.wall()), self._store.record.group
+        return [source.snapshot for source in sources if source.snapshot and source.group == group.id]
 
     async def _measure(self) -> list[int]:
         """Return what each snapshot has that the next one lacks."""

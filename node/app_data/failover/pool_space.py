@@ -37,6 +37,11 @@ class PoolSpace(NamedTuple):
         return self.room < min(LOW_BYTES, self.size // 4)
 
     @property
+    def negligible_bytes(self) -> int:
+        """A history of this size stays even then. It may be the way back from whatever has filled the pool."""
+        return self._reserve
+
+    @property
     def history_bytes(self) -> int:
         """What the history of one project may take by default."""
         return (self.size + self.spare) // 5
