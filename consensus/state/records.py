@@ -70,11 +70,15 @@ class ReleaseRecord(Record, frozen=True, kw_only=True):
 
 
 class ReleaseStamp(Record, frozen=True, kw_only=True):
-    """The release of a revision, the revision that undoes it, and the digests of its build contexts. Since schema 4."""
+    """The release of a revision, the revision that undoes it, and the digests of its build contexts. Since schema 4.
+
+    `completed_at_ms` is when the service first ran nothing else. Before that, its data may not have been migrated.
+    """
 
     number: int
     previous: SpecRevision | None = None
     contexts: tuple[str, ...] = ()
+    completed_at_ms: WallMs | None = None
 
 
 class RevisionRecord(Record, frozen=True, kw_only=True):

@@ -50,6 +50,8 @@ class ProjectRestore(Record, frozen=True, kw_only=True):
     failure: str = ""
     is_stuck: bool = False
     """Whether putting the kept data back has failed. That is tried again."""
+    is_on_mixture: bool = False
+    """Whether it has taken the place of one that was stuck, so that the data from before it must not be used."""
     replaced: tuple[ReplacedData, ...] = ()
 
     @property

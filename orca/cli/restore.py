@@ -30,6 +30,9 @@ if TYPE_CHECKING:
     option("--undo", "is_undo", is_flag=True, help="Bring back what the last restore replaced."),
     option("--list", "is_list", is_flag=True, help="List the snapshots and show the last restore."),
     option("--cancel", "is_cancel", is_flag=True, help="End a running restore with the data from before it."),
+    option(
+        "--give-up", "gives_up", is_flag=True, help="With --cancel: stop putting that data back, and start nothing."
+    ),
     option("--forget", "is_forget", is_flag=True, help="Give up the data that restores have replaced."),
     option("--skip", metavar="VOLUME", multiple=True, help="Leave this volume as it is."),
     option("--keep-release", "keeps_release", is_flag=True, help="Keep the present code."),
@@ -48,6 +51,7 @@ async def restore_command(  # noqa: PLR0913 - one for each option
     is_undo: bool,
     is_list: bool,
     is_cancel: bool,
+    gives_up: bool,
     is_forget: bool,
     skip: tuple[str, ...],
     keeps_release: bool,
@@ -68,13 +72,17 @@ async def restore_command(  # noqa: PLR0913 - one for each option
         raise InvalidRequestError("give exactly one of --at, --before-deploy, --undo, --list, --cancel and --forget")
     if (is_list or is_cancel or is_forget) and (skip or keeps_release or source or is_dry_run):
         raise InvalidRequestError("--skip, --keep-release, --from and --dry-run need --at, --before-deploy or --undo")
+    if gives_up and not is_cancel:
+        raise InvalidRequestError("--give-up needs --cancel")
     name = ProjectName(project.removesuffix("/"))
     async with session.client() as client:
         if is_list:
             show_snapshots(await RestoreClient(client).show(name, with_snapshots=True), session.console)
             return 0
         if is_cancel or is_forget:
-            return await (_cancel(session, client, name) if is_cancel else _forget(session, client, name, is_sure))
+            return await (
+                _cancel(session, client, name, gives_up) if is_cancel else _forget(session, client, name, is_sure)
+            )
         request = RestoreRequest(
             at_ms=None if at_ms is None else WallMs(at_ms),
             before_release=before_release,
@@ -146,12 +154,12 @@ async def _follow(
     return 0
 
 
-async def _cancel(session: Session, client: "NodeClient", project: "ProjectName") -> int:
+async def _cancel(session: Session, client: "NodeClient", project: "ProjectName", gives_up: bool) -> int:
     from orca.cli.restore_output import failure_of, show_phase, show_status
     from orca.client._restores import RestoreClient
     from orca.commands._restore import wait_for_restore
 
-    console, status = session.console, (await RestoreClient(client).cancel(project)).restore
+    console, status = session.console, (await RestoreClient(client).cancel(project, gives_up=gives_up)).restore
     if status is not None:
         status = await wait_for_restore(client, project, status, lambda phase: show_phase(project, phase, console))
         if status.is_stuck and (error := failure_of(project, status)):

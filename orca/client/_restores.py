@@ -8,7 +8,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from orca.client.api import NodeClient
-from orca.model._restore import RestorePlan, RestoreReply, RestoreRequest
+from orca.model._restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.core_api_view import ChangeRequest
 from orca.model.ids import ProjectName
 
@@ -35,9 +35,9 @@ class RestoreClient:
         request = replace(request, request_id=request.request_id or self.client._new_request_id())
         return await self.client._post(_path(project), request, RestoreReply, timeout_s=PLAN_TIMEOUT_S)
 
-    async def cancel(self, project: ProjectName) -> RestoreReply:
+    async def cancel(self, project: ProjectName, *, gives_up: bool) -> RestoreReply:
         """End the running restore with the data from before it."""
-        request = ChangeRequest(request_id=self.client._new_request_id())
+        request = CancelRequest(gives_up=gives_up, request_id=self.client._new_request_id())
         return await self.client._post(_path(project, "/cancel"), request, RestoreReply)
 
     async def forget(self, project: ProjectName) -> RestoreReply:

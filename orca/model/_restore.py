@@ -78,6 +78,13 @@ class RestoreRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     request_id: RequestId | None = None
 
 
+class CancelRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Ends a restore. If it `gives_up`, one that is putting the earlier data back stops that, and starts no service."""
+
+    gives_up: bool = False
+    request_id: RequestId | None = None
+
+
 class ServiceReturn(msgspec.Struct, frozen=True, kw_only=True):
     """A service that returns to `revision`, which was deployed at `at_ms`. None means that it is stopped."""
 

@@ -25,11 +25,12 @@ class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):
 
 
 class CancelRestore(Change, frozen=True, kw_only=True, tag="cancel_restore"):
-    """End a restore with the data from before it. If putting that back has failed, end it with the services stopped."""
+    """End a restore with the data from before it. If it `gives_up` putting that back, the services stay stopped."""
 
     since: ClassVar[int] = 4
 
     project: ProjectName
+    gives_up: bool = False
 
 
 class ForgetReplacedData(Change, frozen=True, kw_only=True, tag="forget_replaced_data"):

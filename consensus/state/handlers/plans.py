@@ -7,6 +7,7 @@ from consensus.state.commands import CommitPlan, RolloutUpdate
 from consensus.state.handlers.automatic_rollback import auto_rollback, settle_rollout
 from consensus.state.handlers.failover import end_failover_group, put_failover_group
 from consensus.state.handlers.postgres import dissolve_group, put_group
+from consensus.state.handlers.releases import with_completed_release
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
 from consensus.state.handlers.services import promote
 from consensus.state.handlers.volumes import settle_volumes
@@ -144,7 +145,8 @@ def _update_rollout(state: ClusterState, update: RolloutUpdate, at_ms: WallMs) -
         is_paused=record.rollout.is_paused and not is_complete,
         upcoming=record.rollout.upcoming if update.state is RolloutState.PROGRESSING else (),
     )
-    changed = state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
+    changed = msgspec.structs.replace(record, rollout=rollout)
+    changed = state.services[record.id] = with_completed_release(changed, at_ms) if is_complete else changed
     settle_rollout(state, changed, at_ms)
     is_later_exit = record.spec.restart.may_finish and record.rollout.state is RolloutState.COMPLETED
     if update.state is RolloutState.FAILED and not is_later_exit:

@@ -16,6 +16,7 @@ from orca.model.core_api_view import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId, service_id
 from orca.model.job_derivation import is_run
 from orca.model.spec import DependencyCondition
+from orca.model.units import WallMs
 
 _REMOVED_KEPT: Final = 10
 
@@ -64,6 +65,16 @@ def stamp_revisions(
         previous = None if service in idle or not earlier else record.rollout.base or earlier[-1].revision
         stamp = ReleaseStamp(number=number, previous=previous, contexts=contexts.get(service, inherited))
         state.services[service] = replace(record, revisions=(*earlier, replace(current, release=stamp)))
+
+
+def with_completed_release(record: ServiceRecord, at_ms: WallMs) -> ServiceRecord:
+    """Return `record` once its rollout has completed. Scaling or a restart may have continued that of a deploy."""
+    stamp = record.current.release
+    if stamp is None or stamp.completed_at_ms is not None or record.is_stopped:
+        return record
+    completed = replace(stamp, completed_at_ms=at_ms)
+    revisions = (replace(one, release=completed) if one.release == stamp else one for one in record.revisions)
+    return replace(record, revisions=tuple(revisions))
 
 
 def forget_empty_project(state: ClusterState, project: ProjectName) -> None:

@@ -8,7 +8,7 @@ The services return to their earlier revisions in the last entry. The code that 
 restored data, and a restore that fails changes no revision.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, assert_never
 
 from msgspec.structs import replace
@@ -34,17 +34,21 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.handlers.revisions import deadline_of, set_stopped
 from consensus.state.handlers.rollbacks import return_stopped, revisions_for_goals
-from consensus.state.records import ServiceRecord
-from consensus.state.releases import services_of
+from consensus.state.records import JobResult, ServiceRecord
+from consensus.state.releases import has_been_placed, services_of
 from consensus.state.restore_records import ProjectRestore, ReplacedData, ServiceGoal
 from consensus.state.transfer_queries import active_moves
 from orca.model._restore import RestorePhase, SourceKind, VolumeSource
+from orca.model.allocation import Phase
 from orca.model.core_api_view import RolloutState
-from orca.model.ids import ProjectName, RequestId, ServiceId, StateRevision
+from orca.model.ids import AllocationId, ProjectName, RequestId, ServiceId, StateRevision
+from orca.model.job_derivation import is_healthy_on_completion
+from orca.model.spec import DependencyCondition
 from orca.model.units import WallMs
 
 REPLACED_MAX: Final = 100
 FAILURE_MAX: Final = 1_000
+_MIXTURE: Final = "only a part of the data may be replaced, so the services stay stopped; `--undo` puts it all back"
 
 
 def apply_restore(state: ClusterState, at: StateRevision, command: RestoreCommand) -> HandlerResult:
@@ -84,7 +88,7 @@ def abandon_restores(state: ClusterState, at_ms: WallMs) -> None:
     for project, restore in list(state.restores.items()):
         if not restore.phase.has_ended:
             failure = "the cluster was restored from a backup that was made meanwhile"
-            goals = restore.before if restore.phase is RestorePhase.KEEPING else None
+            goals = restore.before if restore.phase is RestorePhase.KEEPING and not restore.is_on_mixture else None
             _end(state, project, replace(restore, phase=RestorePhase.FAILED, failure=failure), goals, at_ms)
         state.restores[project] = replace(state.restores[project], replaced=())
 
@@ -104,10 +108,11 @@ def restore_conflict(state: ClusterState, project: ProjectName, volumes: Sequenc
 def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> None:
     project, earlier = command.project, state.restores.get(command.project)
     _check_request(state, command)
-    if earlier is not None and not earlier.phase.has_ended:  # it is stuck, and the present data is a mixture
-        before, replaced = earlier.before, (*earlier.replaced, _replaced_by(earlier))
+    is_on_mixture = earlier is not None and not earlier.phase.has_ended
+    if earlier is not None and is_on_mixture:
+        before, replaced = earlier.before, _replaced_by(earlier, earlier.before)
     else:
-        before = {record.id: _present_goal(record) for record in services_of(state, project)}
+        before = {record.id: _present_goal(state, record) for record in services_of(state, project)}
         replaced = () if earlier is None else earlier.replaced
     replaced = tuple(data for data in replaced if command.at_ms < data.until_ms)
     if len(replaced) >= REPLACED_MAX:
@@ -125,6 +130,7 @@ def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> N
         sources=command.sources,
         before=before,
         goals=command.goals,
+        is_on_mixture=is_on_mixture,
         replaced=replaced,
     )
 
@@ -150,12 +156,44 @@ def _check_request(state: ClusterState, command: RestoreProject) -> None:
             raise CommandRejected("conflict", f"volume {source.volume} has left the pool that has its snapshots")
 
 
-def _present_goal(record: ServiceRecord) -> ServiceGoal:
-    """A revision that has failed, or still waits for its migration, must not start in place of the one that serves."""
-    is_waiting = record.rollout.waits_for is not None
-    if record.base is not None and (is_waiting or record.rollout.state is RolloutState.FAILED):
-        return ServiceGoal(revision=record.base.revision, is_running=not record.is_stopped)
-    return ServiceGoal(revision=record.current.revision, is_running=not (record.is_stopped or is_waiting))
+def _present_goal(state: ClusterState, record: ServiceRecord) -> ServiceGoal:
+    """A revision that has failed, or still waits for a migration, must not start in place of the one that serves.
+
+    Nor is a migration repeated that has failed, or that the restore interrupts.
+    """
+    rollout, is_running = record.rollout, not record.is_stopped
+    is_cut_short = _is_one_shot(state, record) and not _has_completed(record)
+    is_held = rollout.waits_for is not None or is_cut_short
+    is_unplaced = rollout.state is RolloutState.PROGRESSING and not has_been_placed(state, record)
+    if record.base is not None and (is_held or is_unplaced or rollout.state is RolloutState.FAILED):
+        return ServiceGoal(revision=record.base.revision, is_running=is_running)
+    return ServiceGoal(revision=record.current.revision, is_running=is_running and not is_held)
+
+
+def _has_completed(record: ServiceRecord) -> bool:
+    return any(one.phase is Phase.COMPLETED and one.template == record.current.template for one in record.results)
+
+
+def _is_one_shot(state: ClusterState, record: ServiceRecord) -> bool:
+    """Compose does not say so, but a service that has completed is one, and so is one that others wait for."""
+    spec = record.spec
+    dependencies = (one for other in services_of(state, spec.project) for one in other.spec.depends_on)
+    is_awaited = any((one.service, one.condition) == (spec.name, DependencyCondition.COMPLETED) for one in dependencies)
+    return spec.schedule is None and (is_awaited or is_healthy_on_completion(spec) or _has_completed(record))
+
+
+def _mark_completed(state: ClusterState, service: ServiceId, restore: str, at_ms: WallMs) -> None:
+    """The data has the effect of this revision's run already."""
+    record = state.services[service]
+    result = JobResult(
+        allocation=AllocationId(restore),
+        slot=0,
+        template=record.current.template,
+        phase=Phase.COMPLETED,
+        at_ms=at_ms,
+        exit_code=0,
+    )
+    state.services[service] = replace(record, results=tuple(replace(result, slot=n) for n in range(record.replicas)))
 
 
 def _stop_project(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
@@ -193,16 +231,30 @@ def _advance(state: ClusterState, project: ProjectName, restore: ProjectRestore,
     elif restore.phase is RestorePhase.KEEPING:
         state.restores[project] = replace(restore, phase=RestorePhase.REPLACING, finished=(), kept_at_ms=at_ms)
     elif restore.phase is RestorePhase.REVERTING:
-        _end(state, project, replace(restore, phase=RestorePhase.FAILED, is_stuck=False), restore.before, at_ms)
+        kept = {source.key for source in restore.kept}
+        if written := ", ".join(source.key for source in restore.sources if source.key not in kept):
+            note = f"what was empty or lost may have the restored data now: {written}"
+            restore = replace(restore, failure=f"{restore.failure}\n{note}")
+        _end_unchanged(state, project, restore, at_ms)
     else:
-        replaced = () if restore.is_copy else (*restore.replaced, _replaced_by(restore))
+        replaced = () if restore.is_copy else _replaced_by(restore, restore.goals)
         done = replace(restore, phase=RestorePhase.DONE, replaced=replaced)
         _end(state, project, done, restore.before | restore.goals, at_ms)
 
 
-def _replaced_by(restore: ProjectRestore) -> ReplacedData:
-    services = {service: goal for service, goal in restore.before.items() if service in restore.goals}
-    return ReplacedData(at_ms=restore.began_at_ms, sources=restore.kept, services=services)
+def _replaced_by(restore: ProjectRestore, changed: Collection[ServiceId]) -> tuple[ReplacedData, ...]:
+    """Add what `restore` has kept to the earlier data. A mixture is no state to return to."""
+    services = {service: goal for service, goal in restore.before.items() if service in changed}
+    own = ReplacedData(at_ms=restore.began_at_ms, sources=restore.kept, services=services)
+    return restore.replaced if restore.is_on_mixture else (*restore.replaced, own)
+
+
+def _end_unchanged(state: ClusterState, project: ProjectName, restore: ProjectRestore, at_ms: WallMs) -> None:
+    failed = replace(restore, phase=RestorePhase.FAILED, is_stuck=False)
+    if restore.is_on_mixture:
+        _end(state, project, replace(failed, failure=f"{restore.failure}\n{_MIXTURE}"), None, at_ms)
+    else:
+        _end(state, project, failed, restore.before, at_ms)
 
 
 def _fail(state: ClusterState, project: ProjectName, restore: ProjectRestore, failure: str, at_ms: WallMs) -> None:
@@ -210,9 +262,10 @@ def _fail(state: ClusterState, project: ProjectName, restore: ProjectRestore, fa
         cause = restore.failure.partition("\n")[0]
         failure = f"{cause}\nthe earlier data cannot be put back: {failure}"
         state.restores[project] = replace(restore, failure=failure, is_stuck=True)
-    elif restore.is_copy or restore.phase is RestorePhase.KEEPING:
-        failed = replace(restore, phase=RestorePhase.FAILED, failure=failure)
-        _end(state, project, failed, None if restore.is_copy else restore.before, at_ms)
+    elif restore.is_copy:
+        _end(state, project, replace(restore, phase=RestorePhase.FAILED, failure=failure), None, at_ms)
+    elif restore.phase is RestorePhase.KEEPING or restore.is_on_mixture:
+        _end_unchanged(state, project, replace(restore, failure=failure), at_ms)
     else:
         _advance(state, project, replace(restore, phase=RestorePhase.REVERTING, failure=failure, finished=()), at_ms)
 
@@ -224,10 +277,10 @@ def _cancel(state: ClusterState, command: CancelRestore) -> None:
     if restore.phase is not RestorePhase.REVERTING:
         _fail(state, project, restore, f"it was cancelled by {command.actor or 'a user'}", command.at_ms)
         return
-    failure = f"{restore.failure}\nit was given up with a part of the data replaced, so the services stay stopped"
-    replaced = (*restore.replaced, replace(_replaced_by(restore), services=restore.before))
-    ended = replace(restore, phase=RestorePhase.FAILED, failure=failure, is_stuck=False, replaced=replaced)
-    _end(state, project, ended, None, command.at_ms)
+    if command.gives_up:
+        failure, replaced = f"{restore.failure}\n{_MIXTURE}", _replaced_by(restore, restore.before)
+        ended = replace(restore, phase=RestorePhase.FAILED, failure=failure, is_stuck=False, replaced=replaced)
+        _end(state, project, ended, None, command.at_ms)
 
 
 def _end(
@@ -248,10 +301,13 @@ def _end(
         _stop_project(state, project, at_ms)
     # The code counts as changed when the data began to, so that a later restore pairs each snapshot with its own code.
     change = Change(request_id=RequestId(restore.id), at_ms=restore.kept_at_ms or at_ms, actor=restore.actor)
+    one_shots = [one.spec.id for one in revisions if _is_one_shot(state, state.services[one.spec.id])]
     return_stopped(state, revisions, change)
     for service, goal in present.items():
         if state.services[service].is_stopped == goal.is_running and (goal.is_running or service in restore.goals):
             set_stopped(state, service, at_ms, is_stopped=not goal.is_running)
+    for service in one_shots:
+        _mark_completed(state, service, restore.id, at_ms)
     for record in [record for record in state.services.values() if record.spec.project == project]:
         if record.rollout.state is RolloutState.PROGRESSING:  # the time that it was held does not count
             rollout = replace(record.rollout, deadline_at_ms=deadline_of(record.spec, at_ms))

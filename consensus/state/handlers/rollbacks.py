@@ -90,14 +90,19 @@ def roll_back_project(state: ClusterState, at: StateRevision, command: RollbackP
 
 
 def revisions_for_goals(state: ClusterState, goals: Mapping[ServiceId, ServiceGoal]) -> list[RevisionRecord]:
-    """Return what has to be deployed again to reach `goals`. Rejects that like a rollback, and changes nothing."""
+    """Return what has to be deployed again to reach `goals`. This may reject them, but changes nothing.
+
+    The present protection of the data stays. So does a database whose replication differs, because that is a part of
+    its containers. A volume that the earlier code does not mount stays on its node.
+    """
     restored = []
     for service, goal in goals.items():
         record = state.services[service]
-        wanted = with_present_failover(record, _kept_revision(record, goal.revision))
-        if (as_scaled(record, wanted.spec), wanted.template) != (record.spec, record.current.template):
-            restored.append(wanted)
-    _check_data_is_kept(state, restored)
+        earlier, present = _kept_revision(record, goal.revision), record.spec
+        spec = replace(earlier.spec, failover=present.failover, standby=present.standby, backup=present.backup)
+        is_present = (as_scaled(record, spec), earlier.template) == (present, record.current.template)
+        if not is_present and (spec.postgres is None) == (present.postgres is None):
+            restored.append(replace(earlier, spec=replace(spec, postgres=present.postgres)))
     returning = {revision.spec.id for revision in restored}
     idle = [state.services[name] for name, goal in goals.items() if not goal.is_running and name not in returning]
     restored += _without_contested_routes(idle, restored)
@@ -107,13 +112,18 @@ def revisions_for_goals(state: ClusterState, goals: Mapping[ServiceId, ServiceGo
 
 
 def return_stopped(state: ClusterState, revisions: Sequence[RevisionRecord], command: Change) -> None:
-    """Make `revisions` of one project current, as a release of their own. Their services stay stopped."""
+    """Make `revisions` of one project current, as a release of their own. Their services stay stopped.
+
+    They have no base, because nothing may fall back to the code that the restore has left.
+    """
     if revisions:
         project = revisions[0].spec.project
         number = state.releases[project].number + 1 if project in state.releases else 1
         changes = [_restore(state, revision, command, is_stopped=True) for revision in revisions]
         stamp_revisions(state, [change.service for change in changes], number, {})
         state.releases[project] = ReleaseRecord(number=number)
+        for record in [state.services[change.service] for change in changes]:
+            state.services[record.id] = replace(record, rollout=replace(record.rollout, base=None))
 
 
 def _last_release(state: ClusterState, command: RollbackProject) -> ReleaseRecord:

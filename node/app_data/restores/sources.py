@@ -1,6 +1,6 @@
 """Find the latest data that a project's volumes had at a given time, in its pool or in the repository."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -10,13 +10,16 @@ from consensus.state.backup_queries import copy_name
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.volume_groups import is_inside
-from node.app_data.backups.coverage import holders, mounts_by_volume
+from consensus.state.volume_queries import slots_of
+from node.app_data.backups.coverage import holders, specs_in_use
 from node.app_data.failover.history_rpc import FindSnapshot, FoundSnapshot, HistoryRpc, PinForRelease
 from node.app_data.restores.repository_sources import RepositorySources, WantedVolume
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, OrcaError
 from orca.model._restore import SourceKind, VolumeSource
 from orca.model.ids import ProjectName
+from orca.model.spec import ServiceSpec
+from orca.model.storage import Volume, written_volumes
 from orca.model.units import WallMs
 
 SAME_INSTANT_MS: Final = 15_000
@@ -33,14 +36,21 @@ class FoundSources(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
-def volumes_to_restore(state: ClusterState, project: ProjectName) -> list[WantedVolume]:
-    """Return each copy of the data that the project's services write. A bind inside another is a part of that."""
-    written = [
-        state.volumes[name]
-        for name, users in sorted(mounts_by_volume(state).items())
-        if name in state.volumes and name.startswith(f"{project}/")
-        if any(not user.volume.mount.read_only and user.volume.mount.is_data for user in users)
-    ]
+def volumes_written_by(specs: Iterable[ServiceSpec]) -> dict[str, Volume]:
+    """Return the volumes to which any replica of `specs` writes data, by ID."""
+    return {one.id: one for spec in specs for slot in slots_of(spec) for one in written_volumes(spec, slot)}
+
+
+def volumes_to_restore(
+    state: ClusterState, project: ProjectName, earlier: Iterable[ServiceSpec] = ()
+) -> list[WantedVolume]:
+    """Return each copy of the data that the project's services, or their `earlier` specs, write on their nodes.
+
+    A bind inside another is a part of that.
+    """
+    records = (record for record in state.services.values() if record.spec.project == project)
+    volumes = volumes_written_by((*earlier, *(spec for record in records for spec in specs_in_use(record))))
+    written = [state.volumes[name] for name in sorted(volumes.keys() & state.volumes.keys())]
     found = []
     for record in written:
         if not any(other.path != record.path and is_inside(record.path, other.path) for other in written):

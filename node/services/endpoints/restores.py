@@ -10,7 +10,7 @@ from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.services.restores.operations import RestoreOperations
 from orca.client._restores import PLAN_TIMEOUT_S, RestoreClient
-from orca.model._restore import RestorePlan, RestoreReply, RestoreRequest
+from orca.model._restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.core_api_view import ChangeRequest
 from orca.model.ids import NodeId, ProjectName
 
@@ -90,12 +90,12 @@ class RestoreEndpoints:
         tag="backups",
         reply=RestoreReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=ChangeRequest,
+        request=CancelRequest,
         errors=CHANGE_ERRORS,
         variables=_PROJECT,
     )
-    async def cancel_project_restore(self, call: Call[NoQuery, ChangeRequest]) -> RestoreReply:
-        return await self.operations.cancel(ProjectName(call.path["project"]), call.body.request_id, call.author)
+    async def cancel_project_restore(self, call: Call[NoQuery, CancelRequest]) -> RestoreReply:
+        return await self.operations.cancel(ProjectName(call.path["project"]), call.body, call.author)
 
     @route(
         "POST",

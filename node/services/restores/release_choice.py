@@ -1,16 +1,15 @@
 """Find the revisions that a project ran at an earlier time. No I/O."""
 
 from collections.abc import Sequence
-from itertools import pairwise
 
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.releases import release_number
 from consensus.state.restore_records import ProjectRestore, ServiceGoal
 from orca.errors import ConflictError, NotFoundError
-from orca.model.ids import ServiceId, SpecRevision, display_name
+from orca.model.ids import ServiceId, display_name
 from orca.model.units import WallMs
 
-KEEP_RELEASE = "to restore only the data, under the present code, add --keep-release"
+KEEP_RELEASE = "deploy the earlier code first, and then restore only the data with --keep-release"
 
 
 def last_deploy(services: Sequence[ServiceRecord]) -> int:
@@ -32,9 +31,8 @@ def release_began_at(services: Sequence[ServiceRecord], release: int) -> WallMs:
 
 
 def release_at(services: Sequence[ServiceRecord], at_ms: WallMs) -> int:
-    """Return the number of the last release up to `at_ms`; 0 if that is unknown."""
-    earlier = (revision for record in services for revision in record.revisions if revision.at_ms <= at_ms)
-    return max(map(release_number, earlier), default=0)
+    """Return the number of the last release that ran at `at_ms`; 0 if that is unknown."""
+    return max(map(release_number, filter(None, (_revision_at(record, at_ms) for record in services))), default=0)
 
 
 def goals_at(
@@ -45,19 +43,21 @@ def goals_at(
     One that did not run then is stopped. One that a user has stopped stays so, unlike one that a restore has stopped.
     Nothing is known of the code of a project that has been removed and deployed again.
     """
-    if all(record.created_at_ms > at_ms for record in services):
-        return {}
+    ran = {record.id: _revision_at(record, at_ms) for record in services}
     goals, interrupted = {}, set() if restore is None else _stopped_by_restores(restore, at_ms)
     for record in services:
-        if (number := _revision_at(record, at_ms)) is None:
-            goals[record.id] = ServiceGoal(revision=record.current.revision, is_running=False)
-        elif (revision := record.find(number)) is None:
+        is_running, first = not record.is_stopped or record.id in interrupted, record.revisions[0]
+        if (
+            (revision := ran[record.id]) is None
+            and record.created_at_ms <= at_ms
+            and first.at_ms != record.created_at_ms
+        ):
             raise ConflictError(f"the revision that {display_name(record.id)} ran is no longer kept", hint=KEEP_RELEASE)
-        elif _differs(revision, record.current):
-            goals[record.id] = ServiceGoal(
-                revision=number, is_running=not record.is_stopped or record.id in interrupted
-            )
-        elif record.is_stopped and record.id in interrupted:
+        if revision is None and any(ran.values()):
+            goals[record.id] = ServiceGoal(revision=record.current.revision, is_running=False)
+        elif revision is not None and _differs(revision, record.current):
+            goals[record.id] = ServiceGoal(revision=revision.revision, is_running=is_running)
+        elif record.is_stopped and is_running:
             goals[record.id] = ServiceGoal(revision=record.current.revision, is_running=True)
     return goals
 
@@ -68,22 +68,19 @@ def _stopped_by_restores(restore: ProjectRestore, at_ms: WallMs) -> set[ServiceI
     return {service for goals in earlier for service, goal in goals.items() if goal.is_running}
 
 
-def _revision_at(record: ServiceRecord, at_ms: WallMs) -> SpecRevision | None:
-    """Restarts, new secrets and scaling are not undone. A revision that had failed by then did not count."""
-    if record.created_at_ms > at_ms:
-        return None
-    if record.revisions[0].at_ms > at_ms:
-        return SpecRevision(0)
-    for before, after in pairwise(record.revisions):
-        if after.at_ms > at_ms and (after.cause == "deploy" or "rollback" in after.cause.split()[:2]):
-            if after.cause.startswith("automatic"):
-                return after.revision
-            return after.release.previous if after.cause == "deploy" and after.release else before.revision
-    return record.current.revision
+def _revision_at(record: ServiceRecord, at_ms: WallMs) -> RevisionRecord | None:
+    """A deploy counts from the end of its rollout, because its migration may come at any time before that."""
+
+    def counts(revision: RevisionRecord) -> bool:
+        if revision.release is None or "rollback" in revision.cause.split()[:2]:
+            return True
+        return revision.release.completed_at_ms is not None and revision.release.completed_at_ms <= at_ms
+
+    return next((one for one in reversed(record.revisions) if one.at_ms <= at_ms and counts(one)), None)
 
 
 def _differs(earlier: RevisionRecord, present: RevisionRecord) -> bool:
-    """Routes, placement and other settings that need no new replicas have nothing to do with the data."""
+    """Restarts, new secrets, scaling, routes and other such settings have nothing to do with the data."""
     return earlier.template.partition("+")[0] != present.template.partition("+")[0] or (
         earlier.spec.schedule != present.spec.schedule
     )

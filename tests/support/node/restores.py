@@ -10,6 +10,7 @@ from node.app_data.failover.history_rpc import FoundSnapshot, HistoryReply
 from node.app_data.restores.sources import SourceFinder
 from node.services.restores.operations import RestoreOperations
 from orca.model._restore import RestorePhase, RestoreRequest, SourceKind, VolumeSource
+from orca.model.allocation import Phase
 from orca.model.failover import SnapshotId
 from orca.model.roles_and_ca_states import Author
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
@@ -19,7 +20,12 @@ KEPT = SnapshotId(9, 9)
 
 
 class RestoreWorld(FailoverWorld):
-    """`snapshots` has the time of each snapshot, and `stored` that of each volume's backup. Either can be an error."""
+    """`snapshots` has the time of each snapshot, and `stored` that of each volume's backup. Either can be an error.
+
+    No snapshot has the `absent` volumes, and the replicas of the services in `never_ready` do not become ready.
+    """
+
+    absent = never_ready = frozenset()
 
     @classmethod
     def running(cls, *specs, **options):
@@ -43,10 +49,17 @@ class RestoreWorld(FailoverWorld):
     def restore(self):
         return self.state.restores["shop"]
 
+    def report(self, one, phase, **fields):
+        """A replica that has ended stays so."""
+        if one not in self.statuses or self.statuses[one].phase not in {Phase.COMPLETED, Phase.FAILED}:
+            is_ready = fields.pop("is_ready", False) and self.state.allocations[one].service not in self.never_ready
+            super().report(one, phase, is_ready=is_ready, **fields)
+
     async def _ask_owner(self, _node, query):
         if isinstance(self.snapshots, Exception):
             raise self.snapshots
         entries = tuple(volume.id.partition("/")[2] for volume in self.group.volumes)
+        entries = tuple(name for name in entries if name not in self.absent)
         if query.snapshot is not None:
             return HistoryReply(found=FoundSnapshot(snapshot=query.snapshot, at_ms=0, entries=entries))
         at_ms = max((taken for taken in self.snapshots if taken <= query.at_ms), default=None)

@@ -13,6 +13,7 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.failover.snapshot_restore import pool_work
 from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import next_work
+from orca.cli.restore_output import failure_of
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model._restore import UNDO_MS, RestorePhase, SourceKind
 from orca.model.allocation import Phase
@@ -245,6 +246,10 @@ async def test_a_stuck_restore_is_reported_until_it_ends():
 async def test_giving_up_a_stuck_restore_starts_nothing_and_undo_brings_all_back():
     world = await stuck()
     world.order(CancelRestore, project="shop")
+    assert world.restore.phase is RestorePhase.REVERTING
+    with pytest.raises(ConflictError, match="still trying to put that data back"):
+        await world.begin(is_undo=True)
+    world.order(CancelRestore, project="shop", gives_up=True)
     world.run()
     assert (world.restore.phase, world.running_code()) == (RestorePhase.FAILED, {})
     await world.complete(is_undo=True)
@@ -256,6 +261,30 @@ async def test_a_stuck_restore_can_be_replaced_by_another_and_its_kept_data_stay
     kept = world.restore.kept
     await world.complete(before_release=0)
     assert (world.restore.replaced[0].sources, world.running_code()) == (kept, OLD)
+
+
+@pytest.mark.parametrize("reports", [0, 1])
+async def test_a_failure_after_a_stuck_restore_starts_nothing_on_the_mixture(reports):
+    world = await stuck()
+    kept = world.restore.kept
+    await world.begin(before_release=0)
+    for _ in range(reports):
+        world.report_work()
+    world.report_work(failure="still failed")
+    assert (world.restore.phase, world.running_code()) == (RestorePhase.FAILED, {})
+    assert "nothing was changed" not in failure_of("shop", (await world.operations.show("shop")).restore).hint
+    await world.complete(is_undo=True)
+    assert (world.restore.sources, world.running_code()) == (kept, NEW)
+
+
+async def test_a_revert_names_the_volume_that_had_nothing_to_put_back():
+    world = mixed()
+    await world.begin(before_release=0)
+    world.report_work(pool_work(world.state, world.group).sources)
+    world.report_work(kept=())
+    world.report_work(failure="no room")
+    world.report_work()
+    assert world.restore.failure.endswith("may have the restored data now: shop/db")
 
 
 async def test_work_of_a_former_owner_does_not_count():

@@ -1,0 +1,198 @@
+"""Choose the data and the code that a restore of a project returns to."""
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from consensus.state.backup_queries import running_restore
+from consensus.state.cluster import ClusterState
+from consensus.state.handlers.restores import restore_conflict
+from consensus.state.handlers.results_and_validation import CommandRejected
+from consensus.state.handlers.rollbacks import revisions_for_goals
+from consensus.state.records import RevisionRecord
+from consensus.state.releases import services_of
+from consensus.state.restore_records import ReplacedData, ServiceGoal
+from consensus.state.volume_groups import is_inside
+from node.app_data.failover.history_rpc import FindSnapshot
+from node.app_data.restores.repository_sources import WantedVolume
+from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore, volumes_written_by
+from node.services.restores.release_choice import KEEP_RELEASE, goals_at, last_deploy, release_at, release_began_at
+from node.services.restores.views import label_of
+from orca.backup_times import format_time
+from orca.errors import ConflictError, InvalidRequestError, NotFoundError
+from orca.model._restore import RestorePlan, RestoreRequest, ServiceReturn, SourceKind, VolumeSource
+from orca.model.ids import ProjectName, ServiceId
+from orca.model.spec import ServiceSpec
+from orca.model.units import WallMs, format_duration
+
+CLOCK_SKEW_MS: Final = 5_000
+Goals: TypeAlias = dict[ServiceId, ServiceGoal]
+
+
+class _Choice(NamedTuple):
+    at_ms: WallMs
+    sources: tuple[VolumeSource, ...]
+    goals: Goals
+    release: int
+    warnings: tuple[str, ...] = ()
+
+
+class RestorePlanner:
+    """Plans one request, on a state that is up to date."""
+
+    def __init__(self, finder: SourceFinder, project: ProjectName, request: RestoreRequest) -> None:
+        self._finder, self._project, self._request = finder, project, request
+        self._state = state = finder.state()
+        self._services = services_of(state, project)
+        self._present = state.releases[project].number if project in state.releases else 0
+        self._skipped = frozenset(name if "/" in name else f"{project}/{name}" for name in request.skip)
+
+    async def plan(self) -> tuple[RestorePlan, Goals, list[RevisionRecord]]:
+        """Return the plan, the services' goals, and the revisions that those deploy again. Raises OrcaError."""
+        state, project = self._state, self._project
+        known = volumes_written_by(revision.spec for record in self._services for revision in record.revisions)
+        if reason := restore_conflict(state, project, sorted(known)):
+            raise ConflictError(reason)
+        if unknown := sorted(self._skipped - known.keys() - state.volumes.keys()):
+            names = ", ".join(sorted(known)) or "none"
+            raise NotFoundError(f"{project} has no volume {unknown[0][:120]!r}; it has: {names}")
+        choice = await (self._undo() if self._request.is_undo else self._at())
+        if not choice.sources:
+            raise InvalidRequestError(f"{project} has no volume to restore")
+        goals = {name: goal for name, goal in choice.goals.items() if name in state.services}
+        revisions = _checked_revisions(state, goals)
+        decisive = [replace(source, at_ms=WallMs(0)) if source.snapshot else source for source in choice.sources]
+        plan = RestorePlan(
+            project=project,
+            at_ms=choice.at_ms,
+            sources=choice.sources,
+            labels={source.key: label_of(state, source) for source in choice.sources},
+            skipped=self._unchanged(choice),
+            release=choice.release,
+            present_release=self._present,
+            services=tuple(_service_returns(state, goals, revisions)),
+            warnings=choice.warnings,
+            digest=hashlib.sha256(msgspec.json.encode((decisive, goals, self._present), order="sorted")).hexdigest()[
+                :16
+            ],
+        )
+        return plan, goals, revisions
+
+    async def _at(self) -> _Choice:
+        at_ms, release = self._time()
+        wanted = volumes_to_restore(self._state, self._project, self._specs(self._goals_at(at_ms)))
+        wanted = [one for one in wanted if one.volume not in self._skipped]
+        best, warnings = await self._search(wanted, at_ms, release)
+        sources = tuple(best[one.key] for one in wanted if one.key in best)
+        code_at_ms = at_ms if release else max((source.at_ms for source in sources), default=at_ms)
+        goals = self._goals_at(code_at_ms)
+        needed = volumes_written_by(self._specs(goals))
+        missing = {one.volume for one in wanted if one.key not in best and (one.volume in needed or not sources)}
+        if missing:
+            raise _missing_error(self._project, sorted(missing), at_ms, has_others=bool(sources))
+        return _Choice(at_ms, sources, goals, release_at(self._services, code_at_ms), (*warnings, *_mismatch(sources)))
+
+    def _time(self) -> tuple[WallMs, int]:
+        """Return the requested time, and the release that began just after it if that was asked for."""
+        now_ms = self._finder.clock.wall()
+        if (at_ms := self._request.at_ms) is None:
+            release = self._request.before_release or last_deploy(self._services)
+            return WallMs(release_began_at(self._services, release) - 1), release
+        if not 0 <= at_ms <= now_ms + CLOCK_SKEW_MS:
+            raise InvalidRequestError(f"that time has yet to come; the cluster's time is {format_time(now_ms)}")
+        return at_ms, 0
+
+    async def _search(
+        self, wanted: Sequence[WantedVolume], at_ms: WallMs, release: int
+    ) -> tuple[dict[str, VolumeSource], tuple[str, ...]]:
+        """What earlier restores have stored in the repository is in no backup, but counts too."""
+        only = self._request.source
+        found = await self._finder.find(self._project, wanted, at_ms, release=release, only=only)
+        best = {source.key: source for source in found.sources}
+        for source in (one for data in self._replaced() for one in data.sources):
+            is_usable = source.kind is not SourceKind.SNAPSHOT and only != SNAPSHOTS and source.at_ms <= at_ms
+            if is_usable and (source.key not in best or best[source.key].at_ms < source.at_ms):
+                best[source.key] = source
+        return best, found.warnings
+
+    async def _undo(self) -> _Choice:
+        project, group = self._project, self._state.failover.get(self._project)
+        if running_restore(self._state, project) is not None:
+            raise ConflictError(f"the failed restore of {project} is still trying to put that data back")
+        if not (replaced := self._replaced()):
+            raise NotFoundError(f"{project} has no restore of the last 7 days to undo", hint="use --at TIME")
+        if not (last := replaced[-1]).sources:
+            raise NotFoundError(f"the last restore of {project} replaced only empty or lost volumes")
+        sources = tuple(source for source in last.sources if source.volume not in self._skipped)
+        if (pooled := next((source for source in sources if source.snapshot), None)) is not None:
+            query = FindSnapshot(group=pooled.group, snapshot=pooled.snapshot)
+            if group is None or group.id != pooled.group or await self._finder.ask_owner(group, query) is None:
+                raise NotFoundError(
+                    f"the owner of {project} does not have the snapshot from before that restore",
+                    hint=f"a former owner may have it; `orca restore {project} --list` shows those of this one",
+                )
+        goals = {} if self._request.keeps_release else last.services
+        return _Choice(last.at_ms, sources, goals, release_at(self._services, last.at_ms))
+
+    def _goals_at(self, at_ms: WallMs) -> Goals:
+        restore = self._state.restores.get(self._project)
+        return {} if self._request.keeps_release else goals_at(self._services, restore, at_ms)
+
+    def _specs(self, goals: Goals) -> Iterator[ServiceSpec]:
+        """Yield what the services have after the restore, except for those that did not run at that time."""
+        for record in self._services:
+            if (goal := goals.get(record.id)) is None:
+                yield record.spec
+            elif (revision := record.find(goal.revision)) and (goal.is_running or revision is not record.current):
+                yield revision.spec
+
+    def _unchanged(self, choice: _Choice) -> tuple[str, ...]:
+        """These were skipped, did not exist then, or are shared storage."""
+        volumes = volumes_written_by((*self._specs({}), *self._specs(choice.goals)))
+        restored = {source.volume for source in choice.sources}
+        paths = [one.path for one in volumes.values() if one.id in restored and one.path]
+        others = (one for one in volumes.values() if not (one.path and any(is_inside(one.path, at) for at in paths)))
+        return tuple(sorted(one.id for one in others if one.id not in restored))
+
+    def _replaced(self) -> list[ReplacedData]:
+        restore, now_ms = self._state.restores.get(self._project), self._finder.clock.wall()
+        return [] if restore is None else [data for data in restore.replaced if now_ms < data.until_ms]
+
+
+def _mismatch(sources: Sequence[VolumeSource]) -> list[str]:
+    instants = [source.at_ms for source in sources]
+    if (spread_ms := max(instants, default=0) - min(instants, default=0)) < 1000:
+        return []
+    warning = (
+        f"the volumes return to instants {format_duration(spread_ms // 1000)} apart, so rows and files may not match"
+    )
+    has_snapshot = any(source.kind is SourceKind.SNAPSHOT for source in sources)
+    return [warning + "; `--from snapshots` gives all in the pool the same" * has_snapshot]
+
+
+def _missing_error(project: ProjectName, missing: Sequence[str], at_ms: WallMs, *, has_others: bool) -> NotFoundError:
+    hint = f"`orca restore {project} --list` and `orca backup ls` show what there is"
+    if has_others:
+        hint += f"; to restore only the other volumes, add {' '.join(f'--skip {volume}' for volume in missing)}"
+    return NotFoundError(
+        f"no snapshot or backup of {', '.join(missing)} is from {format_time(at_ms)} or earlier", hint=hint
+    )
+
+
+def _checked_revisions(state: ClusterState, goals: Goals) -> list[RevisionRecord]:
+    try:
+        return revisions_for_goals(state, goals)
+    except CommandRejected as refusal:
+        raise ConflictError(f"cannot return to the code of that time: {refusal.message}", hint=KEEP_RELEASE) from None
+
+
+def _service_returns(state: ClusterState, goals: Goals, revisions: Sequence[RevisionRecord]) -> Iterator[ServiceReturn]:
+    returning = {revision.spec.id: revision for revision in revisions}
+    for service, goal in sorted(goals.items()):
+        if not goal.is_running and goal.revision == state.services[service].current.revision:
+            yield ServiceReturn(service=service, revision=None)
+        elif service in returning:
+            yield ServiceReturn(service=service, revision=goal.revision, at_ms=returning[service].at_ms)
