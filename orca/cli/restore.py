@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 import asyncclick as click
 
-from orca.cli.name_completion import complete_service
+from orca.cli.name_completion import complete_project
 from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 from orca.cli.time_option import PointInTime
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @subcommand(
     "restore",
-    argument("project", metavar="PROJECT", shell_complete=complete_service),
+    argument("project", metavar="PROJECT", shell_complete=complete_project),
     option("--at", "at_ms", type=PointInTime(), help="Return to this time or age: 10m, 14:30, 2026-01-31T14:30Z."),
     option(
         "--before-deploy",
