@@ -120,6 +120,8 @@ def bytes_only_in(snapshot: Path, other: Path) -> int:
         subprocess.Popen(dump, stdin=sender.stdout, stdout=pipe, stderr=quiet, env=ENVIRONMENT) as reader,  # noqa: S603
     ):
         total = sum(int(found[1]) if (found := _EXTENT.match(line)) else _CHANGE_BYTES for line in reader.stdout or ())
+        for _ in sender.stdout or ():  # the reader exits before the last bytes, and closing the pipe would kill `send`
+            pass
     if sender.returncode or reader.returncode:
         raise OSError(errno.EIO, "cannot compare two snapshots", str(snapshot))
     return total
