@@ -330,8 +330,9 @@ class ServiceOperations:
         notes += await self._sources.snapshot_before_release({one.project for one in request.specs if not is_run(one)})
         command = self._put_command(request, request_id, by, copy)
         reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
-        late = await self._images.complete(request, reply, began_at)
+        # A new copy may have its data before the images have spread, and the client would not see that it is new.
         copies = copy_views(self._replica.state, {one.project for one in request.specs if not is_run(one)})
+        late = await self._images.complete(request, reply, began_at)
         return _with_warnings(
             msgspec.structs.replace(reply, project_copies=copies), (*warnings, *notes, *unsecured, *late)
         )
