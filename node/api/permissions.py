@@ -20,7 +20,7 @@ VIEWER, DEPLOYER, ADMIN = ApiRole.VIEWER, ApiRole.DEPLOYER, ApiRole.ADMIN
 
 
 class Scope(enum.Enum):
-    """The way a request's projects are determined.
+    """The limit that a route puts on a project-limited token: how the projects of a request are determined.
 
     - `SHARED`: none; the response is the same for every caller.
     - `CLUSTER`: all projects, so a project-limited token is denied.
@@ -39,19 +39,22 @@ class Scope(enum.Enum):
 
 
 class Permission(msgspec.Struct, frozen=True):
-    """The role that a route needs; None opens it to anyone who can connect.
+    """The role that a route needs, and its limit for project-limited tokens.
+
+    A role of None opens the route to anyone who can connect. `scope` has no default, so that no route is open to
+    limited tokens by omission.
 
     `action` names a change in the audit log and is empty for reads. `is_audited_here` marks a change that produces no
     Raft command, so the API writes the audit entry itself.
     """
 
     role: ApiRole | None
-    scope: Scope = Scope.SHARED
+    scope: Scope
     action: str = ""
     is_audited_here: bool = False
 
 
-PUBLIC: Final = Permission(None)
+PUBLIC: Final = Permission(None, Scope.SHARED)
 
 
 def authorize(caller: Caller, permission: Permission, path: Mapping[str, str], query: msgspec.Struct) -> None:

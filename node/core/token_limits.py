@@ -1,7 +1,7 @@
-"""What each spec field and API route lets a project-limited token reach. No I/O.
+"""Record what each spec field lets a project-limited token reach. No I/O.
 
-`LIMITS` is the one record of it. The node denies fields by reading it, a test fails for a field or route that it lacks,
-and `python -m tests.unit.docs.token_limits` writes its texts into the security page.
+The node denies fields by reading `LIMITS`, and a test fails for a field that it lacks. A route declares its own limit,
+as the `Scope` of its `Permission`. `python -m tests.unit.docs.token_limits` writes the rows into the security page.
 """
 
 import enum
@@ -64,9 +64,6 @@ _DEFAULT_CAPABILITIES: Final = frozenset(
 )
 """Docker's default capabilities. Hardened specs drop all capabilities and add some of these back."""
 _CONFINING: Final = r"no-new-privileges([:=].*)?|apparmor[:=]docker-default|seccomp[:=]builtin"
-_SERVICE: Final = "/v1/services/{project}/{name}"
-_RESTORE: Final = "/v1/projects/{project}/restore"
-_VOLUME: Final = "/v1/volumes/{project}/{name}"
 
 
 class Reach(enum.Enum):
@@ -85,7 +82,7 @@ class Reach(enum.Enum):
 
 @dataclass(frozen=True)
 class Limit:
-    """One row. `fields` are names separated by spaces, and `routes` are `METHOD path` separated by commas.
+    """One row of the security page, and the fields that it covers, as names separated by spaces.
 
     A denied field is allowed at its default. With an entry in `only`, just the values (or list elements) that it
     accepts are denied. It may return the words for the error message.
@@ -96,7 +93,6 @@ class Limit:
     text: str
     fields: Mapping[type[msgspec.Struct], str] = field(default_factory=dict)
     only: Mapping[str, Callable[[Any], bool | str]] = field(default_factory=dict)
-    routes: str = ""
 
 
 def _is_host(mode: str) -> bool:
@@ -128,12 +124,6 @@ LIMITS: Final = (
             PostgresSpec: "standbys prefer rebuild_after_s",
             SavingSpec: "before",
         },
-        routes=f"POST /v1/deploys, POST /v1/plan, POST {_SERVICE}/scale, POST {_SERVICE}/stop, POST {_SERVICE}/start, "
-        f"POST {_SERVICE}/accept-empty, POST {_SERVICE}/restart, POST {_SERVICE}/promote, POST {_SERVICE}/pause, "
-        f"POST {_SERVICE}/resume, POST {_SERVICE}/maintenance/begin, POST {_SERVICE}/maintenance/end, "
-        "POST /v1/projects/{project}/rollback, "
-        f"POST {_SERVICE}/rollback, DELETE {_SERVICE}, POST /v1/removals, GET /v1/git/{{project}}/info/refs, "
-        "POST /v1/git/{project}/git-receive-pack, GET /v1/locks, POST /v1/locks, DELETE /v1/locks/{project}",
     ),
     Limit(
         Reach.OWN,
@@ -155,8 +145,6 @@ LIMITS: Final = (
             ExecCheck: "command",
             Healthcheck: "command interval_s timeout_s retries start_period_s start_interval_s restarts",
         },
-        routes="GET /v1/allocations/{id}/exec, GET /v1/allocations/{id}/files/stat, GET /v1/allocations/{id}/files, "
-        "PUT /v1/allocations/{id}/files, GET /v1/allocations/{id}/ports/{port}, GET /v1/allocations/{id}/attach",
     ),
     Limit(
         Reach.OWN,
@@ -170,8 +158,6 @@ LIMITS: Final = (
             MountSpec: "target kind source read_only shared is_data must_exist options",
             MountOptions: "no_copy selinux tmpfs",
         },
-        routes=f"GET /v1/volumes, POST {_VOLUME}/backup, PUT {_VOLUME}, DELETE {_VOLUME}, GET {_RESTORE}, "
-        f"POST {_RESTORE}, POST {_RESTORE}/plan, POST {_RESTORE}/cancel, POST {_RESTORE}/forget",
     ),
     Limit(
         Reach.OWN,
@@ -208,14 +194,6 @@ LIMITS: Final = (
         "Monitoring",
         "Read the status, history, logs, metrics, events, routes, certificates and quota of its projects; acknowledge, "
         "resolve and silence their alerts; `doctor --if-lost` for them",
-        routes=f"GET /v1/status, GET /v1/services, GET {_SERVICE}, GET {_SERVICE}/history, GET {_SERVICE}/why, "
-        f"GET {_SERVICE}/diagnosis, GET {_SERVICE}/blobs/{{digest}}, GET /v1/allocations, GET /v1/watch, "
-        f"GET {_SERVICE}/export, GET /v1/doctor/if-lost, "
-        "GET /v1/ready, GET /v1/logs, GET /v1/stats, GET /v1/series, GET /v1/events, GET /v1/routes, "
-        "GET /v1/certificates, GET /v1/quotas, GET /v1/shared-domains, GET /v1/ask, GET /v1/alerts, "
-        "GET /v1/alerts/remedies, GET /v1/alerts/causes, POST /v1/alerts/ack, POST /v1/alerts/resolve, "
-        "GET /v1/alerts/report, GET /v1/alerts/account, "
-        "GET /v1/silences, POST /v1/silences, DELETE /v1/silences/{silence}",
     ),
     Limit(
         Reach.CHECKED,
@@ -245,7 +223,6 @@ LIMITS: Final = (
             TlsSpec: "certificate key",
             RouteRules: "users",
         },
-        routes="GET /v1/secrets, PUT /v1/secrets, DELETE /v1/secrets",
     ),
     Limit(
         Reach.CHECKED,
@@ -258,7 +235,6 @@ LIMITS: Final = (
             ContainerImage: "image pull digest volumes origin",
             ImageOrigin: "fingerprint node source bases",
         },
-        routes="GET /v1/registries, PUT /v1/registries/{registry}, DELETE /v1/registries/{registry}",
     ),
     Limit(
         Reach.CHECKED,
@@ -270,7 +246,6 @@ LIMITS: Final = (
             BuildOptions: "dockerfile_text url named_contexts local_contexts secrets ssh_keys extra_hosts ulimits "
             "no_cache_stages labels tags no_cache pull platform cache_from shm_bytes",
         },
-        routes="POST /v1/builds",
     ),
     Limit(
         Reach.CHECKED,
@@ -283,8 +258,6 @@ LIMITS: Final = (
         Reach.CHECKED,
         "Webhooks",
         "Only on a domain of its projects. A webhook deploys with the limits of the token that created it",
-        routes="GET /v1/webhooks, PUT /v1/webhooks/{webhook}, POST /v1/webhooks/{webhook}/run, "
-        "DELETE /v1/webhooks/{webhook}",
     ),
     Limit(
         Reach.CHECKED,
@@ -326,7 +299,6 @@ LIMITS: Final = (
         "The names, addresses and health of nodes, the quorum and the CA certificate. Event-triggered jobs also get "
         "the events of nodes, and a preemption names the services on both sides",
         fields={ScheduleSpec: "events"},
-        routes="GET /v1/node, GET /v1/nodes, GET /v1/gossip, GET /v1/quorum, GET /v1/ca, GET /v1/alerts/rules",
     ),
     Limit(
         Reach.SHARED,
@@ -334,14 +306,11 @@ LIMITS: Final = (
         "A module or shipped file is open to whoever knows its SHA-256, and a request ID to whoever uses it first. "
         "Keep passwords in secrets, and request IDs random",
         fields={DeployRequest: "request_id", WasmModule: "module", FileSpec: "content", MountSpec: "content"},
-        routes="PUT /v1/blobs/{digest}, HEAD /v1/blobs/{digest}, POST /v1/deploy-tickets",
     ),
     Limit(
         Reach.SHARED,
         "Dashboard",
         "Its pages and the API reference. A session has the limits of its token",
-        routes="GET /, GET /healthz, GET /v1/openapi.json, GET /ui, GET /ui/, GET /ui/{folder}/{file}, "
-        "POST /v1/login-codes, POST /v1/session, GET /v1/session, DELETE /v1/session",
     ),
     Limit(
         Reach.KEPT,
@@ -421,19 +390,12 @@ LIMITS: Final = (
         "Cluster-wide reads",
         "`doctor`, `audit`, `/metrics`, a node's details, and the lists of tokens, backups, channels, custom alert "
         "rules and Compose projects",
-        routes="GET /v1/doctor, GET /v1/audit, GET /metrics, GET /v1/nodes/{node}, GET /v1/tokens, GET /v1/api-tokens, "
-        "GET /v1/backups/repository, GET /v1/backups/repository/backups, "
-        "GET /v1/backups, GET /v1/channels, GET /v1/alerts/own-rules, GET /v1/compose-projects/{name}, "
-        "GET /v1/gossip/keys, GET /v1/gossip/key",
     ),
     Limit(
         Reach.DENIED,
         "Public address",
         "DNS zones and floating IPs. A domain that the token adds gets records and DNS challenges only once an admin "
         "shares or adopts it",
-        routes="GET /v1/public-address, PUT /v1/public-address/zones/{zone}, "
-        "DELETE /v1/public-address/zones/{zone}, POST /v1/public-address/domains/{domain}/adopt, "
-        "PUT /v1/public-address/floating-ips/{address}, DELETE /v1/public-address/floating-ips/{address}",
     ),
     Limit(
         Reach.DENIED,
@@ -441,21 +403,6 @@ LIMITS: Final = (
         "Changes to nodes, tokens, keys, CAs, quotas, shared domains, channels and alert rules; cluster backups, "
         "volume moves and standbys, switchovers, and adopting a Compose project",
         fields={ServiceSpec: "standby", StandbySpec: "to every_s max_pause_s"},
-        routes="POST /v1/nodes/{node}/label, POST /v1/nodes/{node}/cordon, POST /v1/nodes/{node}/drain, "
-        "POST /v1/nodes/{node}/undrain, DELETE /v1/nodes/{node}, POST /v1/leave, POST /v1/rebalance, "
-        "POST /v1/quorum/recover, POST /v1/gossip/pause, POST /v1/gossip/resume, POST /v1/gossip/events, "
-        "POST /v1/gossip/keys/rotate, POST /v1/tokens, DELETE /v1/tokens/{token}, POST /v1/api-tokens, "
-        "DELETE /v1/api-tokens/{id}, POST /v1/secrets/rotate, POST /v1/ca/rotate, PUT /v1/certificates/issuer, "
-        "POST /v1/certificates/{domain}/renew, POST /v1/quotas/{project}, DELETE /v1/quotas/{project}, "
-        "PUT /v1/shared-domains/{domain}, DELETE /v1/shared-domains/{domain}, PUT /v1/channels/{channel}, "
-        "DELETE /v1/channels/{channel}, POST /v1/channels/{channel}/test, PUT /v1/alerts/own-rules, "
-        "DELETE /v1/alerts/own-rules/{rule}, PUT /v1/backups/key, POST /v1/backups, "
-        "PUT /v1/backups/repository, DELETE /v1/backups/repository, PUT /v1/backups/repository/key, "
-        "POST /v1/backups/repository/backups, POST /v1/backups/repository/verify, "
-        "POST /v1/backups/repository/restore, DELETE /v1/backups/repository/restore, "
-        f"POST {_VOLUME}/move, POST {_VOLUME}/move/cancel, POST {_VOLUME}/standby, POST {_VOLUME}/standby/remove, "
-        f"POST {_SERVICE}/switchover, POST /v1/projects/{{project}}/switchover, "
-        f"POST {_VOLUME}/promote, POST /v1/compose-projects/{{name}}/adopt, POST /v1/compose-projects/{{name}}/revert",
     ),
 )
 
@@ -469,13 +416,28 @@ def settings(value: msgspec.Struct, reach: Reach) -> Iterator[str]:
     """Describe each setting in `value`, at any depth, that has `reach`. A field without an entry is denied."""
     for name, given in _given(value):
         limit = BY_FIELD.get((type(value), name), _UNLISTED)
-        for one in given if isinstance(given, tuple) else (given,):
-            if limit.reach is reach and (found := limit.only.get(name, lambda _: True)(one)):
-                yield found if isinstance(found, str) else f"{name} {one[:60]}" if isinstance(one, str) else name
+        elements = given if isinstance(given, tuple) else (given,)
+        for element in elements:
+            description = _describe(limit, name, element) if limit.reach is reach else ""
+            if description:
+                yield description
                 continue
-            for part in one.values() if isinstance(one, dict) else (one,):
+
+            parts = element.values() if isinstance(element, dict) else (element,)
+            for part in parts:
                 if isinstance(part, msgspec.Struct):
                     yield from settings(part, reach)
+
+
+def _describe(limit: Limit, name: str, element: object) -> str:
+    """Return the words for one value of the field `name`, or an empty string if `limit` does not cover that value."""
+    is_covered = limit.only.get(name, lambda _: True)
+    verdict = is_covered(element)
+    if not verdict:
+        return ""
+    if isinstance(verdict, str):
+        return verdict
+    return f"{name} {element[:60]}" if isinstance(element, str) else name
 
 
 def _given(value: msgspec.Struct) -> Iterator[tuple[str, Any]]:

@@ -82,7 +82,7 @@ class AlertEndpoints:
     @route(
         "GET",
         "/v1/alerts/rules",
-        Permission(VIEWER),
+        Permission(VIEWER, Scope.SHARED),
         summary="List the built-in alert rules",
         tag="alerts",
         reply=RulesReply,

@@ -7,7 +7,7 @@ import trio
 
 from node.api.caller import Caller
 from node.api.dashboard.sessions import CODE_TTL_S, Sessions
-from node.api.permissions import PUBLIC, VIEWER, Permission
+from node.api.permissions import PUBLIC, VIEWER, Permission, Scope
 from node.api.routing import Call, NoBody, NoQuery, route
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.http import Request, Response
@@ -47,7 +47,7 @@ class DashboardEndpoints:
     @route(
         "POST",
         "/v1/login-codes",
-        Permission(VIEWER, action="create_login_code", is_audited_here=True),
+        Permission(VIEWER, Scope.SHARED, action="create_login_code", is_audited_here=True),
         summary="Create a one-time code that signs a browser in to this node as the caller",
         tag=_TAG,
         reply=LoginCodeReply,
@@ -60,7 +60,7 @@ class DashboardEndpoints:
     @route(
         "POST",
         "/v1/session",
-        Permission(VIEWER, action="sign_in", is_audited_here=True),
+        Permission(VIEWER, Scope.SHARED, action="sign_in", is_audited_here=True),
         summary="Open a dashboard session on this node, with a login code or API token as the bearer token",
         tag=_TAG,
         reply=SessionReply,
@@ -70,14 +70,21 @@ class DashboardEndpoints:
         _reject_session(call.caller)
         return _describe(call.caller, self.sessions.open(call.caller))
 
-    @route("GET", "/v1/session", Permission(VIEWER), summary="Get the caller's identity", tag=_TAG, reply=SessionReply)
+    @route(
+        "GET",
+        "/v1/session",
+        Permission(VIEWER, Scope.SHARED),
+        summary="Get the caller's identity",
+        tag=_TAG,
+        reply=SessionReply,
+    )
     async def show_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
         return _describe(call.caller)
 
     @route(
         "DELETE",
         "/v1/session",
-        Permission(VIEWER, action="sign_out", is_audited_here=True),
+        Permission(VIEWER, Scope.SHARED, action="sign_out", is_audited_here=True),
         summary="End the caller's dashboard session",
         tag=_TAG,
         reply=SessionReply,

@@ -113,7 +113,7 @@ class TrustEndpoints:
     @route(
         "GET",
         "/v1/ca",
-        Permission(VIEWER),
+        Permission(VIEWER, Scope.SHARED),
         summary="List the cluster's certificate authorities and the progress of a rotation",
         tag="trust",
         reply=AuthoritiesReply,

@@ -33,7 +33,7 @@ class GossipEndpoints:
     @route(
         "GET",
         "/v1/nodes",
-        Permission(VIEWER),
+        Permission(VIEWER, Scope.SHARED),
         summary="List members as seen by this node",
         tag="cluster",
         reply=NodesReply,
@@ -49,7 +49,7 @@ class GossipEndpoints:
     @route(
         "GET",
         "/v1/gossip",
-        Permission(VIEWER),
+        Permission(VIEWER, Scope.SHARED),
         summary="Show this node's gossip statistics: counters, drops by cause and queues",
         tag="gossip",
         reply=GossipReply,

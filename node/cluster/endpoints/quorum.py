@@ -35,7 +35,7 @@ class QuorumEndpoints:
     @route(
         "GET",
         "/v1/quorum",
-        Permission(VIEWER),
+        Permission(VIEWER, Scope.SHARED),
         summary="Show the Raft group as seen by this node",
         tag="cluster",
         reply=QuorumReply,

@@ -79,7 +79,7 @@ class DeployEndpoints:
     @route(
         "POST",
         "/v1/deploy-tickets",
-        Permission(DEPLOYER, action="put_services"),
+        Permission(DEPLOYER, Scope.SHARED, action="put_services"),
         summary="Mark the start of a deploy, so that it cannot overwrite one that starts later",
         tag="deploys",
         reply=TicketReply,
@@ -165,7 +165,7 @@ class DeployEndpoints:
     @route(
         "PUT",
         "/v1/blobs/{digest}",
-        Permission(DEPLOYER, action="put_blob"),
+        Permission(DEPLOYER, Scope.SHARED, action="put_blob"),
         summary="Upload a blob under its digest",
         tag="deploys",
         status=201,
@@ -184,7 +184,7 @@ class DeployEndpoints:
     @route(
         "HEAD",
         "/v1/blobs/{digest}",
-        Permission(DEPLOYER),
+        Permission(DEPLOYER, Scope.SHARED),
         summary="Check whether the node has a blob",
         tag="deploys",
         errors=(NotFoundError,),

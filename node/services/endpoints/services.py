@@ -101,7 +101,7 @@ class ServiceEndpoints:
             project_copies=tuple(one for one in reply.project_copies if call.caller.can_access(one.project)),
         )
 
-    @route("GET", "/v1/node", Permission(VIEWER), summary="Get this node", tag="cluster", reply=NodeView)
+    @route("GET", "/v1/node", Permission(VIEWER, Scope.SHARED), summary="Get this node", tag="cluster", reply=NodeView)
     async def show_node(self, call: Call[NoQuery, NoBody]) -> NodeView:
         return with_copies_of(self.queries.node(), call.caller.projects)
 

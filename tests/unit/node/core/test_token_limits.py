@@ -29,7 +29,6 @@ from tests.unit.docs import token_limits as page
 LIMITED = Caller(actor="token:ci", origin="test", role=ApiRole.ADMIN, projects=("blog",))
 UNLIMITED = replace(LIMITED, projects=())
 PLAIN = ServiceSpec(name="web", project="blog", source=ContainerImage(image="web"))
-ROUTE_REACH = [(key, limit.reach) for limit in LIMITS for key in limit.routes.split(", ") if key]
 
 
 def structs_in(node, found):
@@ -52,15 +51,11 @@ def test_every_field_has_exactly_one_entry():
         assert limit.only.keys() <= {name for names in limit.fields.values() for name in names.split()}
 
 
-def test_every_route_has_exactly_one_entry():
-    assert Counter(key for key, _ in ROUTE_REACH) == Counter(route.key for route in ROUTES)
-
-
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.key)
-def test_route_is_authorized_as_its_entry_says(route):
-    reach, path = dict(ROUTE_REACH)[route.key], {"project": "blog"}
-    assert (route.permission.scope is Scope.SHARED) == (reach is Reach.SHARED)
-    if reach is Reach.DENIED:
+def test_route_is_authorized_as_its_scope_says(route):
+    """`permissions.txt` is the independent record of each route's scope."""
+    path = {"project": "blog"}
+    if route.permission.scope is Scope.CLUSTER:
         with pytest.raises(ForbiddenError):
             authorize(LIMITED, route.permission, path, NoQuery())
     else:
