@@ -43,7 +43,7 @@ def _grep(given: list[str]) -> Callable[[Lines], Iterator[str]]:
     patterns = [word for word in given if word not in flags]
     if len(patterns) != 1:
         raise _usage("grep")
-    letters = "".join(flags)
+    letters = "".join(sorted(flags))
     try:
         pattern = re.compile(patterns[0], re.IGNORECASE if "i" in letters else 0)
     except re.error as error:

@@ -5,7 +5,9 @@ import importlib
 import inspect
 import json
 import pkgutil
+import re
 import sys
+from importlib.resources import files
 
 from node.api.openapi import make_document
 from tests.support.hosts.releases import PACKAGES
@@ -30,17 +32,18 @@ def api():
     }
 
 
+def documented_exports():
+    """Return the names of each module in the manual's list of the public Python interface."""
+    page = files("orca").joinpath("docs", "api.md").read_text()
+    section = page.partition("\n## Python\n")[2].partition("\n## ")[0]
+    rows = re.findall(r"^\| `([\w.]+)` \| (.+) \|$", section, re.MULTILINE)
+    return {module: re.findall(r"`(\w+)`", names) for module, names in rows}
+
+
 def exports():
-    found = {}
-    for package in PACKAGES:
-        for entry in pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}."):
-            is_public = package == "orca" and not entry.name.startswith(("orca.cli.", "orca.repl.", "orca.setuptools"))
-            if (is_public or entry.ispkg) and "._" not in entry.name and ".examples" not in entry.name:
-                module = importlib.import_module(entry.name)
-                own = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == entry.name]
-                if names := getattr(module, "__all__", own if is_public else ()):
-                    found[entry.name] = dict(signatures(module, names))
-    return found
+    """Return the documented names with their arguments. The recordings of earlier releases protect what those had."""
+    listed = documented_exports()
+    return {module: dict(signatures(importlib.import_module(module), names)) for module, names in listed.items()}
 
 
 def modules():
@@ -55,7 +58,7 @@ def signatures(module, names):
     for name in (name for name in names if not name.startswith("_")):
         value = getattr(module, name)
         yield name, arguments(value)
-        for member, method in vars(value).items() if inspect.isclass(value) else ():
+        for member, method in inspect.getmembers(value) if inspect.isclass(value) else ():
             if not member.startswith("_") and (inspect.isfunction(method) or isinstance(method, (property, enum.Enum))):
                 yield f"{name}.{member}", arguments(method)
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from node.api.openapi import make_document
-from orca import compat
+from orca import client, compat
+from tests.recorded import interfaces
 from tests.support.node.api.endpoints import ROUTES
 
 HERE = Path(__file__).parent
@@ -48,6 +49,16 @@ def test_released_package_exports_the_same_names_and_arguments(release, package)
         if arguments:
             present = [one for one in inspect.signature(found).parameters if one in arguments]
             assert present == arguments, name
+
+
+def test_next_release_records_exactly_the_documented_names():
+    documented = interfaces.documented_exports()
+    assert sorted(documented["orca.client"]) == sorted(client.__all__)
+
+    recorded = interfaces.exports()
+    assert recorded.keys() == documented.keys()
+    assert "NodeClient.deploy" in recorded["orca.client"]
+    assert "NodeClient.status" in recorded["orca.client"], "an inherited method is public too"
 
 
 @pytest.mark.parametrize("package", ["consensus.feed", "consensus.state.commands", "node.acme", "node.secrets"])

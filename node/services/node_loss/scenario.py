@@ -57,7 +57,8 @@ class Scenario:
         self.node = node
         self.name = self.name_of(node)
         self.remaining = facts.observed.nodes.keys() - {node}
-        self.voters_left = sum(not facts.observed.nodes[one].store_problem for one in facts.voters & self.remaining)
+        voters = sorted(facts.voters & self.remaining)
+        self.voters_left = sum(not facts.observed.nodes[voter].store_problem for voter in voters)
         self.keeps_quorum = self.voters_left > len(facts.voters) // 2
         self.forecast = Forecast(facts.state, facts.observed, facts.now_ms)
         self.forecast.lose(node)
