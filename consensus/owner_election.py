@@ -1,6 +1,6 @@
 """Elect the next owner of replicated data, so that no acknowledged write is lost. No I/O and no clock.
 
-The owner acknowledges a write only once a standby has it. The *witnesses* are all copies that may be the only standby
+The owner acknowledges a write only once a standby has it. The *witnesses* are all members that may be the only standby
 with such a write. An election has a version. Each witness stores that version, refuses the old owner from then on, and
 only then reports its final position. Once all have done so, the old owner can acknowledge nothing, whether or not it is
 reachable, and the witness with the highest position has every acknowledged write.
@@ -22,17 +22,17 @@ Position = TypeVar("Position", bound=_Ordered)
 
 
 class FinalReport(NamedTuple, Generic[Position]):
-    """The `position` of `copy` after its node stored `version`. A replaced or rewound copy gets another name."""
+    """The `position` of a member after it stored `version`. Data that is replaced or rewound gets another `data_id`."""
 
-    copy: str
+    data_id: str
     version: int
     position: Position
 
 
 class Winner(NamedTuple):
-    """The copy that takes over, and the witnesses that remain as its standbys."""
+    """The member that takes over, and the witnesses that remain as its standbys."""
 
-    copy: str
+    data_id: str
     node: NodeId
     standbys: dict[str, NodeId]
 
@@ -46,20 +46,21 @@ def elect_owner(
     preferred: NodeId | None = None,
     unfit: Container[NodeId] = (),
 ) -> Winner | None:
-    """Return the winner of the election `version`; None while no copy is proved to have every acknowledged write.
+    """Return the winner of the election `version`; None while no member is proved to have every acknowledged write.
 
     The caller must know that each such write is on one of the `witnesses`. A position below `oldest` dates from before
     the last owner, and cannot win. `preferred` and `unfit` only decide between equal positions.
     """
     positions = {
-        copy: report.position
-        for copy, node in sorted(witnesses.items())
-        if (report := reports.get(node)) is not None and (report.copy, report.version) == (copy, version)
+        data_id: report.position
+        for data_id, node in sorted(witnesses.items())
+        if (report := reports.get(node)) is not None and (report.data_id, report.version) == (data_id, version)
     }
     if not _is_complete(witnesses, positions) or max(positions.values()) < oldest:
         return None
     winner = _most_current(witnesses, positions, preferred, unfit)
-    return Winner(winner, witnesses[winner], {copy: witnesses[copy] for copy in positions if copy != winner})
+    standbys = {data_id: witnesses[data_id] for data_id in positions if data_id != winner}
+    return Winner(winner, witnesses[winner], standbys)
 
 
 def _is_complete(witnesses: Mapping[str, NodeId], positions: Mapping[str, Position]) -> bool:
@@ -73,5 +74,6 @@ def _most_current(
     unfit: Container[NodeId],
 ) -> str:
     return max(
-        positions, key=lambda copy: (positions[copy], witnesses[copy] == preferred, witnesses[copy] not in unfit)
+        positions,
+        key=lambda data_id: (positions[data_id], witnesses[data_id] == preferred, witnesses[data_id] not in unfit),
     )

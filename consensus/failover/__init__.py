@@ -1,18 +1,29 @@
-"""Decide which node owns the volumes of a project that fails over. No I/O.
+"""Decide which node owns the volumes in a project's pool. No I/O.
 
-btrfs stores the volumes and ships their snapshots. The scheduler only changes the group's record
-(`consensus.state.failover_records`), and each member follows that (`node.app_data.failover`). Safety depends on no
-clock:
+The *owner* runs the replicas and ships btrfs snapshots of their volumes to the *standbys*. Together they are the
+*members* of a group. The scheduler only changes the group's record (`consensus.state.failover_records`), and each
+member follows that. Every change that members act on raises the record's *version*. An ownership has an *epoch*, which
+is the version at which it began.
+
+These rules keep every confirmed write, and none depends on a clock:
 
 1. The ingress releases a response only when a `synchronous` standby has stored a snapshot that has its writes, and has
    said so under the epoch in which the request began.
 2. A standby becomes a *witness* in the same Raft entry that makes it synchronous. It stays one until the owner confirms
    that it no longer counts, and that a remaining one has everything up to that moment.
-3. In an election (`consensus.owner_election`), every member stores the group's version, stops taking and accepting
-   snapshots, and reports its newest. The newest of all witnesses has every confirmed write, and so has the owner's.
+3. In an election (`consensus.owner_election`), a member stores the group's version, stops taking and accepting
+   snapshots, and only then reports its newest. Without the owner's report, the election waits for every witness.
 4. An owner whose pool was mounted again may have lost unsynced writes, so it needs an election and a new epoch too.
 5. An owner that did not step down may still be running. The entry that replaces it therefore also stops the project's
    replicas on all other nodes, which could still write to it.
+
+So an old owner cannot confirm a write after a takeover, even if it is cut off and never hears of it. It needs a standby
+that it believes to be synchronous (1). Each of those is a witness (2), and has stopped accepting its snapshots before
+the takeover (3). A write that it confirmed earlier is in the newest snapshot of the witnesses, which wins the election.
+Nor can the new owner confirm a write that went to the old one, because that request began in another epoch (1).
+
+There are two exceptions. An owner that may confirm alone (`is_asynchronous`) is never replaced automatically. And an
+operator can force a takeover without the witnesses (`accepts_loss`), which gives up the guarantee.
 
 A project that only keeps history holds no responses, so nothing takes over from its owner but a switchover. It has a
 standby only for that. While it has none, its owner serves without waiting for the election of rule 4.

@@ -25,9 +25,10 @@ _VERSIONS_PER_QUORUM: Final = 1 << 32
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
-    """What the leader knows. `owner_failed_at_ms` is set once the owner's node or engine has been gone for too long.
+    """The leader's knowledge of a group's members.
 
-    `leaving` members should give up their role. Unless it `may_stop`, a job uses the volumes and must finish first.
+    `owner_failed_at_ms` is set once the owner's node or engine has been gone for too long. The `leaving` members should
+    give up their role. `may_stop` is false while a job uses the volumes, because it must finish first.
     """
 
     reports: Reports
@@ -43,7 +44,9 @@ def advance(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     match group.phase:
         case FailoverPhase.SERVING:
             owner = working_owner(group, evidence)
-            return _check_owner(group, evidence) if owner is None else _supervise(group, owner, evidence)
+            if owner is None:
+                return _check_owner(group, evidence)
+            return _supervise(group, owner, evidence)
         case FailoverPhase.STEPPING_DOWN:
             return _await_step_down(group, evidence)
         case FailoverPhase.ELECTING:
@@ -58,9 +61,11 @@ def working_owner(group: FailoverGroup, evidence: Evidence) -> CopyReport | None
 
 
 def wake_at_ms(group: FailoverGroup, now_ms: WallMs) -> WallMs | None:
-    """Return when a wait may end."""
-    waits = () if group.since_ms is None else (group.since_ms + ms for ms in (PATIENCE_MS, SILENCE_MS, STEP_DOWN_MS))
-    return min((WallMs(at_ms) for at_ms in (*waits, group.retry_at_ms or 0) if at_ms > now_ms), default=None)
+    """Return the next time at which a wait may end; None if the group waits for no time."""
+    deadlines = [group.retry_at_ms or 0]
+    if group.since_ms is not None:
+        deadlines += (group.since_ms + wait_ms for wait_ms in (PATIENCE_MS, SILENCE_MS, STEP_DOWN_MS))
+    return min((WallMs(at_ms) for at_ms in deadlines if at_ms > now_ms), default=None)
 
 
 def is_pausing(group: FailoverGroup, now_ms: WallMs) -> bool:
@@ -69,30 +74,45 @@ def is_pausing(group: FailoverGroup, now_ms: WallMs) -> bool:
 
 
 def in_quorum(group: FailoverGroup, quorum_epoch: int, now_ms: WallMs) -> FailoverGroup:
-    """Return the group after a forced quorum recovery, which may have discarded a takeover or a witness."""
-    first = quorum_epoch * _VERSIONS_PER_QUORUM
-    if group.version >= first:
+    """Return the group as it must be in `quorum_epoch`, which every forced quorum recovery raises."""
+    # Members may have stored versions from entries that the recovery discarded, and would ignore lower ones.
+    first_version = quorum_epoch * _VERSIONS_PER_QUORUM
+    if group.version >= first_version:
         return group
-    if not group.mount:
-        return replace(group, version=first, epoch=first)
-    return replace(_electing(group, now_ms), version=first, recovered_at=first, is_protected=False)
+    if not group.mount:  # no owner is known to have served
+        return replace(group, version=first_version, epoch=first_version)
+
+    # A discarded entry may have named another owner or witness, so the recorded ones prove nothing.
+    return replace(_electing(group, now_ms), version=first_version, recovered_at=first_version, is_protected=False)
 
 
 def with_settings(group: FailoverGroup, settings: FailoverSpec) -> FailoverGroup:
     """Return the group under new settings, which also lets a user retry without waiting."""
-    if not group.settings.fails_over:  # no response was held, so nothing is known to be on a standby
+    if not group.holds_responses:
+        # Responses went out without a standby, so one that took over now could lack their writes.
         is_protected = group.is_protected and group.is_switching_over
         group = replace(group, is_protected=is_protected, has_had_standby=bool(group.synchronous))
     return group.revised(settings=settings, retry_at_ms=None)
 
 
+# Serving.
+
+
 def _check_owner(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
-    own, has_failed = evidence.reports.get(group.owner), evidence.owner_failed_at_ms is not None
-    if own is not None and own.mount and not group.mount:
-        return group.revised(mount=own.mount, since_ms=None)
-    is_back = own is not None and own.has_data and own.fault is not CopyFault.UNAVAILABLE and not has_failed
-    has_failed = has_failed or _has_waited(group, evidence, SILENCE_MS if own is None else PATIENCE_MS)
-    if is_back or (has_failed and can_fail_over(group, evidence.reports)):
+    """Handle an owner that does not serve: record its first mount, begin an election, or wait for it."""
+    report = evidence.reports.get(group.owner)
+    if report is not None and report.mount and not group.mount:
+        return group.revised(mount=report.mount, since_ms=None)
+
+    # An owner that is back may have lost writes that a standby has confirmed, so it must not just resume (rule 4).
+    is_gone = evidence.owner_failed_at_ms is not None
+    has_usable_data = report is not None and report.has_data and report.fault is not CopyFault.UNAVAILABLE
+    if has_usable_data and not is_gone:
+        return _electing(group, evidence.now_ms)
+
+    wait_ms = SILENCE_MS if report is None else PATIENCE_MS
+    has_failed = is_gone or _has_waited(group, evidence, wait_ms)
+    if has_failed and can_fail_over(group, evidence.reports):
         return _electing(group, evidence.now_ms)
     return replace(group, since_ms=evidence.now_ms) if group.since_ms is None else group
 
@@ -102,48 +122,77 @@ def _electing(group: FailoverGroup, now_ms: WallMs) -> FailoverGroup:
 
 
 def _supervise(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> FailoverGroup:
-    """Keep the synchronous standbys equal to those that follow. One with a fault would only hold up an election."""
+    """Make the standbys that follow a working owner synchronous, and then begin a switchover if one is due."""
+    # An owner at an earlier version may still get confirmations from a standby that is no longer synchronous.
     if owner.version != group.version:
         return group
     if owner.is_confirmed:
+        # Until now, a former synchronous standby may have been the only one with a confirmed write (rule 2).
         group = replace(group, witnesses=group.synchronous, is_protected=True)
-    wanted = following_standbys(group, evidence.reports)
-    if not wanted:
+
+    following = following_standbys(group, evidence.reports)
+    if not following:
         return _without_standby(group, evidence)
     group = replace(group, since_ms=None)
-    fit = [node for node in wanted if node not in _unfit(evidence)]
-    if (synchronous := tuple(fit or wanted)) != group.synchronous:
+
+    # A witness with a fault could hold up an election, so such a standby counts only if there is no other.
+    unfit = _unfit(evidence)
+    fit = [node for node in following if node not in unfit]
+    synchronous = tuple(fit or following)
+    if synchronous != group.synchronous:
+        # One entry changes both. Otherwise a standby could confirm a write, and an election not ask it (rule 2).
         witnesses = tuple(dict.fromkeys((*group.witnesses, *synchronous)))
         return group.revised(synchronous=synchronous, witnesses=witnesses, is_asynchronous=False, has_had_standby=True)
-    if group.successor is not None and group.successor not in synchronous:
-        if not group.settings.fails_over:  # it is getting its first copy
-            return group
-        return replace(group, successor=None, failure="the switchover was called off: its standby does not follow")
-    successor = group.successor or next(iter(fit if group.owner in _unfit(evidence) else ()), None)
-    is_ready = owner.is_confirmed and group.change is None and evidence.may_stop
-    if successor is not None and is_ready and not is_pausing(group, evidence.now_ms):
-        return group.revised(phase=FailoverPhase.STEPPING_DOWN, successor=successor, since_ms=evidence.now_ms)
-    return group
+    return _begin_switchover(group, owner, evidence, fit)
 
 
 def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
+    """Decide whether an owner that no standby follows may confirm writes alone."""
     if group.settings.needs_standby and group.has_had_standby:
-        return group.revised(is_asynchronous=False) if group.is_asynchronous else replace(group, since_ms=None)
+        if group.is_asynchronous:
+            return group.revised(is_asynchronous=False)
+        return replace(group, since_ms=None)
+
     if group.is_asynchronous:
         return replace(group, since_ms=None)
     if not _has_waited(group, evidence, PATIENCE_MS):
         return replace(group, since_ms=group.since_ms or evidence.now_ms)
+
+    # The same entry ends the protection. Otherwise a standby could take over from an owner that still confirms alone.
     return group.revised(synchronous=(), witnesses=(), is_protected=False, is_asynchronous=True, since_ms=None)
 
 
 def _unfit(evidence: Evidence) -> frozenset[NodeId]:
-    return evidence.leaving.union(node for node, own in evidence.reports.items() if own.fault is not CopyFault.NONE)
+    """Return the members that are leaving or have a fault."""
+    faulty = (node for node, report in evidence.reports.items() if report.fault is not CopyFault.NONE)
+    return evidence.leaving.union(faulty)
+
+
+# Switching over.
+
+
+def _begin_switchover(group: FailoverGroup, owner: CopyReport, evidence: Evidence, fit: list[NodeId]) -> FailoverGroup:
+    """Tell the owner to step down if a user has named a successor, or if it is unfit and a standby is `fit`."""
+    successor = group.successor
+    if successor is not None and successor not in group.synchronous:
+        if group.has_standby_only_to_move:  # the successor is still getting its first snapshot
+            return group
+        return replace(group, successor=None, failure="the switchover was called off: its standby does not follow")
+
+    if successor is None and fit and group.owner in _unfit(evidence):
+        successor = fit[0]
+    is_ready = owner.is_confirmed and group.change is None and evidence.may_stop
+    if successor is None or not is_ready or is_pausing(group, evidence.now_ms):
+        return group
+    return group.revised(phase=FailoverPhase.STEPPING_DOWN, successor=successor, since_ms=evidence.now_ms)
 
 
 def _await_step_down(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
+    """Begin the election once the writers have stopped and the successor has everything, or else give up."""
     owner = working_owner(group, evidence)
     if owner is not None and owner.version == group.version and owner.has_stepped_down:
         return group.revised(phase=FailoverPhase.ELECTING, since_ms=evidence.now_ms)
+
     successor = None if group.successor is None else evidence.reports.get(group.successor)
     if owner is None or successor is None or successor.fault is not CopyFault.NONE:
         return _call_off(group, evidence, "one of its two nodes failed")
@@ -162,16 +211,17 @@ def _call_off(group: FailoverGroup, evidence: Evidence, reason: str) -> Failover
     )
 
 
+# Electing.
+
+
 def _elect(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
-    may_go_on = not group.is_switching_over and group.recovered_at <= group.epoch
-    if may_go_on and working_owner(group, evidence) is not None:
+    """End the election if the owner works again, or if a member is proved to have every confirmed write."""
+    # An owner that still has its mount has lost nothing. But a forced recovery may have discarded its replacement.
+    may_resume = not group.is_switching_over and group.recovered_at <= group.epoch
+    if may_resume and working_owner(group, evidence) is not None:
         return group.revised(phase=FailoverPhase.SERVING, successor=None, accepts_loss=False, since_ms=None)
-    finals = {
-        node: FinalReport(node, report.version, report.final)
-        for node, report in evidence.reports.items()
-        if report.final is not None and report.version == group.version
-        if node != group.owner or evidence.owner_failed_at_ms is None
-    }
+
+    finals = _final_reports(group, evidence)
     candidates = _candidates(group, evidence, tuple(finals))
     winner = elect_owner(
         {node: node for node in candidates},
@@ -186,23 +236,49 @@ def _elect(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     return _hand_over(group, evidence, winner.node, {node: final.position for node, final in finals.items()})
 
 
+def _final_reports(group: FailoverGroup, evidence: Evidence) -> dict[NodeId, FinalReport[SnapshotId]]:
+    """Return the newest snapshot of each member that has joined this election."""
+    finals = {}
+    for node, report in evidence.reports.items():
+        # A member that reported in an earlier election may have accepted snapshots, and confirmed writes, since.
+        if report.final is None or report.version != group.version:
+            continue
+        if node == group.owner and evidence.owner_failed_at_ms is not None:  # it could not run the replicas
+            continue
+        finals[node] = FinalReport(node, report.version, report.final)
+    return finals
+
+
 def _candidates(group: FailoverGroup, evidence: Evidence, reporting: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
-    """Return the members of which the one with the newest snapshot may take over, once they have all reported."""
+    """Return the members that must all report before the one with the newest snapshot wins; none if nobody may win."""
     if group.accepts_loss and group.successor is not None:
         return (group.successor,)
+
     if group.owner in reporting:
-        # It has every write, unless its disk was restored. The others are given time to show that.
-        is_complete = all(node in reporting for node in group.witnesses)
-        wait_ms = PATIENCE_MS if any(node in reporting for node in group.witnesses) else SILENCE_MS
-        return reporting if is_complete or _has_waited(group, evidence, wait_ms) else ()
-    return group.witnesses if group.is_protected and (group.settings.fails_over or group.is_switching_over) else ()
+        # The owner has stopped confirming. It has every write unless its disk was put back to an earlier state, so
+        # the witnesses get some time to show a newer snapshot.
+        missing = [node for node in group.witnesses if node not in reporting]
+        wait_ms = PATIENCE_MS if len(missing) < len(group.witnesses) else SILENCE_MS
+        if missing and not _has_waited(group, evidence, wait_ms):
+            return ()
+        return reporting
+
+    # The owner may still be running. If one witness were left out, the owner could go on confirming writes with it,
+    # and the winner would lack them (rule 3).
+    if group.is_protected and (group.holds_responses or group.is_switching_over):
+        return group.witnesses
+    return ()
 
 
 def _hand_over(
     group: FailoverGroup, evidence: Evidence, owner: NodeId, finals: dict[NodeId, SnapshotId]
 ) -> FailoverGroup:
-    base, report = finals[owner], evidence.reports[owner]
+    """Begin a new epoch, in which `owner` serves from its snapshot in `finals`."""
+    base = finals[owner]
+    report = evidence.reports[owner]
     standbys = tuple(node for node in group.witnesses if node != owner and node in finals)
+    earlier_epochs = (ancestor for ancestor in group.ancestors if ancestor.epoch < base.epoch)
+
     takeover = Takeover(
         at_ms=evidence.now_ms,
         source_name=evidence.owner_name,
@@ -211,18 +287,19 @@ def _hand_over(
         data_at_ms=report.final_at_ms,
         failed_at_ms=evidence.owner_failed_at_ms,
     )
-    earlier = (last for last in group.ancestors if last.epoch < base.epoch)
     return group.revised(
         owner=owner,
         mount=report.mount,
+        # Even the same owner gets a new epoch. It must not confirm a request whose write it has lost (rules 1 and 4).
         epoch=group.version + 1,
-        ancestors=(*earlier, base)[-ANCESTORS_KEPT:],
+        ancestors=(*earlier_epochs, base)[-ANCESTORS_KEPT:],
         phase=FailoverPhase.SERVING,
         successor=None,
         accepts_loss=False,
         since_ms=None,
         synchronous=standbys,
         witnesses=standbys,
+        # If every standby is behind, a second takeover would lose the confirmed writes that only this owner has.
         is_protected=any(finals[node] == base for node in standbys),
         change=None,
         failure="",

@@ -14,26 +14,31 @@ _CANNOT_SERVE: Final = frozenset({CopyFault.UNAVAILABLE, CopyFault.MISSING})
 
 def reports_of(group: FailoverGroup, alive: Mapping[NodeId, NodeFacts]) -> Reports:
     """Return the reports of the members that are alive. They may be late."""
-    found = {}
+    reports = {}
     for node in group.members:
         pool = alive[node].pool if node in alive else None
         report = None if pool is None else pool.copies.get(group.project)
+        # An earlier project of the same name had another group, whose data says nothing about this one.
         if report is not None and report.group == group.id:
-            found[node] = report
-    return found
+            reports[node] = report
+    return reports
 
 
 def owner_report(group: FailoverGroup, reports: Reports) -> CopyReport | None:
     """Return the owner's report if it has the data, under the mount of this epoch."""
     report = reports.get(group.owner)
-    return report if report is not None and report.mount == group.mount and report.fault not in _CANNOT_SERVE else None
+    if report is None or report.fault in _CANNOT_SERVE:
+        return None
+    # A pool that was mounted again may have lost unsynced writes, which the owner must not go on to confirm.
+    return report if report.mount == group.mount else None
 
 
 def following_standbys(group: FailoverGroup, reports: Reports) -> list[NodeId]:
     """Return the standbys that are alive and accept the owner's snapshots."""
     owner = owner_report(group, reports)
-    following = () if owner is None else owner.following
-    return [node for node in group.standbys if node in following and is_electable(reports.get(node))]
+    if owner is None:
+        return []
+    return [node for node in group.standbys if node in owner.following and is_electable(reports.get(node))]
 
 
 def is_electable(report: CopyReport | None) -> bool:
@@ -48,4 +53,4 @@ def absent_witnesses(group: FailoverGroup, reports: Reports) -> list[NodeId]:
 
 def can_fail_over(group: FailoverGroup, reports: Reports) -> bool:
     """Return whether a standby could be proved to have every confirmed write."""
-    return group.settings.fails_over and group.is_protected and not absent_witnesses(group, reports)
+    return group.holds_responses and group.is_protected and not absent_witnesses(group, reports)

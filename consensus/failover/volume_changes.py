@@ -19,23 +19,28 @@ COPY_RETRY_MS: Final = 30_000
 
 def advance_change(group: FailoverGroup, change: VolumeChange, evidence: Evidence) -> FailoverGroup:
     """Return the group after the next step of its `change`, or unchanged if it has to wait."""
-    own = evidence.reports.get(group.owner)
-    report = None if own is None else own.change
-    if report is None or (report.change, report.is_switched) != (change.id, change.is_switching):
+    owner = evidence.reports.get(group.owner)
+    report = None if owner is None else owner.change
+    # A late report of the first step must not end the second, or the writes between the two would be left behind.
+    if report is None or report.change != change.id or report.is_switched != change.is_switching:
         return group
     if report.failure:
         return _give_up(group, change, report, evidence.now_ms)
+
     if not change.is_switching:
         return group.revised(change=replace(change, is_switching=True)) if evidence.may_stop else group
-    others = tuple(volume for volume in group.volumes if volume.id not in change.volume_ids)
-    volumes = others if change.is_removal else (*others, *change.volumes)
+
+    volumes = tuple(volume for volume in group.volumes if volume.id not in change.volume_ids)
+    if not change.is_removal:
+        volumes += change.volumes
     return group.revised(volumes=volumes, change=None, failure="", retry_at_ms=None)
 
 
 def _give_up(group: FailoverGroup, change: VolumeChange, report: ChangeReport, now_ms: WallMs) -> FailoverGroup:
     direction = "out of" if change.is_removal else "into"
+    pause_ms = RETRY_MS if change.is_switching else COPY_RETRY_MS
     return group.revised(
         change=None,
         failure=f"cannot move the volumes {direction} the pool: {report.failure}",
-        retry_at_ms=WallMs(now_ms + (RETRY_MS if change.is_switching else COPY_RETRY_MS)),
+        retry_at_ms=WallMs(now_ms + pause_ms),
     )

@@ -93,23 +93,23 @@ def primary_report(group: PostgresGroup, reports: Reports) -> PostgresReport | N
     return report if is_serving and report is not None and report.copy == group.primary_copy else None
 
 
-def streaming_copies(group: PostgresGroup, reports: Reports) -> dict[str, NodeId]:
+def streaming_members(group: PostgresGroup, reports: Reports) -> dict[str, NodeId]:
     """Return the copies that the primary streams to. A synchronous one counts even while its daemon is down."""
     primary = primary_report(group, reports)
     known = {one.copy: node for node, one in reports.items() if one.role is PostgresRole.STANDBY} | group.synchronous
     lags = {} if primary is None else primary.lags
     if primary is not None and primary.fault is MemberFault.UNSEEN:
         lags = {report.copy: 0 for report in reports.values() if report.is_streaming}
-    return {copy: node for copy, node in sorted(known.items()) if copy in lags and node in group.members}
+    return {data_id: node for data_id, node in sorted(known.items()) if data_id in lags and node in group.members}
 
 
 def absent_witnesses(group: PostgresGroup, reports: Reports) -> list[NodeId]:
     """Return the nodes of the witnesses that could not take part in an election now."""
     return sorted(
         node
-        for copy, node in group.witnesses.items()
+        for data_id, node in group.witnesses.items()
         if (report := reports.get(node)) is None
-        or (report.copy, report.role) != (copy, PostgresRole.STANDBY)
+        or (report.copy, report.role) != (data_id, PostgresRole.STANDBY)
         or report.fault in {MemberFault.UNSEEN, MemberFault.FAILED}
     )
 
@@ -168,10 +168,10 @@ def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence
         return group
     if primary.is_confirmed:
         group = replace(group, witnesses=group.synchronous, is_protected=True)
-    streaming = streaming_copies(group, evidence.reports)
+    streaming = streaming_members(group, evidence.reports)
     wanted = streaming
     for unwanted in (faulty_members(evidence.reports), evidence.leaving):
-        wanted = {copy: node for copy, node in wanted.items() if node not in unwanted} or wanted
+        wanted = {data_id: node for data_id, node in wanted.items() if node not in unwanted} or wanted
     if wanted and wanted != group.synchronous:
         return _synchronize(group, wanted)
     if not wanted and evidence.prefers_availability and not group.is_asynchronous:
@@ -220,7 +220,9 @@ def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
 
 
 def _witness_reports(group: PostgresGroup, reports: Reports) -> list[PostgresReport]:
-    return [reports[node] for copy, node in group.witnesses.items() if node in reports and reports[node].copy == copy]
+    return [
+        reports[node] for data_id, node in group.witnesses.items() if node in reports and reports[node].copy == data_id
+    ]
 
 
 def _has_recovered(group: PostgresGroup, reports: Reports) -> bool:
@@ -249,7 +251,7 @@ def _elect(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
         return replace(
             elected,
             primary=winner.node,
-            primary_copy=winner.copy,
+            primary_copy=winner.data_id,
             synchronous=winner.standbys,
             witnesses=winner.standbys,
             is_protected=False,

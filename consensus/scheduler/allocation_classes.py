@@ -48,7 +48,7 @@ def classify_allocations(situation: SchedulingContext, record: ServiceRecord) ->
     is_tied = effective_order(record.spec) is UpdateOrder.STOP_FIRST or bool(local_volumes(record.spec))
     is_calm = places.is_undisturbed(record)
     is_guest = bool(record.spec.placement.beside) and not record.spec.is_job
-    for one in situation.copies.get(record.id, ()):
+    for one in situation.allocations.get(record.id, ()):
         standing = PlacementStatus.THERE
         is_disturbed = not is_calm or one.moves_to is not None
         status = situation.statuses.get(one.id)

@@ -57,7 +57,7 @@ class Recommendation(msgspec.Struct, frozen=True, kw_only=True):
 
 class _Sample(msgspec.Struct, frozen=True):
     at: Instant
-    copies: int
+    replicas: int
 
 
 class Scaler:
@@ -85,8 +85,8 @@ class Scaler:
         asked.append(_Sample(now, needed))
         while asked[0].at < now - DOWN_S:
             asked.popleft()
-        up = min(one.copies for one in asked if one.at > now - UP_S)
-        down = max(one.copies for one in asked)
+        up = min(one.replicas for one in asked if one.at > now - UP_S)
+        down = max(one.replicas for one in asked)
         wanted = up if up > present else min(present, down)
         most, least = max(2 * present, present + STEP_MIN), present // 2
         replicas = max(scale.copies_min, min(scale.copies_max, max(least, min(most, wanted))))

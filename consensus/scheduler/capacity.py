@@ -182,7 +182,7 @@ class NodeTable:
         """Return the reservations on `node`."""
         found = self._usages.get(node)
         if found is None:
-            found = self._usages[node] = Usage(gpus=set(), copies={}, host_ports={})
+            found = self._usages[node] = Usage(gpus=set(), replicas_by_service={}, host_ports={})
         return found
 
     def subtract(self, usage: Usage, service: ServiceId, node: NodeId) -> None:

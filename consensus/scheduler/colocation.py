@@ -146,7 +146,7 @@ class Colocation:
 
     def _count(self, members: Group, node: NodeId) -> int:
         """Return the number of members that run on `node`, or that this plan has placed there."""
-        running = self._fleet.usage(node).copies
+        running = self._fleet.usage(node).replicas_by_service
         return sum(one.id in running for one in members)
 
     def _has_room(self, spec: ServiceSpec, members: Group, node: NodeId) -> bool:

@@ -34,8 +34,8 @@ class SchedulingContext(msgspec.Struct, frozen=True, kw_only=True):
     leads_since_ms: WallMs
     places: NodeAvailabilityView
     colocation: Colocation
-    may_go: Callable[[ServiceRecord, Allocation], bool] = lambda _record, _copy: True
-    copies: Mapping[ServiceId, list[Allocation]]
+    may_go: Callable[[ServiceRecord, Allocation], bool] = lambda _record, _allocation: True
+    allocations: Mapping[ServiceId, list[Allocation]]
     switching: frozenset[tuple[NodeId, str]] = frozenset()
 
 
@@ -61,7 +61,7 @@ def build_context(
     now_ms: WallMs,
     leads_since_ms: WallMs = WallMs(0),
     fleet: NodeTable | None = None,
-    may_go: Callable[[ServiceRecord, Allocation], bool] = lambda _record, _copy: True,
+    may_go: Callable[[ServiceRecord, Allocation], bool] = lambda _record, _allocation: True,
 ) -> SchedulingContext:
     """Build the scheduler's view of the current moment."""
     away = unreachable_nodes(state, beliefs, leads_since_ms)
@@ -80,7 +80,7 @@ def build_context(
         ),
         colocation=Colocation(state, fleet, beliefs.stable_since, now_ms),
         may_go=may_go,
-        copies=_AllocationsByService(state),
+        allocations=_AllocationsByService(state),
         switching=switching_volumes(state),
     )
 
@@ -95,4 +95,4 @@ def next_change(situation: SchedulingContext, record: ServiceRecord) -> WallMs |
     places = situation.places
     if not (places.away or places.runtime_outages or places.fleet.is_draining):
         return None
-    return min(places.wake_times(record, iter(situation.copies.get(record.id, ()))), default=None)
+    return min(places.wake_times(record, iter(situation.allocations.get(record.id, ()))), default=None)

@@ -57,7 +57,7 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
         revision = other.base if other.base is not None and record.id in other.rollout.awaited else other.current
         seen = [
             (one.slot, status)
-            for one in situation.copies.get(needed, ())
+            for one in situation.allocations.get(needed, ())
             if one.template == revision.template
             and one.desired is DesiredStatus.RUNNING
             and (status := situation.statuses.get(one.id)) is not None
@@ -85,7 +85,7 @@ def unmet_dependency(situation: SchedulingContext, record: ServiceRecord) -> Unm
 def _has_started(situation: SchedulingContext, record: ServiceRecord) -> bool:
     """Return whether the current template has been rolled out, so that any new replica is a replacement."""
     rollout = record.rollout
-    is_placed = any(one.desired is DesiredStatus.RUNNING for one in situation.copies.get(record.id, ()))
+    is_placed = any(one.desired is DesiredStatus.RUNNING for one in situation.allocations.get(record.id, ()))
     if rollout.state is RolloutState.COMPLETED:
         moves = situation.state.volume_moves.values()
         is_moved = any(service == record.id for one in moves for service, _ in one.restarts)
@@ -95,6 +95,6 @@ def _has_started(situation: SchedulingContext, record: ServiceRecord) -> bool:
 
 
 def _will_not_come(situation: SchedulingContext, record: ServiceRecord) -> bool:
-    statuses = (situation.statuses.get(one.id) for one in situation.copies.get(record.id, ()))
+    statuses = (situation.statuses.get(one.id) for one in situation.allocations.get(record.id, ()))
     is_unhealthy = any(status is not None and status.health is Health.UNHEALTHY for status in statuses)
     return is_unhealthy or not record.replicas or record.rollout.state is RolloutState.FAILED

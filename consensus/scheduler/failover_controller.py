@@ -38,7 +38,7 @@ from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import allocations_using
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import Allocation, DesiredStatus, Phase
-from orca.model.failover import CopyFault
+from orca.model.failover import CopyFault, FailoverSpec
 from orca.model.ids import AllocationId, NodeId, ProjectName
 from orca.model.replication import replicates_itself
 from orca.model.spec import RuntimeKind
@@ -115,15 +115,17 @@ def _new_group(
 ) -> FailoverGroup | None:
     if project.settings is None or (owner := first_owner(situation, project)) is None:
         return None
-    if not project.settings.fails_over and _lacks_pool(situation, owner):
+    if _goes_without_pool(situation, project.settings, owner):
         return None
     group = FailoverGroup(id=_fresh(ids), project=name, settings=project.settings, members=(owner,), owner=owner)
     group = _begin_change(situation, project, in_quorum(group, situation.state.epoch, situation.now_ms), ids)
     return None if group.change is None else group
 
 
-def _lacks_pool(situation: SchedulingContext, node: NodeId) -> bool:
-    """A project that only keeps history then runs on plain volumes, and does not wait for a pool."""
+def _goes_without_pool(situation: SchedulingContext, settings: FailoverSpec, node: NodeId) -> bool:
+    """Return whether a project runs on plain volumes because `node` can have no pool. One that fails over waits."""
+    if settings.fails_over:
+        return False
     site = situation.places.sites.get(node)
     return site is not None and site.facts.pool is not None and bool(site.facts.pool.problem)
 
@@ -158,7 +160,7 @@ def _is_over(situation: SchedulingContext, project: FailoverProject, group: Fail
     if not group.volumes and not _keeps_history(situation, group):
         if evidence.owner_failed_at_ms is not None or is_missing:  # the originals are still in their places
             return True
-        if not group.settings.fails_over and _lacks_pool(situation, group.owner):
+        if _goes_without_pool(situation, group.settings, group.owner):
             return True
         has_told_all = all(report.version == group.version for report in reports.values())
         is_idle = group.change is None and (project.settings is None or not is_pausing(group, situation.now_ms))

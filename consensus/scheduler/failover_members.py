@@ -71,9 +71,9 @@ def first_owner(situation: SchedulingContext, project: FailoverProject) -> NodeI
         site for site in fleet.sites if site.id in state.nodes and any(project.is_at(one, site.id) for one in volumes)
     ]
     sites = [site for site in sites if not ownership_obstacle(state, project, volumes, site)]
-    copy = state.project_copies.get(specs[0].project) if specs else None
-    if copy is not None and not copy.has_data:  # only there can it begin as a snapshot of its source
-        sites = [site for site in sites if site.id == copy.pool_node]
+    preview = state.project_copies.get(specs[0].project) if specs else None
+    if preview is not None and not preview.has_data:  # only there can it begin as a snapshot of its source
+        sites = [site for site in sites if site.id == preview.pool_node]
     return min(sites, key=rank).id if sites else None
 
 
@@ -88,11 +88,11 @@ def leaving_members(
         for node in group.members
         if (site := sites.get(node)) is not None
         if site.is_draining
-        or (site.facts.store_problem and group.settings.fails_over)
+        or (site.facts.store_problem and group.holds_responses)
         or ownership_obstacle(state, project, volumes, site)
     }
     staying = (node for node in group.standbys if node not in misplaced)
-    if not group.settings.fails_over and group.successor is not None:
+    if group.has_standby_only_to_move and group.successor is not None:
         return frozenset(misplaced).union(node for node in staying if node != group.successor)
     ranked = sorted(staying, key=lambda node: (node not in following, group.members.index(node)))
     return frozenset(misplaced).union(ranked[group.settings.standbys or int(group.owner in misplaced) :])
@@ -115,11 +115,11 @@ def rebuild_times(
 def adjust_members(
     situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, reports: Reports
 ) -> FailoverGroup:
-    """Add standbys for those that are leaving or gone, and drop one once nothing depends on its copy."""
+    """Add standbys for those that are leaving or gone, and drop one once nothing depends on its data."""
     overdue = {node for node, at_ms in rebuild_times(situation, group, reports) if situation.now_ms >= at_ms}
     removed = {node for node in group.standbys if node not in situation.state.nodes}
     going = leaving_members(situation, project, group, reports) | overdue | removed
-    if not group.settings.fails_over:
+    if group.has_standby_only_to_move:
         return _adjust_for_move(situation, project, group, going, overdue | removed)
     staying = [node for node in group.standbys if node not in going]
     is_complete = group.is_protected and sum(node in group.synchronous for node in staying) >= group.settings.standbys
@@ -185,7 +185,7 @@ def _needed_snapshots(situation: SchedulingContext, volumes: Collection[str]) ->
     """A project that only keeps history moves without its snapshots, so it stays while one of them is needed."""
     state = situation.state
     group = failover_group_of(state, sorted(volumes))
-    if group is None or group.settings.fails_over:
+    if group is None or not group.has_standby_only_to_move:
         return ""
     if all(source.group != group.id for source in needed_sources(state, situation.now_ms)):
         return ""

@@ -58,7 +58,7 @@ class Usage(msgspec.Struct, kw_only=True):
     memory_bytes: int = 0
     replicas: int = 0
     gpus: set[str] = set()
-    copies: dict[ServiceId, int] = {}
+    replicas_by_service: dict[ServiceId, int] = {}
     host_ports: dict[PublishedPort, list[ServiceId]] = {}
 
     def add(self, spec: ServiceSpec, number: int = 1) -> None:
@@ -67,7 +67,7 @@ class Usage(msgspec.Struct, kw_only=True):
         self.cpu_milli += number * (resources.cpu_milli or 0)
         self.memory_bytes += number * (resources.memory_bytes or 0)
         self.replicas += number
-        self.copies[service] = self.copies.get(service, 0) + number
+        self.replicas_by_service[service] = self.replicas_by_service.get(service, 0) + number
         for published in published_ports(spec) if spec.ports else ():
             self.host_ports.setdefault(published, []).append(service)
 
@@ -76,11 +76,11 @@ class Usage(msgspec.Struct, kw_only=True):
         self.cpu_milli -= number * (spec.resources.cpu_milli or 0)
         self.memory_bytes -= number * (spec.resources.memory_bytes or 0)
         self.replicas -= number
-        left = self.copies[spec.id] - number
+        left = self.replicas_by_service[spec.id] - number
         if left:
-            self.copies[spec.id] = left
+            self.replicas_by_service[spec.id] = left
         else:
-            del self.copies[spec.id]
+            del self.replicas_by_service[spec.id]
         for published in published_ports(spec):
             holders = self.host_ports[published]
             holders.remove(spec.id)
@@ -271,12 +271,12 @@ def _overlaps(host: str, other: str) -> bool:
 def _check_affinity(spec: ServiceSpec, usage: Usage) -> Infeasibility | None:
     placement = spec.placement
     most = placement.copies_per_node_max
-    if most is not None and (present := usage.copies.get(spec.id, 0)) >= most:
+    if most is not None and (present := usage.replicas_by_service.get(spec.id, 0)) >= most:
         return Infeasibility(f"already has {present} of at most {most} replicas")
     for name in placement.beside:
-        if service_id(spec.project, name) not in usage.copies:
+        if service_id(spec.project, name) not in usage.replicas_by_service:
             return Infeasibility(f"has no replica of {name}, which placement.beside requires")
     for name in placement.apart_from:
-        if service_id(spec.project, name) in usage.copies:
+        if service_id(spec.project, name) in usage.replicas_by_service:
             return Infeasibility(f"has a replica of {name}, which placement.apart_from forbids")
     return None

@@ -28,7 +28,7 @@ from orca.model.rollout_settings import UpdateOrder
 
 def reconcile_global(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
     """Return the changes that the global service `record` needs now."""
-    replicas = situation.copies.get(record.id) or []
+    replicas = situation.allocations.get(record.id) or []
     statuses = situation.statuses
     current: dict[NodeId, Allocation] = {}
     outdated: dict[NodeId, list[Allocation]] = {}

@@ -43,7 +43,7 @@ def _next_slot(situation: SchedulingContext, record: ServiceRecord) -> int:
     """Return the first slot that needs a replica, or else the first one, which an update would replace."""
     filled = {
         one.slot
-        for one in situation.copies[record.id]
+        for one in situation.allocations[record.id]
         if one.desired is DesiredStatus.RUNNING
         and one.template == record.current.template
         and one.node not in situation.places.away

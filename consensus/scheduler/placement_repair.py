@@ -42,7 +42,7 @@ def repair_placement(situation: SchedulingContext, record: ServiceRecord) -> Pla
         return PlacementRepair()
     placed = [
         one
-        for one in situation.copies[record.id]
+        for one in situation.allocations[record.id]
         if one.node in sites and (one.desired is DesiredStatus.RUNNING or not situation.places.is_stranded(record, one))
     ]
     if base is not None:

@@ -205,7 +205,7 @@ class Planner:
         if lack.reason:
             obstacle = Blocker(reason=lack.reason)
         draft.forgets += need.forgets
-        results = current_results(record, situation.copies[record.id], situation.statuses)
+        results = current_results(record, situation.allocations[record.id], situation.statuses)
         if results != record.results and situation.state.schema >= SchemaGate.JOB_RESULTS:
             draft.results[record.id] = results
         if need.blocked:
@@ -369,7 +369,7 @@ def place_slots(
     announced = {(one.revision, one.slot, one.node): one.id for one in record.rollout.upcoming}
     outgoing = [
         one.node
-        for one in (situation.copies[record.id] if slots else ())
+        for one in (situation.allocations[record.id] if slots else ())
         if (one.template != revision.template or one.desired is DesiredStatus.STOPPED)
         and ((status := situation.statuses.get(one.id)) is None or status.phase not in TERMINAL_PHASES)
     ]

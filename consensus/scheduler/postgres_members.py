@@ -5,7 +5,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from consensus.postgres.failover import Reports, faulty_members, primary_report, streaming_copies
+from consensus.postgres.failover import Reports, faulty_members, primary_report, streaming_members
 from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.feasible import AllowedNodes, misplacement
@@ -46,7 +46,7 @@ def adjust_members(
     group = replace(group, volumes=tuple(dict.fromkeys((*group.volumes, *(one.id for one in pinned_volumes(spec))))))
     if primary_report(group, reports) is None:
         return group
-    streaming = set(streaming_copies(group, reports).values())
+    streaming = set(streaming_members(group, reports).values())
     standbys = group.members.keys() - {group.primary}
     overdue = {node for node, at_ms in rebuild_times(situation, spec, group, reports) if situation.now_ms >= at_ms}
     staying = group.members.keys() - leaving_members(situation, spec, group, reports) - overdue
@@ -62,7 +62,7 @@ def leaving_members(
     situation: SchedulingContext, spec: ServiceSpec, group: PostgresGroup, reports: Reports
 ) -> frozenset[NodeId]:
     """Return the members on nodes that are draining or no longer match, and the least useful beyond the count."""
-    sites, streaming = situation.places.sites, streaming_copies(group, reports).values()
+    sites, streaming = situation.places.sites, streaming_members(group, reports).values()
     misplaced = {
         node for node in group.members if (site := sites.get(node)) and (site.is_draining or misplacement(spec, site))
     }
@@ -77,7 +77,7 @@ def rebuild_times(
     situation: SchedulingContext, spec: ServiceSpec, group: PostgresGroup, reports: Reports
 ) -> Iterator[tuple[NodeId, WallMs]]:
     """Yield each member that is out of order, with the time at which another node takes its place."""
-    streaming, places = streaming_copies(group, reports).values(), situation.places
+    streaming, places = streaming_members(group, reports).values(), situation.places
     wait_ms = round((spec.postgres or PostgresSpec()).rebuild_after_s * 1000)
     for node in sorted(group.members.keys() - {group.primary, *streaming}):
         since_ms = places.away.get(node, places.runtime_outages.get((node, RuntimeKind.DOCKER)))

@@ -3,7 +3,7 @@
 import math
 from typing import Final
 
-from consensus.postgres.failover import PATIENCE_MS, can_fail_over, primary_report, streaming_copies
+from consensus.postgres.failover import PATIENCE_MS, can_fail_over, primary_report, streaming_members
 from consensus.postgres.group import PostgresGroup
 from consensus.postgres.health import reports_of, unreplicated
 from consensus.scheduler.data_controller import REPAIR_FIX, NodeLoss, WriteOutage
@@ -26,7 +26,7 @@ def write_outage(loss: NodeLoss, spec: ServiceSpec) -> WriteOutage:
     placed, statuses = loss.state.allocations_of(spec.id), loss.observed.statuses
     reports = reports_of(group, placed, statuses.get, loss.remaining)
     if primary_report(group, reports) is not None:
-        streaming = set(streaming_copies(group, reports).values()) & loss.remaining
+        streaming = set(streaming_members(group, reports).values()) & loss.remaining
         if group.is_asynchronous or not streaming.isdisjoint(group.synchronous.values()):
             return WriteOutage(0, f"its primary is on {_either(loss, {group.primary})}")
         return _without_standby(loss, spec, group)

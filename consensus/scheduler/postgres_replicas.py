@@ -57,7 +57,7 @@ def _begin(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -
         return ReconcileResult(blocked=describe_losses(state, spec) or f"no node can run the primary: {why}")
     if standbys_of(state, group.volumes) or active_moves(state, group.volumes):
         return ReconcileResult(blocked=f"volume {group.volumes[0]} has a file standby or is being moved")
-    is_running = any(one.desired is DesiredStatus.RUNNING for one in situation.copies[record.id])
+    is_running = any(one.desired is DesiredStatus.RUNNING for one in situation.allocations[record.id])
     if is_running and len(group.members) == 1 and not _prefers_availability(spec):
         return ReconcileResult(blocked='no other node can run a standby; add one, or set prefer = "availability"')
     group = replace(failover.in_quorum(group, state.epoch), lost_versions=(0, 0), is_asynchronous=is_turning_on(record))
@@ -83,12 +83,12 @@ class _Members:
     ) -> None:
         self._situation, self._record, self._group, self._target = situation, record, group, target
         self._spec = spec = replace(target.spec, replicas=1)
-        self._placed = situation.copies[record.id]
+        self._placed = situation.allocations[record.id]
         self._status = situation.statuses.get
         self._reports = reports_of(group, self._placed, self._status, situation.places.sites)
         self._lost = lost_members(situation.state, group)
         self._leaving = leaving_members(situation, spec, group, self._reports)
-        self._streaming = set(failover.streaming_copies(group, self._reports).values())
+        self._streaming = set(failover.streaming_members(group, self._reports).values())
         self._is_serving = failover.primary_report(group, self._reports) is not None
         self._replicas = {
             one.node: one

@@ -164,7 +164,7 @@ def _missing_replicas(
     """Return the missing replicas among `wants`, excluding a rollout's surge."""
     there = [
         one.node
-        for one in situation.copies.get(record.id, ())
+        for one in situation.allocations.get(record.id, ())
         if one.desired is DesiredStatus.RUNNING and not situation.places.is_lost(record, one)
     ]
     if record.spec.is_global:

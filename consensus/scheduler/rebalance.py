@@ -50,7 +50,7 @@ HOLD_MS: Final = 300_000
 class Transfer(msgspec.Struct, frozen=True):
     """An allocation and the node for its replacement."""
 
-    copy: Allocation
+    allocation: Allocation
     to: NodeId
 
 
@@ -78,7 +78,7 @@ def balance(situation: SchedulingContext, fleet: NodeTable) -> Balance:
     if not is_cluster_stable(situation):
         return Balance()
     found = find_transfers(situation, fleet, CONCURRENT_MOVES_MAX)
-    moves = tuple(Move(allocation=one.copy.id, node=one.to) for one in found)
+    moves = tuple(Move(allocation=one.allocation.id, node=one.to) for one in found)
     return Balance(moves=moves, is_over=not moves and (settings.is_moving or not is_for_good))
 
 
@@ -121,20 +121,23 @@ def find_transfers(situation: SchedulingContext, fleet: NodeTable, most: int, of
     while is_better and len(found) < most:
         is_better = False
         for name, replicas in movable.items():
-            if sum(one.copy.service == name for one in found) >= of_each:
+            if sum(one.allocation.service == name for one in found) >= of_each:
                 continue
             record = situation.state.services[name]
-            own = {site.id: fleet.usage(site.id).copies.get(name, 0) - left.get((name, site.id), 0) for site in sites}
+            own = {
+                site.id: fleet.usage(site.id).replicas_by_service.get(name, 0) - left.get((name, site.id), 0)
+                for site in sites
+            }
             transfer = next(_worthwhile_moves(record.spec, replicas, fleet, own, totals), None)
             if transfer is None:
                 continue
             is_better = True
             found.append(transfer)
-            replicas.remove(transfer.copy)
+            replicas.remove(transfer.allocation)
             fleet.add(transfer.to, record.spec)
-            left[name, transfer.copy.node] = left.get((name, transfer.copy.node), 0) + 1
+            left[name, transfer.allocation.node] = left.get((name, transfer.allocation.node), 0) + 1
             totals[transfer.to] += 1
-            totals[transfer.copy.node] -= 1
+            totals[transfer.allocation.node] -= 1
             if len(found) == most:
                 break
     return found
@@ -153,7 +156,7 @@ def _movable(situation: SchedulingContext, record: ServiceRecord, totals: Mappin
         return []
     if record.is_stopped or record.rollout.state is not RolloutState.COMPLETED:
         return []
-    replicas = situation.copies.get(record.id, ())
+    replicas = situation.allocations.get(record.id, ())
     return [
         one
         for one in replicas

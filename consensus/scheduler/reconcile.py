@@ -157,7 +157,7 @@ def _reconcile_staged(
         room = record.replicas - len(stage.staying) - len(beside)
         missing = tuple(slot for slot in missing if all(one.slot != slot for one in beside))
         if written_volumes(stage.base.spec) and situation.state.schema >= SchemaGate.INTACT_BASE:
-            placed, is_whole = situation.copies[record.id], record.rollout.is_base_intact
+            placed, is_whole = situation.allocations[record.id], record.rollout.is_base_intact
             expected = expected_slots(record, stage.base, placed, is_whole=False)
             missing = tuple(slot for slot in missing if is_whole or slot in expected)
     missing = missing[: max(0, room)]

@@ -154,9 +154,9 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
             return PlacementStatus.THERE
         return PlacementStatus.LEAVING
 
-    def wake_times(self, record: ServiceRecord, copies: Iterator[Allocation]) -> Iterator[WallMs]:
+    def wake_times(self, record: ServiceRecord, allocations: Iterator[Allocation]) -> Iterator[WallMs]:
         """Yield the future times at which an allocation's classification changes."""
-        for one in copies:
+        for one in allocations:
             for at_ms in (self.lost_at_ms(record, one), self.stranded_at_ms(record, one), self.drain_deadline_ms(one)):
                 if at_ms is not None and at_ms > self.now_ms:
                     yield at_ms

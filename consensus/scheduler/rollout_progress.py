@@ -166,7 +166,7 @@ def _new_allocations(situation: SchedulingContext, record: ServiceRecord) -> lis
     name = display_name(record.id)
     return [
         (f"{name}.{one.slot + 1}", situation.statuses.get(one.id))
-        for one in situation.copies.get(record.id, ())
+        for one in situation.allocations.get(record.id, ())
         if one.template == record.current.template and one.desired is DesiredStatus.RUNNING
     ]
 
@@ -221,7 +221,7 @@ def _is_busy(situation: SchedulingContext, record: ServiceRecord) -> bool:
 
 def _last_placed_at_ms(situation: SchedulingContext, record: ServiceRecord) -> int:
     """Return when the newest replica was placed. It gets the whole deadline, however long it had to wait."""
-    times = (one.created_at_ms for one in situation.copies[record.id] if one.template == record.current.template)
+    times = (one.created_at_ms for one in situation.allocations[record.id] if one.template == record.current.template)
     return max((at_ms for at_ms in times if at_ms <= situation.now_ms), default=0)  # another leader's clock may differ
 
 
@@ -233,7 +233,7 @@ def _awaits_its_turn(
         return False
     if need.slots and (need.forgets or situation.state.removed) and not obstacle.reason:  # it has just stopped
         return True
-    for one in (one for service in (record.id, *situation.state.removed) for one in situation.copies[service]):
+    for one in (one for service in (record.id, *situation.state.removed) for one in situation.allocations[service]):
         status, spec = situation.statuses.get(one.id), situation.state.spec_of(one)
         if status is not None and status.phase is Phase.STOPPING and spec.project == record.spec.project:
             # Requests in flight get the grace period, and then the process does.

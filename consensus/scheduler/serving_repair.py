@@ -32,7 +32,7 @@ def repair_serving(
     stop_first = UpdateOrder.STOP_FIRST in {effective_order(record.spec), effective_order(base.spec)}
     if not is_held and (healthy or stop_first):
         return Repair()  # the new revision takes their place
-    placed = situation.copies[record.id]
+    placed = situation.allocations[record.id]
     is_whole = is_waiting and record.rollout.is_base_intact
     old = [one for one in replicas.outdated if one.template == base.template]
     evicted = {one.id for one in old if one.id in replicas.movers and situation.places.is_evicted(record, one)}

@@ -27,7 +27,7 @@ def slots_to_announce(situation: SchedulingContext, record: ServiceRecord, place
         return []
     filled = {
         one.slot
-        for one in (*situation.copies[record.id], *placed)
+        for one in (*situation.allocations[record.id], *placed)
         if one.template == record.current.template and one.desired is DesiredStatus.RUNNING
     }
     count = min(record.replicas - len(filled), max(1, spec.deploy.max_surge))

@@ -45,7 +45,7 @@ class Columns:
         self,
         spec: ServiceSpec,
         bounds: AllowedNodes | None,
-        copies: Mapping[int, float],
+        replicas: Mapping[int, float],
         holders: Iterable[int],
     ) -> Numbers:
         """Return feasible nodes, best first, given the service's `copies` per node and the `holders` of its image."""
@@ -62,7 +62,7 @@ class Columns:
             keys.insert(0, -load)
         else:
             present = np.zeros(len(self._sites))
-            present[list(copies.keys())] = list(copies.values())
+            present[list(replicas.keys())] = list(replicas.values())
             free = np.maximum(FREE_MIN, 1 - np.maximum(load, self._observed[able])) * np.maximum(1, self._memory[able])
             crowding = (self._replicas[able] + 1) / free
             keys[:1] = [*((crowding, keys[0]) if spec.is_job else (keys[0], crowding)), present[able]]

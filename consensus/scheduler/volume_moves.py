@@ -68,7 +68,7 @@ def _following_owners(situation: SchedulingContext, group: VolumeGroup) -> list[
         return []
 
     def follows(record: ServiceRecord) -> bool:
-        placed = (one for one in situation.copies[record.id] if one.node not in places.away)
+        placed = (one for one in situation.allocations[record.id] if one.node not in places.away)
         return record.rollout.state is RolloutState.COMPLETED and all(
             places.is_evicted(record, one) or situation.colocation.may_move(record.spec, one) for one in placed
         )
@@ -89,7 +89,7 @@ def target_refusal(situation: SchedulingContext, group: VolumeGroup, target: Nod
     usage = deepcopy(situation.places.fleet.usage(target))
     suits_all = not any(check_static_fit(one, site) for one in _companions(situation, group))
     for owner in _following_owners(situation, group) if suits_all else ():
-        if owner.id not in usage.copies and check_node(owner, site, usage) is None:
+        if owner.id not in usage.replicas_by_service and check_node(owner, site, usage) is None:
             usage.add(owner)
     for record, slot in _members(situation, group):
         spec = record.spec
@@ -122,7 +122,7 @@ def choose_target(situation: SchedulingContext, group: VolumeGroup) -> tuple[Nod
         (site for site in fleet.sites if site.id not in taken and site.id in state.nodes),
         key=lambda site: (
             site.id in standbys,
-            not any(one in fleet.usage(site.id).copies for one in companions),
+            not any(one in fleet.usage(site.id).replicas_by_service for one in companions),
             -sum(preference_score(spec, site) for spec in specs),
             load_of(site, fleet.usage(site.id)),
             site.id,
@@ -182,7 +182,7 @@ def start_progress(situation: SchedulingContext, move: MoveRecord) -> StartProgr
         if slot >= record.replicas or record.spec.is_job:
             continue
         placed = [
-            one for one in situation.copies[record.id] if one.slot == slot and one.desired is DesiredStatus.RUNNING
+            one for one in situation.allocations[record.id] if one.slot == slot and one.desired is DesiredStatus.RUNNING
         ]
         statuses = [status for one in placed if (status := situation.statuses.get(one.id)) is not None]
         if any(has_finished(one, record.spec) for one in statuses):

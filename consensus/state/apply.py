@@ -41,10 +41,10 @@ from consensus.state.commands import (
     VolumeCommand,
     WebhookCommand,
 )
-from consensus.state.commands.copies import ExpireCopy
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import FailoverCommand
 from consensus.state.commands.postgres import PostgresCommand
+from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.public_address import PublicAddressCommand
 from consensus.state.commands.restores import RestoreCommand
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
@@ -55,7 +55,6 @@ from consensus.state.handlers.audit import apply_audit_event, record_audit
 from consensus.state.handlers.backups import apply_backup
 from consensus.state.handlers.certificate_authorities import apply_authority
 from consensus.state.handlers.cluster_settings import apply_cluster_command
-from consensus.state.handlers.copies import expire_copy, settle_copies
 from consensus.state.handlers.deploy_locks import apply_lock
 from consensus.state.handlers.failover import apply_failover
 from consensus.state.handlers.git_webhooks import apply_webhook
@@ -66,6 +65,7 @@ from consensus.state.handlers.nodes import apply_node
 from consensus.state.handlers.notifications import apply_notification
 from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.postgres import apply_postgres
+from consensus.state.handlers.previews import expire_preview, settle_previews
 from consensus.state.handlers.public_address import apply_public_address
 from consensus.state.handlers.quotas import apply_quota
 from consensus.state.handlers.restore_guard import check_not_restoring, settle_restores
@@ -132,7 +132,7 @@ def _handlers() -> dict[type, _Handler]:
         (PostgresCommand, apply_postgres),
         (FailoverCommand, apply_failover),
         (RestoreCommand, apply_restore),
-        (ExpireCopy, expire_copy),
+        (ExpirePreview, expire_preview),
         (CleanupCommand, apply_cleanup),
         (LeaseCommand, apply_lease),
         (ClusterCommand, apply_cluster_command),
@@ -189,7 +189,7 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
     check_not_restoring(state, command)
     done = _HANDLERS[type(command)](state, at, command)
     if state.project_copies:
-        settle_copies(state, at, command)
+        settle_previews(state, at, command)
     if state.former_services and state.plan_revision == at:
         expire_former_services(state, command.at_ms)
     settle_secret_versions(state, at, command)

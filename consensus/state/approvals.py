@@ -110,11 +110,11 @@ def _chosen(state: ClusterState, spec: ServiceSpec) -> set[str]:
 
 def _derived(state: ClusterState, record: ServiceRecord) -> set[str]:
     """Scaling and restarts can push the last deploy out of the history. Only a limited token is then a suspect."""
-    trusted = [one for one in record.revisions if one.cause == "deploy" and is_unlimited(state, one.actor)]
+    trusted = [one for one in record.revisions if one.is_deploy and is_unlimited(state, one.actor)]
     oldest, limits = record.revisions[0], [one.projects for one in tuple(state.api_tokens.values())]
     limits += [one.projects for one in tuple(state.webhooks.values())]
     if (
-        oldest.cause != "deploy"
+        not oldest.is_deploy
         and not any(record.spec.project in projects for projects in limits)
         and all(is_unlimited(state, one.actor) for one in record.revisions)
     ):

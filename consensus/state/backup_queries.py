@@ -32,8 +32,8 @@ def is_standby_copy(state: ClusterState, volume: str, node: NodeId) -> bool:
     return primary_of(state, volume) not in {None, node}
 
 
-def copy_name(state: ClusterState, record: VolumeRecord, node: NodeId) -> str:
-    """Name the copy of a volume on `node` such that a move keeps the name: by replica number, else by node."""
+def item_name(state: ClusterState, record: VolumeRecord, node: NodeId) -> str:
+    """Name the backup item of a volume on `node` such that a move keeps the name: by replica number, else by node."""
     if primary_of(state, record.id) is not None:
         return "1"
     numbers = {home.node: str(home.slot + 1) for home in sorted(record.homes, key=lambda one: -one.slot)}
@@ -50,7 +50,7 @@ def volume_backups(state: ClusterState, volume: str, node: NodeId) -> list[Volum
         held_by = made.node if made.place.startswith("/") and ": orca-" not in made.place else None
         found.append(VolumeBackup(at_ms=made.at_ms, place=made.place, held_by=held_by))
     if (repository := known.repository) is not None and volume in state.volumes:
-        status, copy = repository.status, copy_name(state, state.volumes[volume], node)
+        status, item = repository.status, item_name(state, state.volumes[volume], node)
         trials = [one for one in status.verifications if volume in one.volumes]
         found += [
             VolumeBackup(
@@ -60,7 +60,7 @@ def volume_backups(state: ClusterState, volume: str, node: NodeId) -> list[Volum
                 verification=max(trials, key=lambda trial: (bool(trial.failure), trial.is_healthy), default=None),
             )
             for one in status.copies
-            if (one.volume, one.copy) == (volume, copy) and one.at_ms is not None
+            if (one.volume, one.copy) == (volume, item) and one.at_ms is not None
         ]
     return sorted(found, key=lambda one: -one.at_ms)
 
@@ -71,9 +71,9 @@ def restore_hold(state: ClusterState, service: ServiceId) -> str:
         record = state.services.get(service)
         if record is None or not record.is_stopped:
             return "the data of its project is being restored"
-    copy = state.project_copies.get(split_service_id(service)[0]) if state.project_copies else None
-    if copy is not None and not copy.has_data and service in state.services:
-        return f"its project is a copy that lacks the data of {copy.source}"
+    preview = state.project_copies.get(split_service_id(service)[0]) if state.project_copies else None
+    if preview is not None and not preview.has_data and service in state.services:
+        return f"its project is a copy that lacks the data of {preview.source}"
     return cluster_restore_hold(state, service)
 
 
@@ -111,7 +111,7 @@ def is_being_restored(state: ClusterState, volume: str, node: NodeId) -> bool:
 
 
 def describe_restore(state: ClusterState, project: ProjectName) -> str:
-    """Say what the running restore of `project` is doing; empty if there is none. A new copy has its own status."""
+    """Say what the running restore of `project` is doing; empty if there is none. A new preview has its own status."""
     restore = running_restore(state, project)
     if restore is None or restore.is_copy:
         return ""

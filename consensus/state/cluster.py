@@ -9,8 +9,8 @@ import msgspec
 
 from consensus.postgres.group import PostgresGroup
 from consensus.state.allocation_table import AllocationTable
-from consensus.state.copy_records import ProjectCopy
 from consensus.state.failover_records import FailoverGroup
+from consensus.state.preview_records import PreviewRecord
 from consensus.state.public_address_records import FloatingIpRecord, ZoneRecord
 from consensus.state.records import (
     AlertMarkRecord,
@@ -114,7 +114,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     failover: dict[ProjectName, FailoverGroup] = {}
     restores: dict[ProjectName, ProjectRestore] = {}
     former_services: dict[ProjectName, tuple[FormerService, ...]] = {}
-    project_copies: dict[ProjectName, ProjectCopy] = {}
+    project_copies: dict[ProjectName, PreviewRecord] = {}
     expired_copies: dict[ProjectName, WallMs] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
@@ -211,8 +211,8 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_secret_versions()
         assert self.schema > 2 or not self.deploy_marks, "deploy marks need schema 3"
         assert self.schema > 3 or not (self.releases or self.restores), "releases and restores need schema 4"
-        assert self.schema > 3 or not self.project_copies, "copies need schema 4"
-        assert self.schema > 4 or not self.expired_copies, "the names of expired copies need schema 5"
+        assert self.schema > 3 or not self.project_copies, "previews need schema 4"
+        assert self.schema > 4 or not self.expired_copies, "the names of expired previews need schema 5"
         assert self.schema > 4 or not self.former_services, "former services need schema 5"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
@@ -269,12 +269,10 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for service, group in self.postgres.items():
             assert group.primary in group.members, f"the primary of {service} is no member"
             assert group.synchronous.items() <= group.witnesses.items(), f"{service} has an unknown witness"
-        for project, copies in self.failover.items():
-            assert copies.project == project, f"the group of {project} is stored under the wrong key"
-            assert copies.owner in copies.members, f"the owner of {project} is no member"
-            assert {*copies.synchronous} <= {*copies.witnesses} <= {*copies.standbys}, (
-                f"{project} has an unknown witness"
-            )
+        for project, pool in self.failover.items():
+            assert pool.project == project, f"the group of {project} is stored under the wrong key"
+            assert pool.owner in pool.members, f"the owner of {project} is no member"
+            assert {*pool.synchronous} <= {*pool.witnesses} <= {*pool.standbys}, f"{project} has an unknown witness"
         for key, leftover in self.leftovers.items():
             assert leftover.key == key, f"leftover {key} is stored under the wrong key"
             assert leftover.node in self.nodes, f"leftover {key} is on a removed node"

@@ -65,7 +65,7 @@ class Deletion(Record, frozen=True, kw_only=True):
 
 
 class FailoverGroup(Record, frozen=True, kw_only=True):
-    """The `members` that have a copy of a project's `volumes`. Like them, it outlives the project's services.
+    """The `members` whose pools have a project's `volumes`. Like them, it outlives the project's services.
 
     `version` rises with every change that members act on. An ownership has the version at which it began as its
     `epoch`, and lasts as long as the owner's pool stays mounted as `mount`. `ancestors` has the last snapshot of each
@@ -133,15 +133,37 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
         """The members other than the owner."""
         return tuple(node for node in self.members if node != self.owner)
 
+    # A group serves two features, history and failover. Other code asks these for the part that it depends on.
+
+    @property
+    def keeps_history(self) -> bool:
+        """Whether earlier snapshots are kept, so that the project can be restored to them."""
+        return self.settings.history.keep_s > 0
+
+    @property
+    def has_snapshots(self) -> bool:
+        """Whether the owner has snapshots to search, of present volumes or of removed ones."""
+        return bool(self.volumes or self.deletion)
+
+    @property
+    def holds_responses(self) -> bool:
+        """Whether responses wait for a standby. Only then can one take over by itself, and lose no confirmed write."""
+        return self.settings.fails_over
+
+    @property
+    def has_standby_only_to_move(self) -> bool:
+        """Whether a standby is added only for a switchover, and dropped after it. Such a move loses the history."""
+        return self.settings.standbys == 0
+
     @property
     def is_alone(self) -> bool:
-        """Whether no other node has a copy or is meant to get one, so that no election could choose another owner."""
-        return not (self.settings.fails_over or self.standbys or self.change)
+        """Whether no other node has the data or is meant to get it, so that no election could choose another owner."""
+        return self.has_standby_only_to_move and not (self.standbys or self.change)
 
     @property
     def hold(self) -> WriteHold | None:
         """What a request that begins now needs for its confirmation; None if responses are not held."""
-        if not self.volumes or not self.settings.fails_over:
+        if not self.volumes or not self.holds_responses:
             return None
         return WriteHold(project=self.project, group=self.id, epoch=self.epoch, timeout_s=self.settings.hold_timeout_s)
 

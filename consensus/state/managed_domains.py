@@ -56,7 +56,7 @@ def _domains(spec: ServiceSpec) -> list[str]:
 
 
 def _is_added_by_admin(state: ClusterState, spec: ServiceSpec, domain: str) -> bool:
-    deploys = (one for one in state.services[spec.id].revisions if one.cause == "deploy")
+    deploys = (one for one in state.services[spec.id].revisions if one.is_deploy)
     return next((is_unlimited(state, one.actor) for one in deploys if domain in _domains(one.spec)), False)
 
 

@@ -4,6 +4,7 @@ Records are immutable, and by convention so are the mappings in them. `apply` on
 of the tables is a consistent view of the whole state.
 """
 
+import enum
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -81,9 +82,18 @@ class ReleaseStamp(Record, frozen=True, kw_only=True):
     completed_at_ms: WallMs | None = None
 
 
-class RevisionRecord(Record, frozen=True, kw_only=True):
-    """One accepted version of a service's spec, and its cause. For `secrets` (schema 3), see `secret_pins`.
+class RevisionKind(enum.Enum):
+    """The change that made a revision. A restore is a rollback; restarts, scaling and new secrets are `OTHER`."""
 
+    DEPLOY = "deploy"
+    ROLLBACK = "rollback"
+    OTHER = "other"
+
+
+class RevisionRecord(Record, frozen=True, kw_only=True):
+    """One accepted version of a service's spec. For `secrets` (schema 3), see `secret_pins`.
+
+    `cause` is text for users. Code asks `is_deploy` or `is_rollback`, which read `kind` (schema 5).
     `rotated_secrets` (schema 5) are the versions that it ran with until a rotation replaced them in `secrets`. Only a
     restore brings them back, because earlier data may need them.
     """
@@ -98,11 +108,29 @@ class RevisionRecord(Record, frozen=True, kw_only=True):
     secrets: dict[str, SecretPin] = {}
     release: ReleaseStamp | None = None
     rotated_secrets: dict[str, SecretPin] = {}
+    kind: RevisionKind | None = None
+
+    @property
+    def is_deploy(self) -> bool:
+        """Whether a deploy made it."""
+        return (self.kind or _kind_before_schema_5(self.cause)) is RevisionKind.DEPLOY
+
+    @property
+    def is_rollback(self) -> bool:
+        """Whether it returns to an earlier revision."""
+        return (self.kind or _kind_before_schema_5(self.cause)) is RevisionKind.ROLLBACK
 
     @property
     def pins(self) -> tuple[SecretPin, ...]:
         """All versions of secrets that must be kept for it."""
         return (*self.secrets.values(), *self.rotated_secrets.values())
+
+
+def _kind_before_schema_5(cause: str) -> RevisionKind:
+    """Return the kind of a revision that was stored without one, from the texts that were written until then."""
+    if cause.startswith(("rollback to ", "automatic rollback to ")):
+        return RevisionKind.ROLLBACK
+    return RevisionKind.DEPLOY if cause == "deploy" else RevisionKind.OTHER
 
 
 class RolloutRecord(Record, frozen=True, kw_only=True):

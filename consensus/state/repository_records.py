@@ -24,8 +24,8 @@ class RepositorySettings(_Record, frozen=True, kw_only=True):
     no_start: tuple[str, ...] = ()
 
 
-class CopyStatus(_Record, frozen=True, kw_only=True):
-    """The latest backup of one node's copy of a volume, and the error of a later attempt."""
+class ItemStatus(_Record, frozen=True, kw_only=True):
+    """The latest backup of the item named `copy` of a volume, and the error of a later attempt."""
 
     volume: str
     copy: str
@@ -66,7 +66,7 @@ class RepositoryStatus(_Record, frozen=True, kw_only=True):
     needs_runner: bool = False
     """The last attempt stored nothing, so another member should try."""
     prune_failure: str = ""
-    copies: tuple[CopyStatus, ...] = ()
+    copies: tuple[ItemStatus, ...] = ()
     verified_at_ms: WallMs | None = None
     verified_backup: str = ""
     verifications: tuple[Verification, ...] = ()

@@ -18,9 +18,9 @@ from orca.model.storage import Volume, local_volumes
 
 
 def outlasts_volumes(state: ClusterState, group: FailoverGroup) -> bool:
-    """Return whether the history of `group` stays after its volumes are removed. A copy's data is disposable."""
+    """Return whether the history of `group` stays after its volumes are removed. A preview's data is disposable."""
     is_supported = state.schema >= SchemaGate.HISTORY_AFTER_REMOVAL
-    return is_supported and group.settings.history.keep_s > 0 and group.project not in state.project_copies
+    return is_supported and group.keeps_history and group.project not in state.project_copies
 
 
 def may_return_to_pool(state: ClusterState, group: FailoverGroup, volume: str) -> bool:

@@ -69,7 +69,7 @@ def schema_of(command: CommandStruct) -> int:
     if isinstance(command, PutServices):
         needed = max([needed, *(schema_of_spec(entry.spec) for entry in command.entries)])
         if command.copy is not None and command.copy.budget_bytes is not None:
-            needed = max(needed, SchemaGate.COPY_BUDGETS)
+            needed = max(needed, SchemaGate.PREVIEW_BUDGETS)
     goals = command.goals.values() if isinstance(command, RestoreProject) else ()
     if any(goal.is_removed or goal.has_earlier_secrets for goal in goals):
         needed = SchemaGate.FORMER_SERVICES

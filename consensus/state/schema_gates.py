@@ -42,8 +42,9 @@ class SchemaGate:
     STOPPED_BASE: Final = 4  # stopping a service does not make an unfinished revision its base
     WAL_ARCHIVE: Final = 4  # every node can send and replay the WAL of Postgres, and none deletes its base backups
 
-    EXPIRED_COPIES: Final = 5  # the names of copies that have expired are remembered
+    EXPIRED_PREVIEWS: Final = 5  # the names of previews that have expired are remembered
     VOLUME_RESTORES: Final = 5  # a restore records that it is of one volume, so that its undo keeps the code
     FORMER_SERVICES: Final = 5  # removed services and rotated secrets are kept, and a restore brings them back
     HISTORY_AFTER_REMOVAL: Final = 5  # a project's history outlasts the removal of its volumes
-    COPY_BUDGETS: Final = 5  # a copy of a project records its space budget
+    PREVIEW_BUDGETS: Final = 5  # a preview records its space budget
+    REVISION_KINDS: Final = 5  # a revision records whether a deploy or a rollback made it

@@ -5,7 +5,7 @@ import msgspec
 from consensus.state.backup_queries import is_being_restored, restore_hold
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import EMPTIED
-from consensus.state.replicated_data.lookup import group_of_service, member_groups, replicated_data
+from consensus.state.replicated_data.lookup import group_of_service, groups_failing_over, member_groups, replicated_data
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import barred_nodes, standbys_of
 from consensus.state.volume_records import VolumeLocation
@@ -156,7 +156,7 @@ def volumes_on(state: ClusterState, node: NodeId) -> dict[str, list[ServiceId]]:
     replicated = {
         name for group in groups if group.has_every_write(group.members.keys() - {node}) for name in group.volumes
     }
-    protected = (pool for pool in state.failover.values() if pool.is_protected and pool.settings.fails_over)
+    protected = (pool for pool in groups_failing_over(state).values() if pool.is_protected)
     replicated.update(name for pool in protected for name in pool.volume_ids)
     for record in state.volumes.values():
         for home in record.homes:

@@ -9,7 +9,7 @@ from orca.model.ids import SpecRevision
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """The counts and names of one alert.
 
-    `count` events from `copies` replicas on `nodes` within `span_s`. `exit_codes` pairs each code with its count.
+    `count` events from `replicas` replicas on `nodes` within `span_s`. `exit_codes` pairs each code with its count.
     `new_revision` was deployed shortly before the first event. `words` holds the newest event messages in lower case;
     it is searched for markers and never displayed.
     """
@@ -19,7 +19,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     runtime: str = ""
     own_rule: str = ""
     count: int
-    copies: int
+    replicas: int
     nodes: tuple[str, ...]
     span_s: int
     exit_codes: tuple[tuple[int, int], ...] = ()

@@ -57,8 +57,8 @@ def _resolves(spec: RuleSpec) -> str:
     ways = [_metric_resolves(one) for one in spec.thresholds]
     if spec.clears:
         ways.append(f"on {_listed(spec.clears)}")
-    if spec.clears_copy and not spec.figures:
-        ways.append(f"when every {spec.unit} has had {_listed(spec.clears_copy)}")
+    if spec.clears_replica and not spec.figures:
+        ways.append(f"when every {spec.unit} has had {_listed(spec.clears_replica)}")
     if spec.spans_runs:
         ways.append("when a later scheduled run succeeds")
     if spec.calm_s is not None:

@@ -65,7 +65,7 @@ def cleared_units(spec: RuleSpec, event: NodeEvent, units: Collection[Unit]) -> 
         return [one for one in units if ends_failure(event, one[2], spec.clears)]
     if event.kind in spec.clears:
         return list(units)
-    if event.kind not in spec.clears_copy:
+    if event.kind not in spec.clears_replica:
         return []
     if event.figure or event.kind in _NAMING:
         return [unit_of(spec, event)] if unit_of(spec, event) in units else []
@@ -193,7 +193,7 @@ def _rules_of() -> dict[EventKind, tuple[RuleSpec, ...]]:
     found: dict[EventKind, list[RuleSpec]] = {}
     for spec in RULES:
         success = {EventKind.ALLOCATION_COMPLETED, EventKind.ROLLOUT_COMPLETED} if spec.spans_runs else set()
-        for kind in sorted(spec.raised_by | spec.clears | spec.clears_copy | success, key=lambda one: one.value):
+        for kind in sorted(spec.raised_by | spec.clears | spec.clears_replica | success, key=lambda one: one.value):
             found.setdefault(kind, []).append(spec)
     return {kind: tuple(specs) for kind, specs in found.items()}
 
@@ -434,7 +434,7 @@ def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Fin
         runtime=detail if case.spec.rule is AlertRule.RUNTIME_DOWN else "",
         own_rule=detail if case.spec.rule is AlertRule.OWN else "",
         count=len(case.last),
-        copies=len({one.allocation for one in case.last}),
+        replicas=len({one.allocation for one in case.last}),
         nodes=tuple(sorted({names.get(one.node, str(one.node)) for one in case.last})),
         span_s=(last.at_ms - first.at_ms) // 1000,
         exit_codes=tuple(sorted(codes.items())),

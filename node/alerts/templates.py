@@ -21,7 +21,7 @@ def _headline(finding: Finding) -> str:
     return SPECS[finding.rule].headline.format(
         name=finding.name,
         times=_times(finding.count) + within,
-        copies="1 replica" if finding.copies == 1 else f"{finding.copies} replicas",
+        replicas="1 replica" if finding.replicas == 1 else f"{finding.replicas} replicas",
         where=", ".join(finding.nodes),
         runtime=finding.runtime,
         own_rule=finding.own_rule,

@@ -12,7 +12,7 @@ EVENTS_LIMIT_MAX = 1000
 AUDIT_LIMIT_MAX = 1000
 CURSOR_MAX = 16_384
 """Enough for about 400 nodes."""
-READY_COPIES_MAX = 500
+READY_REPLICAS_MAX = 500
 READY_MS_MAX = 5000
 
 _Service = Annotated[
@@ -133,7 +133,7 @@ class ReadyQuery(_Params, frozen=True):
     within_ms: Annotated[int, Meta(ge=0, le=READY_MS_MAX, description="Maximum time to wait, in milliseconds")] = 3000
     copy: Annotated[
         tuple[_Allocation, ...],
-        Meta(max_length=READY_COPIES_MAX, description="Check only this node's view of these replicas"),
+        Meta(max_length=READY_REPLICAS_MAX, description="Check only this node's view of these replicas"),
     ] = ()
 
 
@@ -271,7 +271,7 @@ class StatsQuery(_Params, frozen=True):
 class SeriesOf(enum.Enum):
     """The kind of resource that metrics describe."""
 
-    COPIES = "copies"
+    REPLICAS = "copies"
     SERVICES = "services"
     NODES = "nodes"
 
@@ -282,7 +282,7 @@ class SeriesQuery(_Params, frozen=True):
     since_s: Annotated[int, Meta(ge=1, le=7 * 86_400, description="Start of the range, in seconds ago")] = 3600
     until_s: Annotated[int, Meta(ge=0, le=7 * 86_400, description="End of the range, in seconds ago")] = 0
     points: Annotated[int, Meta(ge=1, le=2000, description="Maximum number of points per series")] = 240
-    of: Annotated[SeriesOf, Meta(description="`nodes` requires access to all projects")] = SeriesOf.COPIES
+    of: Annotated[SeriesOf, Meta(description="`nodes` requires access to all projects")] = SeriesOf.REPLICAS
     figure: Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=64)], ...], Meta(max_length=20)] = ()
     service: _Service | None = None
     allocation: _Allocation | None = None

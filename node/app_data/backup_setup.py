@@ -10,7 +10,7 @@ from node.api.caller import Caller
 from node.api.routing import routes_of
 from node.app_data.backups.api_operations import BackupManager
 from node.app_data.backups.collector import Collector
-from node.app_data.backups.coverage import Copy
+from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.diagnosis import cluster_findings, local_findings
 from node.app_data.backups.file_destination import FileDestination
 from node.app_data.backups.reader_factory import Exec
@@ -144,21 +144,21 @@ class Backups:
         return lost, [(node.id, node.labels) for node in self._live_nodes()]
 
     @asynccontextmanager
-    async def _open_file(self, copy: Copy | None) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def _open_file(self, item: BackupItem | None) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """Stream an encrypted backup of a volume on any node, or of the cluster for None."""
-        if copy is None:
+        if item is None:
             async with await self.service.create() as chunks:
                 yield chunks
             return
-        project, name = copy.mounts[0].volume.project, copy.mounts[0].volume.name
-        before = await self._cluster.secrets.credentials.reveal_text(project, copy.before)
-        if copy.node == self._context.identity.node:
+        project, name = item.mounts[0].volume.project, item.mounts[0].volume.name
+        before = await self._cluster.secrets.credentials.reveal_text(project, item.before)
+        if item.node == self._context.identity.node:
             async with self.volumes.save(project, name, is_live=True, before=before) as chunks:
                 yield chunks
             return
         caller = Caller(actor="backups", origin="local", role=ApiRole.DEPLOYER)
         async with (
-            self._cluster.peers.client(copy.node, caller, answer_s=TRANSFER_TIMEOUT_S) as client,
-            client.about_volumes.save(project, name, on=copy.node, is_live=True, before=before) as chunks,
+            self._cluster.peers.client(item.node, caller, answer_s=TRANSFER_TIMEOUT_S) as client,
+            client.about_volumes.save(project, name, on=item.node, is_live=True, before=before) as chunks,
         ):
             yield chunks

@@ -10,7 +10,7 @@ from consensus.state.cluster import ClusterState
 from node.app_data.conditions import Condition, ConditionEvents, Key
 from node.core.event_identity import EventDraft
 from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.failover_view import FailoverView, TakeoverView
+from orca.model.failover_view import FailoverView, TakeoverView, failing_over
 from orca.model.ids import ProjectName, ServiceId, split_service_id
 from orca.takeover_window import describe_window
 
@@ -39,8 +39,8 @@ class FailoverEvents:
     ) -> list[EventDraft]:
         """Return the events to record."""
         changes = list(self._changes_of_owner(state, views))
-        failing_over = (view for view in views if not view.is_history_only)
-        running = {service: view for view in failing_over if (service := _running_service(state, view)) is not None}
+        by_service = {_running_service(state, view): view for view in failing_over(views)}
+        running = {service: view for service, view in by_service.items() if service is not None}
         found: dict[Key, str] = {}
         for service, view in running.items():
             if not view.can_confirm:

@@ -45,8 +45,8 @@ def describe_largest(state: ClusterState, sizes: Mapping[str, int | None]) -> st
     ranked = sorted(((size, name) for name, size in sizes.items() if size), reverse=True)
     parts = []
     for size, name in ranked[:NAMED_MAX]:
-        copy = state.project_copies.get(ProjectName(name.partition("/")[0]))
-        origin = "" if copy is None else f" (in a copy of {copy.source})"
+        preview = state.project_copies.get(ProjectName(name.partition("/")[0]))
+        origin = "" if preview is None else f" (in a copy of {preview.source})"
         parts.append(f"{name} {format_bytes(size)}{origin}")
     if not parts:
         return ""

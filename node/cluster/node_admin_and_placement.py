@@ -124,11 +124,11 @@ class NodeAdmin:
             rebalancing=request.rebalancing or state.settings.rebalancing,
             moves=tuple(
                 MoveView(
-                    allocation=one.copy.id,
-                    service=one.copy.service,
-                    slot=one.copy.slot,
-                    node=one.copy.node,
-                    node_name=names.get(one.copy.node, one.copy.node),
+                    allocation=one.allocation.id,
+                    service=one.allocation.service,
+                    slot=one.allocation.slot,
+                    node=one.allocation.node,
+                    node_name=names.get(one.allocation.node, one.allocation.node),
                     to=one.to,
                     to_name=names.get(one.to, one.to),
                 )

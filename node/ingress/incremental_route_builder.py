@@ -22,7 +22,7 @@ class _Seen(msgspec.Struct, frozen=True):
     """The inputs, other than the live nodes, from which a service's routes were last built."""
 
     record: ServiceRecord
-    copies: int
+    replicas: int
     statuses: int
     hold: WriteHold | None
 
@@ -61,7 +61,7 @@ class RouteCache:
             replicas, statuses = state.allocation_table.version_of(name), versions.get(name, 0)
             seen = None if name in replicated else self._seen.get(name)  # its owner may have changed
             inputs = replicas, statuses, hold_of(state, record)
-            if seen is None or seen.record is not record or (seen.copies, seen.statuses, seen.hold) != inputs:
+            if seen is None or seen.record is not record or (seen.replicas, seen.statuses, seen.hold) != inputs:
                 self._seen[name] = _Seen(record, *inputs)
                 is_other |= self._rebuild(state, record, beliefs)
         for name in [name for name in self._routed if name not in state.services]:

@@ -27,7 +27,7 @@ from node.monitoring.event_log_reader import LocalEvents
 from node.monitoring.event_queries import EventQueries
 from node.monitoring.otlp.exporter import make_telemetry
 from node.monitoring.prometheus.command_counters import CommandCounters
-from node.monitoring.prometheus.snapshot import Snapshot, Sources, TokenFailureCounts, take_snapshot
+from node.monitoring.prometheus.snapshot import MetricsSnapshot, Sources, TokenFailureCounts, take_snapshot
 from node.monitoring.raft_command_events import events_of
 from node.monitoring.timeseries.fault_metrics import FaultMetrics
 from node.monitoring.timeseries.metric_sources import HostMetrics, LocalReplicaSource, Measure, NodeMetrics, PeerClocks
@@ -137,7 +137,7 @@ class Monitoring:
                 "events": self._context.events.counts,
                 "log_export_lines": self._context.log_export.counts,
                 "cluster_commands": self._commands.commands,
-                "cluster_scheduled_copies": self._commands.copies,
+                "cluster_scheduled_copies": self._commands.replicas,
                 "cluster_lease_changes": self._commands.leases,
                 "cluster_alert_notices": self._commands.notices,
                 "cluster_cron_runs": self._commands.runs,
@@ -172,7 +172,7 @@ class Monitoring:
     async def _scrape(self) -> tuple[bytes, str]:
         return await trio.to_thread.run_sync(_expose, await self._snapshot())
 
-    async def _snapshot(self) -> Snapshot:
+    async def _snapshot(self) -> MetricsSnapshot:
         cluster, monitored = self._cluster, self._monitored
         membership, observe = cluster.membership, cluster.reader.observation
         sources = Sources(
@@ -196,7 +196,7 @@ class Monitoring:
         return await take_snapshot(sources)
 
 
-def _expose(snapshot: Snapshot) -> tuple[bytes, str]:
+def _expose(snapshot: MetricsSnapshot) -> tuple[bytes, str]:
     from node.monitoring.prometheus import exposition  # loaded by the first scrape
 
     return exposition.expose(snapshot), exposition.MEDIA

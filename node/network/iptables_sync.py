@@ -103,7 +103,7 @@ class Forwarding:
     async def prepare_start(self, project: ProjectName) -> None:
         """Write the rules for a new network before its first container sends anything.
 
-        Raises RuntimeUnavailableError if `project` is a copy that would start without those that seal it.
+        Raises RuntimeUnavailableError if `project` is a preview that would start without those that seal it.
         """
         if self._directory.is_sealed(project):
             if self._is_installed:

@@ -5,7 +5,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.copy_queries import is_withheld
+from consensus.state.preview_queries import is_withheld
 from consensus.state.replicated_data.lookup import group_of_service
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
@@ -187,7 +187,7 @@ class Directory:
         )
 
     def is_sealed(self, project: ProjectName) -> bool:
-        """Return whether `project` is a copy that makes no outgoing connections."""
+        """Return whether `project` is a preview that makes no outgoing connections."""
         return is_withheld(self._state(), project, Allowance.OUTGOING)
 
     def _sealed_bridges(self, containers: Attachments, bridges: Mapping[str, str]) -> frozenset[str]:

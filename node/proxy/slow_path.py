@@ -139,7 +139,7 @@ class ClientConnection:
             "url.path": head.target.partition("?")[0],
             "url.scheme": self._wire.scheme,
             "orca.service": str(exchange.service),
-            "orca.copy": str(exchange.copy),
+            "orca.copy": str(exchange.allocation),
         }
         name = f"{method} {display_name(exchange.service)}" if exchange.service else method
         seconds = self._traffic.clock.now() - since
@@ -166,7 +166,7 @@ class ClientConnection:
                 seconds=self._traffic.clock.now() - since,
                 request_id=request_id,
                 service=ServiceId("") if exchange is None else exchange.service,
-                copy=AllocationId("") if exchange is None else exchange.copy,
+                copy=AllocationId("") if exchange is None else exchange.allocation,
             )
         )
 

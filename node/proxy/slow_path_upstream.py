@@ -80,7 +80,7 @@ class Exchange:
         """The target service; empty until the request is routed."""
         self.pages: Mapping[str, str] = {}
         """The service's custom error pages."""
-        self.copy = AllocationId("")
+        self.allocation = AllocationId("")
         """The replica that was tried last."""
         self.status = self.sent = 0
         """The response status (0 if none) and the body bytes sent to the client."""
@@ -141,7 +141,7 @@ class Exchange:
             ):
                 break
             tried.append(target.allocation)
-            self.copy = target.allocation
+            self.allocation = target.allocation
             with self._traffic.serving(target.allocation) as scope:
                 try:
                     return await self._try_target(route, target)
@@ -235,7 +235,7 @@ class Exchange:
         patience_s = min(route.queue_timeout_s, self._limits.refused_patience_s if has_tried else math.inf)
         self._queue_deadline = min(self._queue_deadline, trio.current_time() + route.queue_timeout_s)
         deadline = min(self._queue_deadline, trio.current_time() + patience_s)
-        has_copy = has_left = False
+        has_replica = has_left = False
 
         async def watch() -> None:
             nonlocal has_left
@@ -246,12 +246,12 @@ class Exchange:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch)
             for_room = bool(route.targets) and not has_tried
-            has_copy = await self._traffic.wait_for_replica(self._head, route, deadline, for_room=for_room)
+            has_replica = await self._traffic.wait_for_replica(self._head, route, deadline, for_room=for_room)
             nursery.cancel_scope.cancel()
         if has_left:
             raise self._client.reset_error()
-        self._has_waited = has_copy
-        return has_copy
+        self._has_waited = has_replica
+        return has_replica
 
     async def _try_target(self, route: Route, target: Target) -> bool:
         may_replay = self._may_replay
@@ -469,8 +469,8 @@ class Exchange:
     async def _relay_response(self, wire: BufferedSocket, answer: ResponseHead) -> bool:
         """Send what is not withheld of `answer` and its body to the client; return whether `wire` can be reused."""
         is_held = self._hold is not None and answer.status < 400
-        if is_held and self.copy in self._traffic.outliers.failing:
-            self._traffic.record_recovery(self.service, self.copy)  # whether or not the confirmation succeeds
+        if is_held and self.allocation in self._traffic.outliers.failing:
+            self._traffic.record_recovery(self.service, self.allocation)  # whether or not the confirmation succeeds
         if answer.status == 101:
             if is_held:
                 await self._confirm()
@@ -543,7 +543,7 @@ class Exchange:
         self.has_responded = True
         self.status = answer.status
         assert self.route is not None, "response without a route"
-        self._traffic.record_response(self.route, self.copy, answer.status, self.waited_s)
+        self._traffic.record_response(self.route, self.allocation, answer.status, self.waited_s)
         return fields
 
     def _apply_response_policy(self, care: RoutePolicy, answer: ResponseHead, fields: list[Field]) -> list[Field]:
@@ -553,7 +553,7 @@ class Exchange:
                 self._gzip = Gzip()
             fields = compressed_fields(fields, is_pressed=self._gzip is not None)
         fields = care.response_fields(fields, is_secure=self.origin.is_secure)
-        cookie = care.cookie_for(self.copy, self._cookie, is_secure=self.origin.is_secure)
+        cookie = care.cookie_for(self.allocation, self._cookie, is_secure=self.origin.is_secure)
         return fields if cookie is None else [*fields, cookie]
 
     async def _relay_body(self, wire: BufferedSocket, answer: ResponseHead, body: BodyReader, pending: bytes) -> bytes:

@@ -94,7 +94,7 @@ def removal_warnings(state: ClusterState, request: RemovalRequest, visible: Coll
 def _deploys(state: ClusterState, record: ServiceRecord) -> Iterator[object]:
     """Yield values that identify deploys of a service: the times of those that changed it, and the latest's mark."""
     yield record.created_at_ms
-    yield from (one.at_ms for one in record.revisions if one.cause == "deploy")
+    yield from (one.at_ms for one in record.revisions if one.is_deploy)
     yield from (state.deploy_marks[one] for one in subjects_of([record.spec]) if one in state.deploy_marks)
 
 

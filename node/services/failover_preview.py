@@ -21,6 +21,7 @@ def failover_plans(
         view, group = views.get(name), before.failover.get(name)
         pooled = frozenset() if group is None else group.volume_ids
         future = frozenset(() if view is None else (*view.volumes, *view.pending))
+        was_history_only = group is not None and not group.holds_responses
         yield FailoverPlan(
             project=name,
             was_on=_is_on(projects.get(name)),
@@ -30,9 +31,7 @@ def failover_plans(
             stops=_running_users(before, name, future ^ pooled),
             members=() if view is None else tuple(_members(after, view)),
             concerns=() if view is None else view.concerns,
-            is_history_only=(group is not None and not group.settings.fails_over)
-            if view is None
-            else view.is_history_only,
+            is_history_only=was_history_only if view is None else view.is_history_only,
         )
 
 

@@ -26,8 +26,8 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
-from consensus.state.commands.copies import CopyEntry
 from consensus.state.commands.deploy_order import BeginDeploy
+from consensus.state.commands.previews import PreviewEntry
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
@@ -55,9 +55,6 @@ from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
-from node.services.copies.data import RemotePlan, with_data
-from node.services.copies.preparation import PreparedDeploy, prepare_deploy
-from node.services.copies.status import copy_views
 from node.services.credential_comparison import compare_credentials
 from node.services.deploy_warnings import (
     left_behind_warnings,
@@ -70,6 +67,9 @@ from node.services.failover_preview import failover_plans
 from node.services.host_access_policy import check_nothing_added
 from node.services.network_requirements import check_cluster_addresses
 from node.services.placement_preview import with_placements
+from node.services.previews.data import RemotePlan, with_data
+from node.services.previews.preparation import PreparedDeploy, prepare_deploy
+from node.services.previews.status import preview_views
 from node.services.restores.undone_warnings import undone_by_deploy, undone_by_rollback
 from node.services.settings_files import choose_mounts
 from node.store.blobs import BlobStore
@@ -163,7 +163,7 @@ class ServiceOperations:
             raise ConflictError(reason)
 
     async def prepare(self, request: DeployRequest) -> PreparedDeploy:
-        """Confine the specs to their copies, as `plan` and `deploy` do first. Raises OrcaError."""
+        """Confine the specs to their previews, as `plan` and `deploy` do first. Raises OrcaError."""
         if request.copy is not None:
             if lag := await wait_for_schema(self._replica, PutServices.fields_since["copy"]):
                 raise NotAvailableError(f"a project can be copied only once every node is upgraded; {lag}")
@@ -243,10 +243,10 @@ class ServiceOperations:
         return warnings
 
     async def _forecast(
-        self, state: ClusterState, request: DeployRequest, plans: Sequence[ServicePlan], copy: CopyEntry | None
+        self, state: ClusterState, request: DeployRequest, plans: Sequence[ServicePlan], preview: PreviewEntry | None
     ) -> tuple[tuple[ServicePlan, ...], tuple[str, ...], tuple[FailoverPlan, ...]]:
         """Return `plans` with their placements, warnings about those, and the changes to failover."""
-        command = self._put_command(request, self._proposer.request_id(), Author(actor=""), copy)
+        command = self._put_command(request, self._proposer.request_id(), Author(actor=""), preview)
         forecast = Forecast(state, self._observed.view(), command.at_ms)
         placed, warnings = await trio.to_thread.run_sync(with_placements, forecast, command, plans)
         projects = {spec.project for spec in request.specs}
@@ -261,14 +261,14 @@ class ServiceOperations:
         return (await self._forecast(state, request, request_to_command.plan_services(state, request), None))[1]
 
     def _put_command(
-        self, request: DeployRequest, request_id: RequestId, by: Author, copy: CopyEntry | None
+        self, request: DeployRequest, request_id: RequestId, by: Author, preview: PreviewEntry | None
     ) -> PutServices:
         state = self._replica.state
         command = request_to_command.put_command(request, request_id, by, self._proposer.clock.wall(), state)
         if state.schema >= SchemaGate.RELEASES:
             command = msgspec.structs.replace(command, build_contexts=self._images.build_contexts(request))
         return msgspec.structs.replace(
-            command, copy=copy, node=self._replica.raft.node if state.schema >= SchemaGate.HOST_HOMES else None
+            command, copy=preview, node=self._replica.raft.node if state.schema >= SchemaGate.HOST_HOMES else None
         )
 
     def _compare_secrets(
@@ -314,14 +314,14 @@ class ServiceOperations:
         schema = self._replica.state.schema
         request = await self._encrypted(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
-        request, copy, copied = await with_data(self._sources, prepared._replace(request=request), remote)
+        request, preview, data_warnings = await with_data(self._sources, prepared._replace(request=request), remote)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)
         request_to_command.check_quotas(self._replica.state, request)
         conflict, notes = self._review_data(request, storage, deployer)
         if conflict:
             raise ConflictError(conflict, hint="nothing was changed")
-        notes += (*copied, *adapted, *await self._review_omissions(request))
+        notes += (*data_warnings, *adapted, *await self._review_omissions(request))
         notes += undone_by_deploy(self._replica.state, request.specs)
         await self._storage.reserve(storage)
         notes += await self._host_warnings(request)
@@ -332,13 +332,13 @@ class ServiceOperations:
             request = await self._encrypted(request)
         self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
         notes += await self._sources.snapshot_before_release({one.project for one in request.specs if not is_run(one)})
-        command = self._put_command(request, request_id, by, copy)
+        command = self._put_command(request, request_id, by, preview)
         reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
-        # A new copy may have its data before the images have spread, and the client would not see that it is new.
-        copies = copy_views(self._replica.state, {one.project for one in request.specs if not is_run(one)})
+        # A new preview may have its data before the images have spread, and the client would not see that it is new.
+        previews = preview_views(self._replica.state, {one.project for one in request.specs if not is_run(one)})
         late = await self._images.complete(request, reply, began_at)
         return _with_warnings(
-            msgspec.structs.replace(reply, project_copies=copies), (*warnings, *notes, *unsecured, *late)
+            msgspec.structs.replace(reply, project_copies=previews), (*warnings, *notes, *unsecured, *late)
         )
 
     async def _encrypted(self, request: DeployRequest) -> DeployRequest:

@@ -13,8 +13,8 @@ from node.core.observed_state_watch import WatchedObservedTable
 from node.core.spec_diff import mask_changes
 from node.core.state_freshness import StateReader
 from node.services.batched_views import StateSnapshot
-from node.services.copies.status import copy_views
 from node.services.deploy_locks import Locks
+from node.services.previews.status import preview_views
 from node.services.views import node_views, revision_views, service_view
 from orca.model.core_api_view import (
     AllocationsReply,
@@ -74,7 +74,7 @@ class ServiceQueries:
             locks=self._locks.list().locks,
             is_drill=self._replica.state.settings.is_drill,
             failover=found.failover,
-            project_copies=copy_views(self._replica.state, self._replica.state.project_copies),
+            project_copies=preview_views(self._replica.state, self._replica.state.project_copies),
         )
 
     def node(self) -> NodeView:

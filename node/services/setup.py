@@ -13,7 +13,6 @@ from node.monitoring.event_feed import EventFeed
 from node.monitoring.setup import Monitoring
 from node.services.autoscaling.driver import Autoscaler, measure_with
 from node.services.autoscaling.scale_from_zero import ServiceWaker
-from node.services.copies.keeper import CopyKeeper
 from node.services.cron.event_triggered_runs import EventListener
 from node.services.cron.scheduler import CronScheduler
 from node.services.deploy_locks import Locks
@@ -35,6 +34,7 @@ from node.services.hidden_settings import HiddenSettings
 from node.services.node_claims import claims_of
 from node.services.node_loss.driver import LossPredictor
 from node.services.operations import ServiceOperations
+from node.services.previews.controller import PreviewController
 from node.services.queries import ServiceQueries
 from node.services.quotas import Quotas
 from node.services.restores.operations import RestoreOperations
@@ -110,7 +110,7 @@ class Services:
             record=context.record,
             egress=self._egress,
         )
-        self._copies = CopyKeeper(cluster.proposer, context.ids, replica.situation, lambda: replica.is_leader)
+        self._previews = PreviewController(cluster.proposer, context.ids, replica.situation, lambda: replica.is_leader)
         self.scale_from_zero = ServiceWaker(replica, clock)
         self._autoscaler = Autoscaler(
             replica, clock, measure_with(monitoring.series), lambda: observed.statuses, cluster.other_nodes
@@ -166,7 +166,7 @@ class Services:
             early_tasks={"cron": self._cron.run},
             tasks={
                 "event-triggered jobs": self._event_jobs.run,
-                "copies": self._copies.run,
+                "copies": self._previews.run,
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,
                 "blob replication": partial(self._blob_replication.run, cluster.changes.decided),

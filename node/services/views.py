@@ -185,7 +185,7 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
     return tuple(reversed(views))
 
 
-def with_copies_of(node: NodeView, projects: Collection[ProjectName]) -> NodeView:
+def with_pool_reports_of(node: NodeView, projects: Collection[ProjectName]) -> NodeView:
     """Hide the copies in a node's pool from a reader who is limited to other `projects`."""
     pool, replace = node.facts.pool, msgspec.structs.replace
     if pool is None or not projects:

@@ -80,7 +80,7 @@ def _budget_bytes(text: str) -> int:
     return budget_bytes
 
 
-def _copy_request(values: dict[str, Any]) -> "CopyRequest | None":
+def _preview_request(values: dict[str, Any]) -> "CopyRequest | None":
     from orca.errors import InvalidRequestError
     from orca.model._copy import LIFETIME_S_MAX, Allowance, CopyRequest
     from orca.model.ids import ProjectName
@@ -174,7 +174,7 @@ async def deploy_command(
     from orca.commands.deploy_with_lock import deploy_locked
     from orca.errors import InvalidRequestError, OrcaError
 
-    takes_lock, copy = values.pop("takes_lock"), _copy_request(values)
+    takes_lock, preview = values.pop("takes_lock"), _preview_request(values)
     asks = not values.pop("is_sure") and can_ask(session.console)
     if takes_lock and (lock or is_detached):
         other = session.spelling("--lock-id") if lock else "--detach"
@@ -196,7 +196,7 @@ async def deploy_command(
             timeout_s=timeout_s,
             lock=lock,
             ticket=ticket,
-            copy=copy,
+            copy=preview,
             confirm=partial(confirm_despite, session.console) if asks else None,
         )
         deploy = deploy_locked if takes_lock else deploy_services
@@ -232,7 +232,7 @@ async def plan_command(session: Session, prune: bool, has_exit_code: bool, **val
     async with session.client() as client:
         loaded = await _load(client, session, values, prune=prune)
         given = await with_compose_warnings(client, loaded.projects, loaded.given, is_plan=True)
-        reply = await plan_services(client, given, view, prune=prune, copy=_copy_request(values))
+        reply = await plan_services(client, given, view, prune=prune, copy=_preview_request(values))
     if session.console.as_json:
         session.console.data(replace(reply, warnings=tuple(view.warnings)))
     else:

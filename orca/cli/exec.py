@@ -17,7 +17,7 @@ STREAM_OPTIONS = (
 
 @subcommand(
     "exec",
-    argument("copy", metavar="SERVICE|REPLICA", shell_complete=complete_target),
+    argument("target", metavar="SERVICE|REPLICA", shell_complete=complete_target),
     argument("command", nargs=-1, required=True, metavar="[--] COMMAND...", type=click.UNPROCESSED),
     *STREAM_OPTIONS,
     option("--user", "-u", metavar="USER", help="User to run the command as."),
@@ -31,7 +31,7 @@ STREAM_OPTIONS = (
 )
 async def exec_command(
     session: Session,
-    copy: str,
+    target: str,
     command: tuple[str, ...],
     is_interactive: bool,
     wants_tty: bool | None,
@@ -61,7 +61,7 @@ async def exec_command(
     with contextlib.ExitStack() as stack:
         show = partial(console.data, is_streamed=True) if console.as_json else None
         async with session.client() as client, open_terminal(show) as terminal:
-            allocation = await find_replica(client, copy)
+            allocation = await find_replica(client, target)
 
             def enter() -> None:
                 if options.tty and options.stdin and is_terminal(sys.stdin):

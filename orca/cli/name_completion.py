@@ -17,12 +17,12 @@ RESPONSE_S_MAX: Final = 1.0
 
 def complete_service(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Complete service names."""
-    return _matching(_names(ctx, with_copies=False), incomplete)
+    return _matching(_names(ctx, with_replicas=False), incomplete)
 
 
 def complete_target(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Complete service and replica names."""
-    return _matching(_names(ctx, with_copies=True), incomplete)
+    return _matching(_names(ctx, with_replicas=True), incomplete)
 
 
 def complete_project(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -127,10 +127,10 @@ def _reads(ctx: click.Context) -> "NodeReads":
     return session.in_context().reads(timeout_s=RESPONSE_S_MAX)
 
 
-def _names(ctx: click.Context, *, with_copies: bool) -> list[str]:
+def _names(ctx: click.Context, *, with_replicas: bool) -> list[str]:
     known: ClusterCache | None = ctx.find_root().obj
     if known is not None:
-        return sorted((*known.services, *known.copies) if with_copies else known.services)
+        return sorted((*known.services, *known.copies) if with_replicas else known.services)
     from orca.cli.parser_and_dispatch import run_without_loop
     from orca.commands.name_resolution import current_replicas, slot_name
     from orca.errors import OrcaError
@@ -141,6 +141,6 @@ def _names(ctx: click.Context, *, with_copies: bool) -> list[str]:
     except OrcaError:
         return []  # completion must not print errors
     names = [display_name(service.id) for service in services]
-    if with_copies:
+    if with_replicas:
         names += [slot_name(replica) for service in services for replica in current_replicas(service)]
     return sorted(names)

@@ -5,8 +5,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.copy_output import show_copies
 from orca.cli.failover_output import show_protection
+from orca.cli.preview_output import show_previews
 from orca.cli.response_tables import PHASE_STYLES
 from orca.cli.text_layout import clean, cut, paint
 from orca.commands.name_resolution import slot_name
@@ -241,7 +241,7 @@ def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> N
             text = f"is healthy, {view.ready}/{view.replicas} ready"
         console.line(f"{display_name(view.id)} {text}, revision {view.revision}", "green")
     show_protection(outcome.failover, console)
-    show_copies(outcome.project_copies, round(time.time() * 1000), console)
+    show_previews(outcome.project_copies, round(time.time() * 1000), console)
     for silent in outcome.wait.silent:
         console.note(f"warning: {clean(silent.name)} may not be routing to it yet: {clean(silent.reason)}", "yellow")
     if not failed:

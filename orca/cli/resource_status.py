@@ -4,7 +4,7 @@ import msgspec
 
 from orca.cli import response_tables
 from orca.cli.console import Console
-from orca.cli.copy_output import show_copies
+from orca.cli.preview_output import show_previews
 from orca.cli.text_layout import clean
 from orca.commands.inspection import Resource
 from orca.commands.name_resolution import OneReplica, WholeService
@@ -51,7 +51,7 @@ def show_resource(reply: StatusReply, resource: Resource, console: Console) -> N
         reply.services, reply.observation, with_ended=isinstance(resource, OneReplica), failover=reply.failover
     )
     response_tables.replicas_table(replicas, console)
-    show_copies(reply.project_copies, now_ms, console)
+    show_previews(reply.project_copies, now_ms, console)
     if isinstance(resource, WholeService):
         for line in (*response_tables.lease_lines(reply), *response_tables.lock_lines(reply.locks, now_ms)):
             console.line(line, "yellow")

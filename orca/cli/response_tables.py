@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.copy_output import show_copies
 from orca.cli.failover_output import show_failover
 from orca.cli.postgres_output import lag_text, members_text, problem_lines, role_text
+from orca.cli.preview_output import show_previews
 from orca.cli.text_layout import Cell, Column, clean, cut, fits, wrap
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.commands.ps import Degraded, ReplicaList, degraded_of
@@ -64,29 +64,29 @@ def age(at_ms: int | None, now_ms: int) -> str:
     return format_duration(seconds) if seconds >= 1 else "0s"
 
 
-def replica_state(copy: "AllocationView") -> Cell:
+def replica_state(replica: "AllocationView") -> Cell:
     """Return a replica's state: its health if it runs, else its phase; `unknown` if it cannot be observed."""
-    if copy.silent_ms is not None or copy.is_unknown:
+    if replica.silent_ms is not None or replica.is_unknown:
         return Cell("unknown", "yellow")
-    if copy.health is not None:
-        return Cell(copy.health.value, "red" if copy.health is Health.UNHEALTHY else "yellow")
-    if copy.phase is Phase.RUNNING:
-        return Cell("ready", "green") if copy.is_ready else Cell("unready", "yellow")
-    return Cell(copy.phase.value, PHASE_STYLES[copy.phase])
+    if replica.health is not None:
+        return Cell(replica.health.value, "red" if replica.health is Health.UNHEALTHY else "yellow")
+    if replica.phase is Phase.RUNNING:
+        return Cell("ready", "green") if replica.is_ready else Cell("unready", "yellow")
+    return Cell(replica.phase.value, PHASE_STYLES[replica.phase])
 
 
-def replica_reason(copy: "AllocationView", now_ms: int) -> str:
+def replica_reason(replica: "AllocationView", now_ms: int) -> str:
     """Explain a replica's state, including the time of the next retry during backoff."""
-    parts = [clean(copy.reason)] if copy.reason else []
-    if copy.silent_ms is not None:
-        silent = format_duration(round(copy.silent_ms / 1000))
-        last = ("ready" if copy.is_ready else "unready") if copy.phase is Phase.RUNNING else copy.phase.value
-        parts.append(f"{clean(copy.node_name)} unreachable for {silent}, last seen {last}")
-    if copy.phase is Phase.PREPARING and copy.progress is not None:
-        done, total = copy.progress.current, copy.progress.total
-        parts.append(clean(copy.progress.step) + (f" {done * 100 // total} %" if total else ""))
-    if copy.phase is Phase.BACKOFF and copy.next_start_at_ms:
-        parts.append(f"retrying in {format_duration(max(copy.next_start_at_ms - now_ms, 0) / 1000)}")
+    parts = [clean(replica.reason)] if replica.reason else []
+    if replica.silent_ms is not None:
+        silent = format_duration(round(replica.silent_ms / 1000))
+        last = ("ready" if replica.is_ready else "unready") if replica.phase is Phase.RUNNING else replica.phase.value
+        parts.append(f"{clean(replica.node_name)} unreachable for {silent}, last seen {last}")
+    if replica.phase is Phase.PREPARING and replica.progress is not None:
+        done, total = replica.progress.current, replica.progress.total
+        parts.append(clean(replica.progress.step) + (f" {done * 100 // total} %" if total else ""))
+    if replica.phase is Phase.BACKOFF and replica.next_start_at_ms:
+        parts.append(f"retrying in {format_duration(max(replica.next_start_at_ms - now_ms, 0) / 1000)}")
     return ", ".join(parts)
 
 
@@ -264,7 +264,7 @@ def status(reply: "StatusReply", console: "Console") -> None:
     else:
         console.line("no services; try: orca deploy service.toml")
     show_failover(reply.failover, now_ms, console)
-    show_copies(reply.project_copies, now_ms, console)
+    show_previews(reply.project_copies, now_ms, console)
     for line in lock_lines(reply.locks, now_ms):
         console.line(cut(line, console.width), "yellow")
     console.line()

@@ -15,6 +15,7 @@ from orca.model._restore import (
     RestoreReply,
     RestoreStatus,
     SourceKind,
+    split_failure,
 )
 from orca.model.ids import ProjectName, display_name
 from orca.model.units import format_duration
@@ -62,7 +63,7 @@ def failure_of(project: ProjectName, status: RestoreStatus) -> ConflictError | N
     """Return the error of a restore that has ended or is stuck; None if all went well."""
     if not status.failure:
         return None
-    cause, _, aftermath = status.failure.partition("\n")
+    cause, aftermath = split_failure(status.failure)
     message = f"the restore of {project} has failed: {status.failure}".replace("\n", "; ")
     if status.is_stuck:
         return ConflictError(message, hint="it goes on trying; remove the cause, or restore another time")

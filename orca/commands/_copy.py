@@ -1,4 +1,4 @@
-"""Wait until the copies in a deploy have their data."""
+"""Wait until the previews in a deploy have their data."""
 
 from collections.abc import Sequence
 
@@ -15,22 +15,26 @@ from orca.model._copy import CopyView
 from orca.model._restore import RestorePhase
 
 
-async def wait_for_copies(
-    client: NodeClient, copies: Sequence[CopyView], report: Report, timeout_s: float | None
+async def wait_for_previews(
+    client: NodeClient, previews: Sequence[CopyView], report: Report, timeout_s: float | None
 ) -> tuple[CopyView, ...]:
     """Show the instant of each volume that is being copied, and wait for them all. Raises OrcaError."""
-    for copy in (copy for copy in copies if not copy.has_data):
-        for volume, at_ms in sorted(copy.data.items()):
-            report(Notice(text=f"{volume} gets the data that {copy.source} had at {format_time(at_ms)}"))
+    for preview in previews:
+        if preview.has_data:
+            continue
+        for volume, at_ms in sorted(preview.data.items()):
+            report(Notice(text=f"{volume} gets the data that {preview.source} had at {format_time(at_ms)}"))
         with trio.move_on_after(float("inf") if timeout_s is None else timeout_s) as waiting:
-            status = (await RestoreClient(client).show(copy.project)).restore
-            status = status and await wait_for_restore(client, copy.project, status, lambda _phase: None)
+            status = (await RestoreClient(client).show(preview.project)).restore
+            status = status and await wait_for_restore(client, preview.project, status, lambda _phase: None)
         if waiting.cancelled_caught:
-            raise NotAvailableError(f"{copy.project} does not have its data yet", hint="it goes on; see `orca status`")
+            raise NotAvailableError(
+                f"{preview.project} does not have its data yet", hint="it goes on; see `orca status`"
+            )
         if status is None or status.phase is not RestorePhase.DONE:
             reason = "it was removed" if status is None else status.failure
             raise DeployFailedError(
-                f"{copy.project} did not get the data of {copy.source}: {reason}",
-                hint=f"nothing has started; deploy again, or run `orca down {copy.project} --volumes`",
+                f"{preview.project} did not get the data of {preview.source}: {reason}",
+                hint=f"nothing has started; deploy again, or run `orca down {preview.project} --volumes`",
             )
-    return tuple(replace(copy, has_data=True) for copy in copies)
+    return tuple(replace(preview, has_data=True) for preview in previews)

@@ -9,7 +9,7 @@ import msgspec
 import trio
 
 from orca.client import NodeClient
-from orca.commands._copy import wait_for_copies
+from orca.commands._copy import wait_for_previews
 from orca.commands._undone_release import Confirm, deploy_risks
 from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
@@ -137,9 +137,9 @@ async def deploy_services(
 async def _follow(
     client: NodeClient, given: DeployInput, reply: ChangeReply, report: Report, options: DeployOptions
 ) -> ChangeOutcome:
-    copies = reply.project_copies
+    previews = reply.project_copies
     if not options.is_detached:
-        copies = await wait_for_copies(client, copies, report, options.timeout_s)
+        previews = await wait_for_previews(client, previews, report, options.timeout_s)
     outcome = await finish(
         client,
         reply.changes,
@@ -148,8 +148,9 @@ async def _follow(
         is_detached=options.is_detached,
         timeout_s=options.timeout_s,
     )
-    outcome = msgspec.structs.replace(outcome, project_copies=copies)
-    projects = {spec.project for spec in given.specs if spec.failover is not None} - {copy.project for copy in copies}
+    outcome = msgspec.structs.replace(outcome, project_copies=previews)
+    projects = {spec.project for spec in given.specs if spec.failover is not None}
+    projects -= {preview.project for preview in previews}
     if not projects or outcome.wait is None or outcome.wait.failures:
         return outcome
     views = await wait_for_protection(client, projects, reply.observation.state_revision, report, options.timeout_s)

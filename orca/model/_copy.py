@@ -1,4 +1,4 @@
-"""Copies of a project, for staging and previews: the API's bodies."""
+"""The API's bodies for previews, which it calls copies of a project."""
 
 import enum
 from typing import Annotated, Final

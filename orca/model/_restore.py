@@ -149,6 +149,12 @@ class RestoreStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_stuck: bool = False
 
 
+def split_failure(failure: str) -> tuple[str, str]:
+    """Return the two parts of a restore's `failure`: its cause, and the lines on what it left changed, if any."""
+    cause, _, aftermath = failure.partition("\n")
+    return cause, aftermath
+
+
 class RestorePoint(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot in the pool. It is the last before each of `before_releases`, a restore, or a deletion."""
 

@@ -1,5 +1,6 @@
 """API bodies for the projects whose volumes fail over."""
 
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -127,3 +128,8 @@ class FailoverView(_View, frozen=True, kw_only=True):
         lack = "has no history" if self.is_history_only else "cannot fail over"
         excluded = (f"volume {one.volume} {lack}: {one.reason}" for one in self.excluded)
         return tuple(filter(None, (self.problem, *self.warnings, *excluded)))
+
+
+def failing_over(views: Iterable[FailoverView]) -> tuple[FailoverView, ...]:
+    """Return the views of the projects that a standby is meant to take over."""
+    return tuple(view for view in views if not view.is_history_only)

@@ -46,7 +46,7 @@ class StopsOldFirst:
     def put(situation: SchedulingContext, record: ServiceRecord) -> ReconcileResult:
         """Add every old replica to the stops."""
         need = reconcile(situation, record)
-        replicas = situation.copies.get(record.id, ())
+        replicas = situation.allocations.get(record.id, ())
         old = tuple(one.id for one in replicas if one.template != record.current.template)
         return msgspec.structs.replace(need, stops=(*need.stops, *(one for one in old if one not in need.stops)))
 

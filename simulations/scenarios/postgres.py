@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from consensus.postgres.failover import streaming_copies
+from consensus.postgres.failover import streaming_members
 from consensus.state.commands import DrainNode, PutServices, RemoveService, SpecEntry, UndrainNode
 from consensus.state.commands.postgres import SwitchPrimary
 from consensus.state.replicated_data.postgres_status import describe_problem
@@ -181,7 +181,7 @@ class Postgres:
         reports, hosts = self.cluster.reports(), sum(one.has_power for one in self.cluster.hosts.values())
         if problem := describe_problem(state, SERVICE, reports):
             return problem
-        if (streaming := len(streaming_copies(group, reports))) != min(self._settings.standbys, hosts - 1):
+        if (streaming := len(streaming_members(group, reports))) != min(self._settings.standbys, hosts - 1):
             return f"{streaming} standbys stream"
         return "the rollout goes on" if self._rollout is RolloutState.PROGRESSING else ""
 

@@ -16,7 +16,7 @@ from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, RestoreProject
 from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
-from consensus.state.repository_records import CopyStatus, RepositorySettings, RepositoryStatus
+from consensus.state.repository_records import ItemStatus, RepositorySettings, RepositoryStatus
 from consensus.state.snapshot import encode_snapshot
 from orca.model._restore import SourceKind, VolumeSource
 from orca.model.failover import FailoverSpec, HistorySpec, SnapshotId
@@ -24,7 +24,7 @@ from orca.model.route_rules import RouteRules
 from orca.model.spec import RouteSpec
 from tests.recorded.recordings import Piece, meaning
 from tests.support.consensus.scheduler.failover_world import app
-from tests.unit.node.services.test_copies import World
+from tests.unit.node.services.test_previews import World
 
 FAILOVER = FailoverSpec(hold_timeout_s=20.0, history=HistorySpec(keep_s=7200.0, bytes_max=2**30))
 
@@ -67,7 +67,7 @@ def release_and_switch_over(world):
 
 def set_repository(world):
     world.order(SetBackupRepository, runner="n-a", settings=RepositorySettings(url="s3:s3.example/backups"))
-    copy = CopyStatus(volume="shop/db", copy="1", at_ms=world.at_ms, method="postgres", omissions=("a tablespace",))
+    copy = ItemStatus(volume="shop/db", copy="1", at_ms=world.at_ms, method="postgres", omissions=("a tablespace",))
     status = RepositoryStatus(backup="b1", made_at_ms=world.at_ms, copies=(copy,))
     since_ms = world.state.known_backups.repository.since_ms
     world.apply(RecordRepositoryStatus(at_ms=world.at_ms, runner="n-a", since_ms=since_ms, status=status))

@@ -17,13 +17,13 @@ import trio
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import SCHEMA
-from node.app_data.backups.coverage import Copy
+from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.repository import wal_shipper
-from node.app_data.backups.repository.catalog import Catalog, Origin, Part, Snapshot, part_tags
+from node.app_data.backups.repository.catalog import Catalog, Origin, Part, ResticSnapshot, part_tags
 from node.app_data.backups.repository.peer_rpc import Result
 from node.app_data.backups.repository.wal_positions import Mark
 
-COPY = Copy("shop/db", "1", "n-1", ())
+COPY = BackupItem("shop/db", "1", "n-1", ())
 SEGMENT_BYTES = 1024
 WAL = hashlib.shake_128(b"wal").digest(8 * SEGMENT_BYTES)
 """The server's WAL, indexed by LSN. No range repeats, so a wrong offset shows."""
@@ -38,7 +38,7 @@ class Repository:
     async def catalog(self):
         listed = []
         for number, snapshot in enumerate(self.snapshots):
-            listed.append(Snapshot(str(number), datetime.fromtimestamp(number, UTC), tuple(snapshot["tags"])))
+            listed.append(ResticSnapshot(str(number), datetime.fromtimestamp(number, UTC), tuple(snapshot["tags"])))
         return Catalog(listed)
 
     async def store_directory(self, tags, directory, _timeout_s):

@@ -15,7 +15,7 @@ import trio
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import SCHEMA
 from consensus.state.repository_records import RepositoryRecord, RepositorySettings
-from node.app_data.backups.coverage import Copy
+from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.omissions import Servers
 from node.app_data.backups.postgres_backup import DataDirectory
 from node.app_data.backups.repository.catalog import VOLUME, Origin, Part, part_tags
@@ -31,7 +31,7 @@ from node.runtime.interface import LogStream
 from orca.backup.recovery_key import make_recovery_key, repository_access
 from tests.support.postgres_members import HOME
 
-COPY = Copy("shop/data", "1", "n1", ())
+COPY = BackupItem("shop/data", "1", "n1", ())
 DIRECTORY = DataDirectory(f"{HOME}/volume", "data", True)
 
 

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.copy_records import ProjectCopy
 from consensus.state.failover_records import FailoverGroup
+from consensus.state.preview_records import PreviewRecord
 from consensus.state.transfer_records import VolumeRef
 from node.app_data.failover import preview_budgets
 from node.app_data.failover.copy_record import CopyRecord
@@ -78,7 +78,7 @@ class Host:
         run("btrfs", "subvolume", "snapshot", self.shop.parent, self.preview.parent)
 
         self.state, self.writers = ClusterState(), ["replica"]
-        self.state.project_copies["pr"] = ProjectCopy(source="shop", has_data=True, budget_bytes=budget_bytes)
+        self.state.project_copies["pr"] = PreviewRecord(source="shop", has_data=True, budget_bytes=budget_bytes)
         self.restart()
         assert (self.budgets.may_start("shop"), self.budgets.may_start("pr")) == (True, False)
         await self.budgets.enforce()

@@ -44,7 +44,6 @@ from consensus.state.commands.audit import AuditCommand, RecordAuditEvent
 from consensus.state.commands.backups import BackupCommand, ClaimBackup, PlanBackups, SettleBackup
 from consensus.state.commands.base import Change, CommandStruct, SystemCommand
 from consensus.state.commands.cluster_settings import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
-from consensus.state.commands.copies import ExpireCopy
 from consensus.state.commands.credentials import (
     AuthorityCommand,
     CreateApiToken,
@@ -104,6 +103,7 @@ from consensus.state.commands.notifications import (
     SettleNotifications,
 )
 from consensus.state.commands.postgres import PostgresCommand
+from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.public_address import PublicAddressCommand
 from consensus.state.commands.quotas import QuotaCommand, RemoveQuota, SetQuota
 from consensus.state.commands.restores import RestoreCommand
@@ -169,7 +169,7 @@ Command: TypeAlias = (
     | PostgresCommand
     | FailoverCommand
     | RestoreCommand
-    | ExpireCopy
+    | ExpirePreview
     | MoveCommand
     | StandbyCommand
     | CleanupCommand

@@ -6,8 +6,8 @@ import msgspec
 
 from consensus.postgres.group import PostgresGroup
 from consensus.state.commands.base import Change, CommandPart, SystemCommand
-from consensus.state.commands.copies import CopyEntry
 from consensus.state.commands.credentials import EncryptedEntry
+from consensus.state.commands.previews import PreviewEntry
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.records import JobResult
 from orca.model.allocation import Allocation
@@ -37,7 +37,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     `node` received the deploy.
     `ticket` is the index of the deploy's `BeginDeploy`, or 0 if it starts with this command.
     `build_contexts` has the digests of the directories from which each built image comes.
-    `copy` creates or changes a copy of another project.
+    `copy` creates or changes a preview.
     """
 
     fields_since: ClassVar[dict[str, int]] = {
@@ -62,7 +62,7 @@ class PutServices(Change, frozen=True, kw_only=True, tag="put_services"):
     ticket: int = 0
     keep: tuple[ServiceId, ...] = ()
     build_contexts: dict[ServiceId, tuple[str, ...]] = msgspec.field(default_factory=dict)
-    copy: CopyEntry | None = None
+    copy: PreviewEntry | None = None
 
 
 class ScaleService(Change, frozen=True, kw_only=True, tag="scale_service"):

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_deploy_checks import pooled_database_conflict
 from consensus.state.handlers.deploy_jobs import end_jobs, settle_waiting
-from consensus.state.handlers.revisions import add_revision, set_stopped
+from consensus.state.handlers.revisions import add_revision, set_stopped, storable_kind
 from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.postgres_deploy_checks import deploy_conflict, is_turning_on
-from consensus.state.records import RevisionRecord, ServiceRecord
+from consensus.state.records import RevisionKind, RevisionRecord, ServiceRecord
 from consensus.state.releases import follower_targets
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_writers import added_writers, writer_conflict
@@ -79,6 +79,7 @@ def _return_to(
 ) -> ServiceChange:
     number, cause = SpecRevision(record.current.revision + 1), f"automatic rollback to {target.revision}"
     new = replace(with_present_failover(record, target), revision=number, at_ms=at_ms, cause=cause, actor="", note="")
+    new = replace(new, kind=storable_kind(state, RevisionKind.ROLLBACK))
     change = add_revision(state, new, is_promoted=True, is_stopped=is_stopped)
     restore_versions(state, record.current, new)
     after = state.services[record.id]

@@ -37,7 +37,8 @@ def _switch(state: ClusterState, command: SwitchProject) -> None:
     group = state.failover.get(project)
     if group is None:
         raise CommandRejected("not_found", f"project {project} does not fail over; deploy it with `failover: true`")
-    is_move = not (group.settings.fails_over or command.accepts_loss) and node in state.nodes and node != group.owner
+    is_other_node = node in state.nodes and node != group.owner
+    is_move = group.has_standby_only_to_move and is_other_node and not command.accepts_loss
     if not is_move and node not in (group.standbys if command.accepts_loss else group.synchronous):
         raise CommandRejected("conflict", f"that node has no current standby of {project}; see `orca status`")
     if command.accepts_loss:

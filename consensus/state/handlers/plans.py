@@ -106,9 +106,9 @@ def _update_groups(state: ClusterState, plan: CommitPlan) -> None:
             put_group(state, service, group, plan.at_ms)
         elif service in state.postgres:
             dissolve_group(state, service, state.postgres[service].primary, plan.at_ms)
-    for project, copies in plan.failover.items():
-        if copies is not None:
-            put_failover_group(state, copies, plan.at_ms)
+    for project, pool in plan.failover.items():
+        if pool is not None:
+            put_failover_group(state, pool, plan.at_ms)
         elif project in state.failover:
             end_failover_group(state, project, plan.at_ms)
 

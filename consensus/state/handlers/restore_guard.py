@@ -23,7 +23,7 @@ from orca.model.job_derivation import is_run
 
 
 def check_not_restoring(state: ClusterState, command: Command) -> None:
-    """Reject a change to the services of a project that is being restored. A new copy can still be removed."""
+    """Reject a change to the services of a project that is being restored. A new preview can still be removed."""
     for project in _changed_projects(state, command) if state.restores else ():
         restore = running_restore(state, project)
         if restore is not None and not (restore.is_copy and isinstance(command, RemoveService | RemoveServices)):

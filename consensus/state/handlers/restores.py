@@ -44,7 +44,7 @@ from consensus.state.restore_records import ProjectRestore, ReplacedData, Servic
 from consensus.state.returning_volumes import may_return_to_pool
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves
-from orca.model._restore import RestorePhase, SourceKind, VolumeSource
+from orca.model._restore import RestorePhase, SourceKind, VolumeSource, split_failure
 from orca.model.allocation import Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, ProjectName, RequestId, ServiceId, StateRevision
@@ -91,7 +91,7 @@ def _erase_history(state: ClusterState, project: ProjectName) -> None:
     set_former_services(state, project, ())
 
 
-def begin_copy(state: ClusterState, project: ProjectName, sources: Sequence[VolumeSource], command: Change) -> None:
+def begin_preview(state: ClusterState, project: ProjectName, sources: Sequence[VolumeSource], command: Change) -> None:
     """Hold the services of a new project until its volumes have `sources`. If that fails, they are stopped."""
     state.restores[project] = ProjectRestore(
         id=command.request_id,
@@ -294,7 +294,7 @@ def _end_unchanged(state: ClusterState, project: ProjectName, restore: ProjectRe
 
 def _fail(state: ClusterState, project: ProjectName, restore: ProjectRestore, failure: str, at_ms: WallMs) -> None:
     if restore.phase is RestorePhase.REVERTING:
-        cause = restore.failure.partition("\n")[0]
+        cause, _ = split_failure(restore.failure)
         failure = f"{cause}\nthe earlier data cannot be put back: {failure}"
         state.restores[project] = replace(restore, failure=failure, is_stuck=True)
     elif restore.is_copy:

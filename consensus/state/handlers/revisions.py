@@ -8,7 +8,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
 from consensus.state.former_services import former_revisions
 from consensus.state.handlers.scaling import as_scaled
-from consensus.state.records import RevisionRecord, RolloutRecord
+from consensus.state.records import RevisionKind, RevisionRecord, RolloutRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Pins, inherited_pins
 from orca.model.allocation import DesiredStatus
@@ -27,8 +27,8 @@ def next_revision(
     template: str,
     cause: str,
     command: Change,
-    note: str = "",
     *,
+    kind: RevisionKind = RevisionKind.OTHER,
     secrets: Pins | None = None,
 ) -> RevisionRecord:
     """Return the revision that `command` creates.
@@ -49,10 +49,15 @@ def next_revision(
         at_ms=command.at_ms,
         cause=cause,
         actor=command.actor,
-        note=note,
         secrets=pins if state.schema >= SchemaGate.SECRET_PINS else {},
         release=None if record is None else record.current.release,
+        kind=storable_kind(state, kind),
     )
+
+
+def storable_kind(state: ClusterState, kind: RevisionKind) -> RevisionKind | None:
+    """Return `kind` if every node can decode it."""
+    return kind if state.schema >= SchemaGate.REVISION_KINDS else None
 
 
 def add_revision(

@@ -18,7 +18,7 @@ from consensus.state.handlers.revisions import add_revision, next_revision, set_
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.secret_versions import restore_versions
 from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
-from consensus.state.records import ReleaseRecord, RevisionRecord, ServiceRecord
+from consensus.state.records import ReleaseRecord, RevisionKind, RevisionRecord, ServiceRecord
 from consensus.state.releases import Targets, has_been_placed, is_safe_rollback, project_targets, services_of
 from consensus.state.secret_pins import pins_of
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
@@ -168,7 +168,8 @@ def restore_revision(
     if record is not None:
         end_jobs(state, record)
     cause = f"rollback to {source.revision}"
-    new = next_revision(state, source.spec, source.template, cause, command, secrets=pins_of(state, source))
+    pins = pins_of(state, source)
+    new = next_revision(state, source.spec, source.template, cause, command, kind=RevisionKind.ROLLBACK, secrets=pins)
     change = add_revision(state, replace(new, release=source.release), is_promoted=True, is_stopped=is_stopped)
     if record is not None:
         restore_versions(state, record.current, new)

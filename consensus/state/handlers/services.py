@@ -25,7 +25,6 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.base import Change
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
-from consensus.state.handlers.copy_guard import checked_copies, put_copies
 from consensus.state.handlers.dependent_restarts import restart_dependents
 from consensus.state.handlers.deploy_jobs import (
     begin_jobs,
@@ -34,6 +33,7 @@ from consensus.state.handlers.deploy_jobs import (
 )
 from consensus.state.handlers.deploy_locks import check_unlocked
 from consensus.state.handlers.deploy_order import order_conflict, set_marks, subjects_of
+from consensus.state.handlers.preview_guard import checked_previews, put_previews
 from consensus.state.handlers.quotas import check_quotas
 from consensus.state.handlers.releases import begin_releases
 from consensus.state.handlers.results_and_validation import (
@@ -60,6 +60,7 @@ from consensus.state.handlers.spec_checks import check_routes, check_secrets, ch
 from consensus.state.host_ties import choose_home
 from consensus.state.records import (
     MaintenanceRecord,
+    RevisionKind,
     RevisionRecord,
     ScalingRecord,
     SecretPin,
@@ -149,7 +150,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
         _check_spec(entry.spec)
         check_secrets(state, entry.spec, carried)
     pins = {entry.spec.id: deploy_pins(state, entry.spec, carried) for entry in command.entries}
-    copies = checked_copies(state, command)
+    previews = checked_previews(state, command)
     check_routes(state, command.entries, pruned)
     check_writers(state, [entry.spec for entry in command.entries], pruned)
     templates = [_template_for_jobs(state, entry, pins[entry.spec.id]) for entry in command.entries]
@@ -176,7 +177,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
             touch_plans(state, at)
     changes += roll_out_secret_users(state, at, {secret: carried[secret] for secret in changed}, command)
     begin_releases(state, command, before, changes)
-    put_copies(state, copies, command)
+    put_previews(state, previews, command)
     if changed or command.copy is not None or any(change.action is not ChangeAction.NOTHING for change in changes):
         touch_plans(state, at)
     return HandlerResult(changes=tuple(changes), secrets=tuple(changed))
@@ -263,9 +264,8 @@ def _put(state: ClusterState, at: StateRevision, entry: SpecEntry, pins: Pins, c
     if record is not None and is_up_to_date(record, entry.spec) and pins == pins_of(state, record.current):
         return ServiceChange(service=record.id, action=ChangeAction.NOTHING, revision=record.current.revision)
     template = entry.template if record is None else _template_with_secrets(state, at, record, entry, pins)
-    return add_revision(
-        state, next_revision(state, entry.spec, template, "deploy", command, command.note, secrets=pins)
-    )
+    new = next_revision(state, entry.spec, template, "deploy", command, kind=RevisionKind.DEPLOY, secrets=pins)
+    return add_revision(state, msgspec.structs.replace(new, note=command.note))
 
 
 def has_same_secrets(state: ClusterState, revision: RevisionRecord, spec: ServiceSpec, pins: Pins) -> bool:

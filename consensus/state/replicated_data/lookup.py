@@ -42,13 +42,25 @@ def failover_group_of(state: ClusterState, volumes: Collection[str]) -> Failover
     return None
 
 
+def groups_failing_over(state: ClusterState) -> dict[ProjectName, FailoverGroup]:
+    """Return the groups in which a standby takes over from a failed owner, by project."""
+    return {project: group for project, group in state.failover.items() if group.holds_responses}
+
+
+def group_failing_over_from(state: ClusterState, volumes: Collection[str], owner: NodeId) -> FailoverGroup | None:
+    """Return the group in which a standby takes over one of `volumes` if `owner` fails."""
+    group = failover_group_of(state, volumes)
+    if group is None or not group.holds_responses or group.owner != owner:
+        return None
+    return None if group.volume_ids.isdisjoint(volumes) else group
+
+
 def replicated_data(state: ClusterState, volumes: Collection[str], owner: NodeId) -> list[ReplicatedData]:
     """Return everything that keeps copies of what `owner` writes to any of `volumes`."""
     found: list[ReplicatedData] = [FileStandby(state, record) for record in standbys_of(state, volumes, owner)]
     if (group := group_of_volumes(state, volumes)) is not None and group.owner == owner:
         found.append(group)
-    pool = failover_group_of(state, volumes)
-    if pool and pool.settings.fails_over and pool.owner == owner and not pool.volume_ids.isdisjoint(volumes):
+    if (pool := group_failing_over_from(state, volumes, owner)) is not None:
         found.append(ProjectVolumes(state, pool))
     return found
 
@@ -68,7 +80,7 @@ def takes_traffic(state: ClusterState, allocation: Allocation) -> bool:
 def transfer_conflict(state: ClusterState, volumes: Collection[str]) -> str:
     """Return why `volumes` can be neither moved nor given a standby; empty if no group replicates them."""
     if (pool := failover_group_of(state, volumes)) is not None:
-        if not pool.settings.fails_over:
+        if pool.has_standby_only_to_move:
             command = f"`orca switchover {pool.project}/ --to NODE`"
             return f"that volume is in the pool of its project, which keeps history; to move them, run {command}"
         return f"that volume fails over with its project; to move them, run `orca switchover {pool.project}`"

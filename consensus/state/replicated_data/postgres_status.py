@@ -8,7 +8,7 @@ from consensus.postgres.failover import (
     can_fail_over,
     is_restarting,
     primary_report,
-    streaming_copies,
+    streaming_members,
 )
 from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.postgres.health import accepts_writes, is_unseen, unreplicated
@@ -88,7 +88,9 @@ def _best_survivor(state: ClusterState, group: PostgresGroup, reports: Reports) 
 def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> PostgresView:
     """Return the view of a service's replicated database."""
     group = state.postgres[service]
-    lags = {node: reports[group.primary].lags.get(copy) for copy, node in streaming_copies(group, reports).items()}
+    lags = {
+        node: reports[group.primary].lags.get(data_id) for data_id, node in streaming_members(group, reports).items()
+    }
     unknown = PostgresReport(group=group.id)
     members = (
         PostgresMemberView(

@@ -11,6 +11,7 @@ from consensus.postgres.health import reports_of
 from consensus.state.commands import Command
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.postgres import SwitchPrimary
+from consensus.state.replicated_data.lookup import groups_failing_over
 from node.agent.handover.policy import HandoverStep, database_step, next_leader, project_step, staying_nodes
 from node.cluster.setup import ClusterServices
 from node.core.proposer import Stamp
@@ -62,8 +63,8 @@ class Handover:
         for service, group in self._replica.state.postgres.items():
             if group.primary == self._node:
                 _log.warning("no standby has taken over the primary", service=display_name(service))
-        for project, pool in self._replica.state.failover.items():
-            if pool.owner == self._node and pool.volumes and pool.settings.fails_over:
+        for project, pool in groups_failing_over(self._replica.state).items():
+            if pool.owner == self._node and pool.volumes:
                 _log.warning("no standby has taken over the volumes", project=project)
         _log.info("handover ended", seconds=round(trio.current_time() - began_at, 2), leads=self._replica.is_leader)
 

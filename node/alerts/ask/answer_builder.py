@@ -172,7 +172,7 @@ def _cluster_statements(question: Question, topic: Topic, facts: Facts) -> list[
         return cluster_answers.describe_nodes(question, facts)
     if topic in TROUBLE or topic is Topic.LOGS:
         return troubleshooting.diagnose_cluster(question, facts)
-    if topic in {Topic.COPIES, Topic.SERVICES}:
+    if topic in {Topic.REPLICAS, Topic.SERVICES}:
         return cluster_answers.counts(facts) + cluster_answers.service_list(facts)
     if topic is Topic.VERSION:
         return cluster_answers.versions(facts)

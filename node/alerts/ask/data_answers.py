@@ -11,7 +11,7 @@ from orca.model.alert import AlertRule
 from orca.model.ask_view import Statement
 from orca.model.backup import BackupsReply
 from orca.model.core_api_view import ServiceView
-from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView
+from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView, failing_over
 from orca.model.units import format_bytes, format_duration
 from orca.model.volume_view import VolumeView
 
@@ -114,7 +114,7 @@ def postgres(facts: Facts, service: ServiceView) -> list[Statement]:
 
 
 def _failover(facts: Facts) -> tuple[FailoverView, ...]:
-    return () if facts.volumes is None else tuple(one for one in facts.volumes.failover if not one.is_history_only)
+    return () if facts.volumes is None else failing_over(facts.volumes.failover)
 
 
 def _pool(service: ServiceView, view: FailoverView) -> Iterator[Check]:

@@ -58,7 +58,7 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
         found,
         topic=topic,
         services=last.services,
-        copies=last.copies,
+        replicas=last.replicas,
         nodes=last.nodes,
         more_services=last.more_services,
         domains=last.domains,

@@ -21,7 +21,7 @@ _QUERIES: Final[tuple[tuple[str, Topic | None, str], ...]] = (
     ("address", Topic.ADDRESS, "how do I open blog in a browser"),
     ("logs", Topic.LOGS, "what is worker printing"),
     ("version", Topic.VERSION, "which build of blog is live"),
-    ("replicas", Topic.COPIES, "how many of billing have we got"),
+    ("replicas", Topic.REPLICAS, "how many of billing have we got"),
     ("cpu", Topic.CPU, "what keeps the processor busy"),
     ("dependencies", Topic.DEPENDENCIES, "what does billing talk to"),
     ("restarts", Topic.RESTARTS, "is worker bouncing"),

@@ -74,7 +74,7 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
 
     topic: Topic | None = None
     services: tuple[ServiceId, ...] = ()
-    copies: tuple[AllocationId, ...] = ()
+    replicas: tuple[AllocationId, ...] = ()
     nodes: tuple[str, ...] = ()
     span_s: int | None = None
     unknown: tuple[str, ...] = ()
@@ -143,7 +143,7 @@ def parse_question(text: str, known: KnownNames) -> Question:
         more_topics=more_topics,
         services=services[:SUBJECTS_MAX],
         more_services=services[SUBJECTS_MAX:],
-        copies=tuple(names.copies[one][1] for one in named if one in names.copies)[:SUBJECTS_MAX],
+        replicas=tuple(names.replicas[one][1] for one in named if one in names.replicas)[:SUBJECTS_MAX],
         nodes=nodes,
         domains=tuple(one for one in named if one in names.domains),
         secrets=secrets,

@@ -24,7 +24,7 @@ from orca.model.units import format_bytes, format_cpu, format_duration
 
 CHANGED_S: Final = 86_400
 USED_S: Final = 3600
-COPIES_MAX: Final = 8
+REPLICAS_MAX: Final = 8
 
 
 def describe_service(question: Question, facts: Facts, service: ServiceView) -> list[Statement]:
@@ -68,14 +68,14 @@ def where(facts: Facts, service: ServiceView) -> list[Statement]:
             *readiness(facts, service),
         ]
     found = []
-    for replica in replicas[:COPIES_MAX]:
+    for replica in replicas[:REPLICAS_MAX]:
         host = replica.node_name or facts.node_name(replica.node)
         text = f"{name}.{replica.slot + 1} is on {host} and {describe_state(replica)}."
         found.append(state_statement(facts, text, f"replica {replica.id}", f"orca ps {name}"))
-    if len(replicas) > COPIES_MAX:
+    if len(replicas) > REPLICAS_MAX:
         found.append(
             state_statement(
-                facts, f"{len(replicas) - COPIES_MAX} more are running.", f"replicas of {name}", f"orca ps {name}"
+                facts, f"{len(replicas) - REPLICAS_MAX} more are running.", f"replicas of {name}", f"orca ps {name}"
             )
         )
     return found
@@ -88,10 +88,10 @@ def placement(facts: Facts, service: ServiceView) -> list[Statement]:
     if why is None:
         return found
     command = f"orca why {name}"
-    for replica in why.copies[:COPIES_MAX]:
+    for replica in why.copies[:REPLICAS_MAX]:
         text = f"{name}.{replica.slot + 1} on {replica.node_name}: {replica.reason.removesuffix('.')}."
         found.append(state_statement(facts, text, f"placement of {name}", command))
-    for node in [one for one in why.nodes if one.refusal][:COPIES_MAX]:
+    for node in [one for one in why.nodes if one.refusal][:REPLICAS_MAX]:
         text = f"{node.name} cannot run another replica of {name}: {node.refusal.removesuffix('.')}."
         found.append(state_statement(facts, text, f"placement of {name}", command))
     return found
@@ -101,7 +101,7 @@ def since(facts: Facts, service: ServiceView) -> list[Statement]:
     """Report when the replicas, the current revision and any alerts started."""
     name = name_of(service)
     found = []
-    for replica in [one for one in service.allocations if one.desired.value == "running"][:COPIES_MAX]:
+    for replica in [one for one in service.allocations if one.desired.value == "running"][:REPLICAS_MAX]:
         if replica.started_at_ms is not None:
             text = f"{name}.{replica.slot + 1} started {ago(facts, replica.started_at_ms)}."
             found.append(state_statement(facts, text, f"replica {replica.id}", f"orca ps {name}"))
@@ -131,7 +131,7 @@ def addresses(facts: Facts, service: ServiceView) -> list[Statement]:
         for one in replica.endpoints if replica.desired.value == "running" else ():
             text = f"{name}.{replica.slot + 1} serves port {one.port} at {one.host}:{one.host_port} on its node."
             found.append(state_statement(facts, text, f"replica {replica.id}", f"orca ps {name}"))
-    return found[:COPIES_MAX]
+    return found[:REPLICAS_MAX]
 
 
 def usage(facts: Facts, service: ServiceView, topic: Topic, span_s: int) -> list[Statement]:
@@ -144,7 +144,7 @@ def usage(facts: Facts, service: ServiceView, topic: Topic, span_s: int) -> list
     command = f"orca stats {name} --since {format_duration(span_s)}"
     text = f"No metrics for {name} {span_text(span_s)}."
     found = [] if series else [state_statement(facts, text, f"no data for {figure}", command)]
-    for one in [one for one in series if is_current(facts, one)][:COPIES_MAX]:
+    for one in [one for one in series if is_current(facts, one)][:REPLICAS_MAX]:
         last, highest = newest(one), worst([one])
         assert highest is not None, "a non-empty series has a maximum"
         text = (

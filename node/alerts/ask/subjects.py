@@ -31,7 +31,7 @@ class NameIndex:
         self._views = {one.id: one for one in known.services}
         self.nodes = {name.casefold(): name for name in known.nodes}
         self.nodes.update({node.casefold(): name for name, node in known.nodes.items() if node is not None})
-        self.copies: dict[str, tuple[ServiceId, AllocationId]] = {}
+        self.replicas: dict[str, tuple[ServiceId, AllocationId]] = {}
         self.domains: dict[str, list[ServiceId]] = {}
         self._projects: dict[str, list[ServiceId]] = {}
         for one in known.services:
@@ -60,13 +60,13 @@ class NameIndex:
         for domain in dict.fromkeys(one.domain.casefold() for one in view.routes if one.domain):
             self.domains.setdefault(domain, []).append(view.id)
         for replica in view.allocations:
-            self.copies[replica.id] = view.id, replica.id
+            self.replicas[replica.id] = view.id, replica.id
             if replica.desired.value == "running":
-                self.copies[f"{display_name(view.id)}.{replica.slot + 1}".casefold()] = view.id, replica.id
+                self.replicas[f"{display_name(view.id)}.{replica.slot + 1}".casefold()] = view.id, replica.id
 
     def has(self, word: str) -> bool:
         """Return whether `word` names something."""
-        return word in self.services or word in self.copies or word in self.nodes or word in self.secrets
+        return word in self.services or word in self.replicas or word in self.nodes or word in self.secrets
 
     def near(self, word: str, similarity: float = 0.6) -> list[str]:
         """Return the names similar to `word`."""
@@ -82,7 +82,7 @@ class NameIndex:
         The words narrow each other, as in "the database of shop", "api's cache" or "postgres on n2".
         """
         found = {word: self._candidates(word, word in after_article) for word in named if word in self.services}
-        found |= {word: [self.copies[word][0]] for word in named if word in self.copies}
+        found |= {word: [self.replicas[word][0]] for word in named if word in self.replicas}
         projects = [word for word in found if self.is_project(word)]
         nodes = [self._known.nodes[self.nodes[word]] for word in named if word in self.nodes]
         for word in [one for one in found if one not in projects]:

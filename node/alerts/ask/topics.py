@@ -24,7 +24,7 @@ class Topic(enum.Enum):
     CHANGES = "changes"
     VERSION = "version"
     ADDRESS = "addresses"
-    COPIES = "copies"
+    REPLICAS = "copies"
     WHERE = "where it runs"
     SINCE = "since when"
     NODES = "nodes"
@@ -246,7 +246,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
     (Topic.SETTINGS, ("env", "environment", "variables?", r"config\w*", "settings?", "limits?", "command")),
     (Topic.VERSION, ("versions?", "images?", "revisions?", "tags?")),
     (Topic.ADDRESS, ("urls?", "ports?", "domains?", "address(?:es)?", "hostnames?", "routes?", "reach", "listen\\w*")),
-    (Topic.COPIES, ("copies", "copy", "replicas?", "instances?", "how many services", "scaled?", "scaling")),
+    (Topic.REPLICAS, ("copies", "copy", "replicas?", "instances?", "how many services", "scaled?", "scaling")),
     (Topic.WHERE, ("where", "(?:which|what) (?:nodes?|computers?|hosts?|machines?|servers?)(?=.*\\brun)")),
     (Topic.SINCE, ("since when", "how long", "uptime", "when", "how old")),
     (Topic.SERVICES, ("list", "(?:what|which) (?:services|apps)", "what(?:'?s| is) (?:running|deployed)(?! on)")),

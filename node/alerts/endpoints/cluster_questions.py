@@ -56,7 +56,7 @@ LOG_TAIL: Final = 100
 LOG_LINES_SHOWN: Final = 4
 _OF: Final = {
     SeriesNeed.TRAFFIC: (SeriesOf.SERVICES, ("latency_p95_s", "error_share", "answers_per_s")),
-    SeriesNeed.USE: (SeriesOf.COPIES, ("memory_bytes", "cpu_milli")),
+    SeriesNeed.USE: (SeriesOf.REPLICAS, ("memory_bytes", "cpu_milli")),
     SeriesNeed.COMPUTERS: (
         SeriesOf.NODES,
         ("node_cpu_share", "node_memory_share", "certificate_left_share", "gpu_busy_share"),

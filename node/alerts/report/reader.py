@@ -144,7 +144,7 @@ def _series_queries(alert: AlertView, services: Sequence[ServiceId], now_ms: int
     if since_s <= until_s:
         return []
     query = SeriesQuery(since_s=since_s, until_s=until_s, points=POINTS)
-    kinds = ((SeriesOf.SERVICES, TRAFFIC), (SeriesOf.COPIES, REPLICAS))
+    kinds = ((SeriesOf.SERVICES, TRAFFIC), (SeriesOf.REPLICAS, REPLICAS))
     found = [replace(query, of=of, figure=tuple(metrics), service=one) for one in services for of, metrics in kinds]
     # Only callers without a project limit can read an alert that has no service.
     is_of_node = alert.service is None and alert.node is not None

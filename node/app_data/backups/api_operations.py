@@ -40,7 +40,7 @@ class BackupManager:
             observation=self._reader.observation(),
             recipient=state.settings.backup_recipient,
             every_s=None if known.every_ms is None else known.every_ms // 1000,
-            overdue_s=max((overdue_s(job, now_ms) for job in all_jobs(state) if job.copy is None), default=0),
+            overdue_s=max((overdue_s(job, now_ms) for job in all_jobs(state) if job.item is None), default=0),
             volumes=_volume_views(state, now_ms),
             failure=known.failure,
             repository=repository_view(state),
@@ -91,9 +91,9 @@ class BackupManager:
 def _volume_views(state: ClusterState, now_ms: int) -> tuple[SavedVolumeView, ...]:
     """Return the volumes that get files, and the last file of each one whose service is stopped or removed."""
     views = [
-        replace(_last_file(state, job.copy.key), overdue_s=overdue_s(job, now_ms), failure=job.failure)
+        replace(_last_file(state, job.item.key), overdue_s=overdue_s(job, now_ms), failure=job.failure)
         for job in file_jobs(state)
-        if job.copy is not None
+        if job.item is not None
     ]
     current = {view.volume for view in views if view.place}
     files = [_last_file(state, key) for key in state.known_backups.volumes]

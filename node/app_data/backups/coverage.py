@@ -4,9 +4,9 @@ from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
-from consensus.state.backup_queries import copy_name, is_standby_copy
+from consensus.state.backup_queries import is_standby_copy, item_name
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.copy_queries import is_withheld
+from consensus.state.preview_queries import is_withheld
 from consensus.state.volume_records import VolumeRecord
 from node.runtime.bind_source_inspection import is_directory_fingerprint
 from orca.model._copy import Allowance
@@ -27,8 +27,8 @@ class Mount(NamedTuple):
     volume: Volume
 
 
-class Copy(NamedTuple):
-    """The data that `node` has of a volume."""
+class BackupItem(NamedTuple):
+    """The data that `node` has of a volume. Stored records and the API call its `name` a `copy`."""
 
     volume: str
     name: str
@@ -65,34 +65,34 @@ def mounts_by_volume(state: ClusterState) -> dict[str, list[Mount]]:
 
 def coverage(
     state: ClusterState, exclude: Iterable[str] = (), *, by_default: bool = True
-) -> tuple[list[Copy], dict[str, str]]:
-    """Return the copies to back up, and the reason for each volume that is left out, unless it is disposable.
+) -> tuple[list[BackupItem], dict[str, str]]:
+    """Return the items to back up, and the reason for each volume that is left out, unless it is disposable.
 
     A repository covers volumes `by_default`. A directory or command gets only those of services that set `backup`.
     """
-    mounts, copies, left_out = mounts_by_volume(state), list[Copy](), {}
-    requested = {} if by_default else _requested_copies(state)
+    mounts, items, left_out = mounts_by_volume(state), list[BackupItem](), {}
+    requested = {} if by_default else _requested_items(state)
     for name in sorted(mounts.keys() | state.volumes.keys() | requested.keys()):
         if is_withheld(state, name.partition("/")[0], Allowance.BACKUPS):
             continue
         record = state.volumes.get(name)
         users = [mount for mount in mounts.get(name, ()) if mount.volume.mount.is_data]
         if name in requested:
-            copies += requested[name].values()
+            items += requested[name].values()
         elif not users and (name in mounts or record is None or not record.homes):
             continue
         elif reason := "it is excluded" if matches(name, exclude) else _why_left_out(record, users, by_default):
             left_out[volume_label(name, users[0].volume.path if record is None else record.path)] = reason
         elif record is not None:
-            copies += [
-                Copy(name, copy_name(state, record, node), node, tuple(users)) for node in holders(state, record)
+            items += [
+                BackupItem(name, item_name(state, record, node), node, tuple(users)) for node in holders(state, record)
             ]
-    return copies, left_out
+    return items, left_out
 
 
-def _requested_copies(state: ClusterState) -> dict[str, dict[NodeId, Copy]]:
+def _requested_items(state: ClusterState) -> dict[str, dict[NodeId, BackupItem]]:
     """Return what the running replicas of services with `backup` write. Of binds, only containers' directories."""
-    found: dict[str, dict[NodeId, Copy]] = {}
+    found: dict[str, dict[NodeId, BackupItem]] = {}
     for service in (service for service in state.services.values() if service.spec.backup is not None):
         for replica in state.allocation_table.of_service(service.id).values():
             node, is_container = replica.node, service.spec.runtime is RuntimeKind.DOCKER
@@ -101,38 +101,38 @@ def _requested_copies(state: ClusterState) -> dict[str, dict[NodeId, Copy]]:
                     continue
                 record = state.volumes.get(volume.id)
                 if not volume.path or (is_container and record and is_directory_fingerprint(record.fingerprint(node))):
-                    copy = Copy(volume.id, node, node, (Mount(service, replica.slot, volume),))
-                    found.setdefault(volume.id, {}).setdefault(node, copy)
+                    item = BackupItem(volume.id, node, node, (Mount(service, replica.slot, volume),))
+                    found.setdefault(volume.id, {}).setdefault(node, item)
     return found
 
 
-def groups(state: ClusterState, copies: Iterable[Copy]) -> list[list[Copy]]:
-    """Group the copies of a project's pool, and those that one replica may write together, such as tables and a log.
+def groups(state: ClusterState, items: Iterable[BackupItem]) -> list[list[BackupItem]]:
+    """Group the items of a project's pool, and those that one replica may write together, such as tables and a log.
 
     In a pool, Postgres comes first: its WAL can bring a base backup forward to the instant of the others, but not back.
     """
     pools = {volume: group.id for group in state.failover.values() for volume in group.volume_ids}
-    found: list[tuple[set[tuple[str, NodeId]], list[Copy]]] = []
-    for copy in copies:
-        names: list[str] = [mount.service.id for mount in copy.mounts if not mount.volume.mount.read_only]
-        writers = {(name, copy.node) for name in (*names, pools.get(copy.volume)) if name}
+    found: list[tuple[set[tuple[str, NodeId]], list[BackupItem]]] = []
+    for item in items:
+        names: list[str] = [mount.service.id for mount in item.mounts if not mount.volume.mount.read_only]
+        writers = {(name, item.node) for name in (*names, pools.get(item.volume)) if name}
         joined = [group for group in found if group[0] & writers]
         found = [group for group in found if not group[0] & writers]
         members = [member for _, others in joined for member in others]
-        found.append((writers.union(*(others for others, _ in joined)), [*members, copy]))
+        found.append((writers.union(*(others for others, _ in joined)), [*members, item]))
     return [
-        sorted(members, key=lambda copy: not (copy.volume in pools and _has_postgres(state, copy)))
+        sorted(members, key=lambda item: not (item.volume in pools and _has_postgres(state, item)))
         for _, members in found
     ]
 
 
-def _has_postgres(state: ClusterState, copy: Copy) -> bool:
+def _has_postgres(state: ClusterState, item: BackupItem) -> bool:
     """Only its node can tell, so this goes by the last backup, and before the first by where it is mounted."""
     repository = state.known_backups.repository
     for status in () if repository is None else repository.status.copies:
-        if status.volume == copy.volume and status.method:
+        if status.volume == item.volume and status.method:
             return status.method == "postgres"
-    return any(word in mount.volume.mount.target for mount in copy.mounts for word in ("postgres", "pgdata"))
+    return any(word in mount.volume.mount.target for mount in item.mounts for word in ("postgres", "pgdata"))
 
 
 def holders(state: ClusterState, record: VolumeRecord) -> list[NodeId]:

@@ -62,7 +62,7 @@ def recorded_problems(state: ClusterState) -> Iterator[tuple[Severity, str, str]
         yield Severity.ERROR, "are scheduled, but there is no recovery key", "orca backup key --new"
     for job in file_jobs(state):
         if job.failure:
-            subject = "" if job.copy is None else f"of {job.copy.volume} "
+            subject = "" if job.item is None else f"of {job.item.volume} "
             yield Severity.WARNING, f"{subject}failed at the last attempt: {job.failure}", "orca backup ls"
     if known.repository is not None:
         yield from repository_problems(state, known.repository)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import ClaimBackup, PlanBackups, SettleBackup
 from consensus.state.handlers.results_and_validation import TEXT_MAX
-from node.app_data.backups.coverage import Copy
+from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.destination_checks import section_findings
 from node.app_data.backups.file_storage import FileStorage, StoredBackup
 from node.app_data.backups.job_catalog import file_jobs
@@ -40,7 +40,7 @@ class FileDestination:
         section: BackupSection,
         proposer: Proposer,
         data_keys: DataKeys,
-        open_file: Callable[[Copy | None], AbstractAsyncContextManager[AsyncIterator[bytes]]],
+        open_file: Callable[[BackupItem | None], AbstractAsyncContextManager[AsyncIterator[bytes]]],
         record_event: Callable[[EventKind, str, Severity], None],
     ) -> None:
         self._section, self._storage = section, FileStorage(section)
@@ -106,15 +106,15 @@ class FileDestination:
         except ConflictError:
             return
         try:
-            await self._store_and_record(job.copy, claim)
+            await self._store_and_record(job.item, claim)
         except OrcaError:
             self._retry_at_ms[claim.volume] = self._clock.wall() + retry_delay_ms(job)
             raise
 
-    async def _store_and_record(self, copy: Copy | None, claim: ClaimBackup) -> None:
-        subject = "backup" if copy is None else f"backup of volume {copy.volume}"
+    async def _store_and_record(self, item: BackupItem | None, claim: ClaimBackup) -> None:
+        subject = "backup" if item is None else f"backup of volume {item.volume}"
         try:
-            stored = await self._store(copy, claim)
+            stored = await self._store(item, claim)
         except (OrcaError, OSError) as error:
             reason = error.message if isinstance(error, OrcaError) else str(error)
             self._record_event(EventKind.BACKUP_FAILED, f"{subject} failed: {reason}", Severity.ERROR)
@@ -128,16 +128,16 @@ class FileDestination:
             SettleBackup(node=self._node, place=place, size_bytes=size, removed=removed, at_ms=self._clock.wall())
         )
 
-    async def _store(self, copy: Copy | None, claim: ClaimBackup) -> StoredBackup:
+    async def _store(self, item: BackupItem | None, claim: ClaimBackup) -> StoredBackup:
         time = f"{datetime.fromtimestamp(claim.began_ms / 1000, UTC):%Y%m%dT%H%M%SZ}"
         prefix = f"orca-{self._data_keys.cluster}"
-        if copy is not None:
-            prefix += f"+{copy.volume.replace('/', '+', 1)}+{copy.node}"  # names cannot contain "+"
+        if item is not None:
+            prefix += f"+{item.volume.replace('/', '+', 1)}+{item.node}"  # names cannot contain "+"
         with unwrap_single_exception():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._renew, claim)
-                with trio.move_on_after(STALL_S if copy is None else BEFORE_S) as stall:
-                    async with self._open_file(copy) as file, aclosing(_with_stall_timeout(file, stall)) as chunks:
+                with trio.move_on_after(STALL_S if item is None else BEFORE_S) as stall:
+                    async with self._open_file(item) as file, aclosing(_with_stall_timeout(file, stall)) as chunks:
                         stored = await self._storage.store(prefix, time, chunks)
                 nursery.cancel_scope.cancel()
         if stall.cancelled_caught:
@@ -153,7 +153,7 @@ class FileDestination:
 
 
 def _key(job: Job) -> str:
-    return "" if job.copy is None else job.copy.key
+    return "" if job.item is None else job.item.key
 
 
 async def _with_stall_timeout(chunks: AsyncIterator[bytes], stall: trio.CancelScope) -> AsyncGenerator[bytes, None]:

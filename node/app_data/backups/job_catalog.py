@@ -24,9 +24,9 @@ def file_jobs(state: ClusterState) -> list[Job]:
     is_held = known.repository is not None and repository_job(known.repository).is_held
     base = Job(every_ms=known.every_ms, since_ms=known.since_ms, is_held=is_held)
     jobs = [replace(base, complete_at_ms=known.made[-1].at_ms if known.made else None, failure=known.failure)]
-    for copy in coverage(state, by_default=False)[0]:
-        saved, service = known.volumes.get(copy.key, SavedVolume()), copy.mounts[0].service
-        job = replace(base, copy=copy, failure=saved.failure)
+    for item in coverage(state, by_default=False)[0]:
+        saved, service = known.volumes.get(item.key, SavedVolume()), item.mounts[0].service
+        job = replace(base, item=item, failure=saved.failure)
         if saved.made is not None:
             jobs.append(replace(job, complete_at_ms=saved.made.at_ms))
             continue
@@ -54,9 +54,9 @@ def is_outdated(state: ClusterState, record: RepositoryRecord) -> bool:
     """Return whether the repository's latest backup lacks a volume, or needs a former recovery key."""
     stored = {(status.volume, status.copy) for status in record.status.copies}
     return record.status.recipient != state.settings.backup_recipient or any(
-        (copy.volume, copy.name) not in stored
-        and all(mount.service.rollout.state is not RolloutState.PROGRESSING for mount in copy.mounts)
-        for copy in coverage(state, record.settings.exclude)[0]
+        (item.volume, item.name) not in stored
+        and all(mount.service.rollout.state is not RolloutState.PROGRESSING for mount in item.mounts)
+        for item in coverage(state, record.settings.exclude)[0]
     )
 
 

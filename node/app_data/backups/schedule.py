@@ -6,14 +6,14 @@ from typing import Final
 import msgspec
 
 from consensus.state.repository_records import RepositoryRecord
-from node.app_data.backups.coverage import Copy
+from node.app_data.backups.coverage import BackupItem
 
 RETRY_MS: Final = 300_000
 _DOUBLINGS_MAX: Final = 10
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
-    """A recurring backup of the cluster, or of one `copy` of a volume. An `every_ms` of 0 means on request only.
+    """A recurring backup of the cluster, or of one `item`. An `every_ms` of 0 means on request only.
 
     The schedule has existed since `since_ms`. `complete_at_ms` is when the last complete backup began, `failures`
     counts the attempts after it, and `failure` is the error of the last one. A backup that `is_outdated` is
@@ -22,7 +22,7 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
 
     every_ms: int
     since_ms: int
-    copy: Copy | None = None
+    item: BackupItem | None = None
     complete_at_ms: int | None = None
     tried_at_ms: int | None = None
     failures: int = 0

@@ -9,7 +9,7 @@ import trio
 
 from node.app_data.backups.omissions import Servers, listed, omissions
 from node.app_data.backups.postgres_backup import BASE_BACKUP, OTHER_FILES, DataDirectory, OpenExec, script_output
-from node.app_data.backups.snapshots.driver import Snapshot
+from node.app_data.backups.snapshots.driver import VolumeSnapshot
 from node.app_data.backups.tar_streams import copy_tars
 from node.app_data.backups.tar_summary import Database, TarSummary, describe_database
 from node.app_data.backups.thread_streams import iterate_in_thread, stream_from_task, stream_from_thread
@@ -72,7 +72,7 @@ class SnapshotReader:
     storage: str
     served_by: str
     servers: Servers
-    snapshot: Snapshot
+    snapshot: VolumeSnapshot
     is_stopped: bool
     is_vouching: bool
     has_dump: bool

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_copies
+from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_members
 from consensus.postgres.health import reports_of
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_obstacles import describe_missing_standby
@@ -154,7 +154,7 @@ def _successor(state: ClusterState, service: ServiceId, reports: Reports, wanted
         raise ConflictError(f"{name} cannot switch over: {problem}")
     if wanted == group.primary:
         return wanted
-    for node in streaming_copies(group, reports).values():
+    for node in streaming_members(group, reports).values():
         if wanted in {None, node} and state.nodes[node].availability is not NodeAvailability.DRAINING:
             return node
     where = "a node that is not draining" if wanted is None else f"{state.nodes[wanted].name}, or that is draining"

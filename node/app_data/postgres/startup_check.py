@@ -49,11 +49,15 @@ class StartupCheck:
             self._stopped_at = now
         if seen.contact is Contact.PENDING:
             return  # its result may be older than the standbys' reports
-        reports = [peers[node] for copy, node in group.witnesses.items() if node in peers and peers[node].copy == copy]
+        reports = [
+            peers[node] for data_id, node in group.witnesses.items() if node in peers and peers[node].copy == data_id
+        ]
         positions = [report.position for report in reports if report.position is not None]
         self._has_all, self._has_any = len(positions) == len(group.witnesses), bool(positions)
         self._is_one_starting = any(report.role is PostgresRole.STARTING for report in reports)
-        self._have_all_responded = all(_has_responded(peers.get(node), copy) for copy, node in group.witnesses.items())
+        self._have_all_responded = all(
+            _has_responded(peers.get(node), data_id) for data_id, node in group.witnesses.items()
+        )
         for position in positions:
             if position.timeline == group.timeline and (self.required is None or position > self.required):
                 self.required = position
@@ -90,8 +94,8 @@ class StartupCheck:
         return now - max(self._stopped_at, self._current_at)
 
 
-def _has_responded(report: PostgresReport | None, copy: str) -> bool:
+def _has_responded(report: PostgresReport | None, data_id: str) -> bool:
     """Return whether waiting is pointless: the standby has lost `copy`, or its release reports no position."""
     if report is None or report.role is PostgresRole.UNKNOWN or report.fault is not MemberFault.NONE:
         return False
-    return report.copy != copy or report.role is PostgresRole.STANDBY
+    return report.copy != data_id or report.role is PostgresRole.STANDBY

@@ -1,7 +1,9 @@
-"""Restore a whole project to an earlier time. `consensus.state.handlers.restores` has the phases and their rules.
+"""Find and write the data of a project's restore. `consensus.state.handlers.restores` has the phases and their rules.
 
-`sources` finds each volume's latest data from before that time: in the pool's history (`failover.history`) or in the
-repository (`repository_sources`). `node.services.restores` makes a plan of that and of the code that belongs to it.
-The work is done where the data is: by the pool's owner (`failover.snapshot_restore`), and by the
-repository's runner (`repository_driver`).
+A *source* is the data that one volume returns to. `sources` finds the latest from before the requested time, among the
+pool's snapshots or in the backup repository (`repository_sources`). `node.services.restores` makes a plan of the
+sources and of the code that belongs to them.
+
+The work is done where the data is. The pool's owner restores snapshots, and the node that runs the repository restores
+everything else (`repository_driver`). Both first keep the present data, so that the restore can be undone.
 """

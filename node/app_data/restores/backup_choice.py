@@ -12,30 +12,33 @@ from orca.model.units import WallMs
 
 
 def own_backups(catalog: Catalog, writers: Lineage) -> list[Manifest]:
-    """Return the backups of `writers`, and those from before the first of them, as before a `repository off`."""
-    cluster, since_ms = min(writers)
+    """Return the backups of `writers`, and this cluster's from before the first of them, as before `repository off`."""
+    cluster, first_since_ms = min(writers)
     return [
         backup
         for backup in catalog.backups
-        if backup.cluster == cluster and backup.at_ms < writers.get(backup.writer, since_ms)
+        if backup.cluster == cluster and backup.at_ms < writers.get(backup.writer, first_since_ms)
     ]
 
 
 def latest_part(backups: Iterable[Manifest], wanted: WantedVolume, at_ms: float) -> Part | None:
     """Return the latest data of `wanted` in `backups` that has nothing from after `at_ms`."""
-    parts = [part for backup in backups for part in backup.parts if part.name == wanted.origin]
-    parts = [part for part in parts if part.until_ms <= at_ms]
+    parts: list[Part] = []
+    for backup in backups:
+        parts += (part for part in backup.parts if part.name == wanted.origin and part.until_ms <= at_ms)
 
-    # One replica must never get the data of another.
-    if wanted.copy and any(part.copy != parts[0].copy or wanted.node is not None for part in parts):
-        parts = [part for part in parts if part.copy == wanted.copy]
+    # One replica must never get the data of another. If there is only one, its number may have changed since.
+    has_several_items = wanted.node is not None or len({part.copy for part in parts}) > 1
+    if wanted.item and has_several_items:
+        parts = [part for part in parts if part.copy == wanted.item]
     return max(parts, key=lambda part: part.until_ms, default=None)
 
 
 def named_backup(catalog: Catalog, writers: Lineage, backup_id: str) -> Manifest:
     """Return the backup with this ID. Raises NotFoundError, or NotAvailableError if a part of it may be unreadable."""
     catalog.require_complete(backup_id)
-    if (backup := catalog.find(backup_id)) is None:
+    backup = catalog.find(backup_id)
+    if backup is None:
         raise NotFoundError(f"the repository has no backup {backup_id!r}", hint="see `orca backup ls`")
 
     # A project of the same name in another cluster is another project, whose data this user may not be allowed to read.
@@ -59,6 +62,7 @@ def sources_in_backup(backup: Manifest, wanted: Sequence[WantedVolume]) -> dict[
     """Return, by key, the source of each volume that `backup` has. No WAL is added to it."""
     sources = {}
     for volume in wanted:
-        if (part := latest_part([backup], volume, backup.until_ms())) is not None:
+        part = latest_part([backup], volume, backup.until_ms())
+        if part is not None:
             sources[volume.key] = source_of_part(volume, part)
     return sources

@@ -16,11 +16,11 @@ from orca.model.ids import ProjectName, ServiceId, split_service_id
 STALLED: Final = Condition(
     EventKind.RESTORE_STALLED, EventKind.RESTORE_RESUMED, Severity.ERROR, 180.0, "is no longer stalled"
 )
-"""The services are stopped, so no other alert would fire. Stopping them can take almost that long."""
+"""The services are stopped, so no other alert would fire. Stopping them can take almost all of the delay."""
 
 
 class RestoreEvents:
-    """Every node follows the restores, and the leader reports."""
+    """Follows the restores on every node, so that a new leader knows which ones it has yet to report."""
 
     def __init__(self, retained: Iterable[NodeEvent] = ()) -> None:
         self._conditions = ConditionEvents((STALLED,), retained, _title, "has ended")
@@ -30,34 +30,41 @@ class RestoreEvents:
         """Return the events to record."""
         ends: list[EventDraft] = []
         stalls: dict[Key, str] = {}
-        watched = set[ServiceId]()
+        progressing: set[ServiceId] = set()
         for project, restore in state.restores.items():
-            if restore.phase.has_ended and self._running.get(project) != restore.id:
+            was_running = self._running.get(project) == restore.id
+            if restore.phase.has_ended and not was_running:
                 continue
-            if (service := min((record.id for record in services_of(state, project)), default=None)) is None:
+            service = min((record.id for record in services_of(state, project)), default=None)
+            if service is None:
                 continue
+
             if restore.phase.has_ended:
                 ends += _end_events(service, restore)
-            elif reason := _stall(restore):
+            elif reason := _stall_reason(restore):
                 stalls[service, STALLED] = reason
             else:
-                watched.add(service)
+                progressing.add(service)
+
         self._running = {name: restore.id for name, restore in state.restores.items() if not restore.phase.has_ended}
-        return (ends if is_leader else []) + self._conditions.step(stalls, watched, now, is_leader=is_leader)
+        stall_events = self._conditions.step(stalls, progressing, now, is_leader=is_leader)
+        return ends + stall_events if is_leader else stall_events
 
 
-def _stall(restore: ProjectRestore) -> str:
-    """A download may take hours, and fails by itself if it has to. A snapshot takes seconds."""
+def _stall_reason(restore: ProjectRestore) -> str:
+    """Return why `restore` may be stalled; empty if it makes progress."""
     if restore.is_stuck:
         return restore.failure.replace("\n", "; ")
+    # A snapshot takes seconds. A download may take hours, and fails by itself if it has to.
     return "it waits for the node that has its snapshots" if restore.waits_for_pool() else ""
 
 
 def _end_events(service: ServiceId, restore: ProjectRestore) -> Iterator[EventDraft]:
     if restore.phase is RestorePhase.DONE:
+        origin = restore.sources[0].origin.partition("/")[0]
         instant = format_time(max(source.at_ms for source in restore.sources))
-        message = f"{_title(service)} has finished, with the data of {restore.sources[0].origin.partition('/')[0]}"
-        yield EventDraft(kind=EventKind.RESTORE_FINISHED, message=f"{message} from {instant}", service=service)
+        message = f"{_title(service)} has finished, with the data of {origin} from {instant}"
+        yield EventDraft(kind=EventKind.RESTORE_FINISHED, message=message, service=service)
     if restore.failure:
         message = f"{_title(service)} has failed: {restore.failure}".replace("\n", "; ")
         yield EventDraft(kind=EventKind.RESTORE_FAILED, message=message, severity=Severity.ERROR, service=service)

@@ -10,6 +10,7 @@ import trio
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.releases import services_of
+from consensus.state.restore_records import ProjectRestore
 from consensus.state.volume_groups import allocations_using
 from node.app_data.backups.repository.runner import RepositoryRunner
 from node.app_data.restores.repository_sources import RepositorySources
@@ -26,6 +27,7 @@ RETRY_S: Final = 3.0
 STOP_WAIT_S: Final = 170.0
 CONFIRM_S: Final = 3600.0
 PATIENCE_S: Final = 10.0
+"""Work that fails for this long fails the restore."""
 OUTAGE_S: Final = 600.0
 """Once data may have been replaced, a node or the repository has this long to return before that is reverted."""
 
@@ -41,24 +43,42 @@ class RepositoryWork(NamedTuple):
 
 def next_work(state: ClusterState) -> RepositoryWork | None:
     """Return the next volume of the oldest restore that is not stuck, or else of one that is."""
-    for project, restore in sorted(state.restores.items(), key=lambda pair: (pair[1].is_stuck, pair[1].began_at_ms)):
-        group = state.failover.get(project)
-        pooled = frozenset() if group is None else group.volume_ids
-        if restore.phase is RestorePhase.KEEPING:
-            # The volume of a snapshot is kept by the pool, to which it may have yet to return.
-            sources = [source for source in restore.pending if source.volume not in pooled and not source.snapshot]
-        else:
-            sources = [] if restore.waits_for_pool() else list(restore.pending)
-        if restore.is_copy and sources and any(record.spec.failover for record in services_of(state, project)):
-            sources = [source for source in sources if source.volume in pooled]  # it is about to enter the pool
-        if sources and (group is None or group.change is None):
+    in_order = sorted(state.restores.items(), key=lambda pair: (pair[1].is_stuck, pair[1].began_at_ms))
+    for project, restore in in_order:
+        sources = _ready_sources(state, project, restore)
+        if sources:
             return RepositoryWork(project, restore.id, restore.phase, sources[0])
     return None
 
 
+def _ready_sources(state: ClusterState, project: ProjectName, restore: ProjectRestore) -> list[VolumeSource]:
+    """Return the pending sources of `restore` that the repository can work on now."""
+    group = state.failover.get(project)
+    # While volumes move into the pool or out of it, a write could go to the place that is then set aside.
+    if group is not None and group.change is not None:
+        return []
+    pooled = frozenset() if group is None else group.volume_ids
+
+    if restore.phase is RestorePhase.KEEPING:
+        # The pool keeps its own volumes, and those that a snapshot has yet to bring back to it.
+        sources = [source for source in restore.pending if source.volume not in pooled and not source.snapshot]
+    elif restore.waits_for_pool():
+        sources = []
+    else:
+        sources = list(restore.pending)
+
+    # The volumes of a new preview that asks for a pool are about to enter it, and get their data there.
+    if restore.is_copy and sources and any(record.spec.failover for record in services_of(state, project)):
+        return [source for source in sources if source.volume in pooled]
+    return sources
+
+
 @dataclass(frozen=True, kw_only=True)
 class RepositoryDriver:
-    """`is_executor` tells whether the repository is this node's to run. `confirm` waits for a pool's standby."""
+    """Keeps and writes one volume at a time, and reports each to the replicated state.
+
+    `is_executor` tells whether this node runs the repository. `confirm` waits until a pool's standby has all writes.
+    """
 
     runner: RepositoryRunner
     sources: RepositorySources
@@ -68,7 +88,7 @@ class RepositoryDriver:
     changed: Wakeup
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run until cancelled. Work is cancelled as soon as the state calls for other work."""
         while True:
             work = self._own_work()
             async with trio.open_nursery() as nursery:
@@ -84,10 +104,12 @@ class RepositoryDriver:
         return work if work is not None and self.is_executor() else None
 
     async def _perform(self, work: RepositoryWork) -> None:
+        """Attempt `work` until cancelled, and report a failure that lasts."""
         first_failed_at: float | None = None
         while True:
             try:
-                await self.runner.proposer.commit(await self._attempt(work))
+                report = await self._attempt(work)
+                await self.runner.proposer.commit(report)
             except OrcaError as error:
                 first_failed_at = first_failed_at or trio.current_time()
                 is_outage = isinstance(error, NodeUnreachableError | NotAvailableError)
@@ -99,33 +121,42 @@ class RepositoryDriver:
             await trio.sleep(RETRY_S)
 
     async def _attempt(self, work: RepositoryWork) -> ReportRestore:
+        """Keep or write the volume, and return the report of that."""
         await self._wait_until_stopped(work.source.volume)
         async with self.runner.session() as session:
-            if self._own_work() != work:  # the session has brought the state up to date
+            # The session has brought the state up to date. Outdated work could overwrite a volume that is in use again.
+            if self._own_work() != work:
                 await trio.sleep_forever()
             if work.phase is RestorePhase.KEEPING:
-                return self._report(work, kept=await self.sources.keep(session, work.source))
+                kept = await self.sources.keep(session, work.source)
+                return self._report(work, kept=kept)
             group = session.state.failover.get(work.project)
             await self.sources.write(session, work.source, (work.restore, work.phase))
+
         if group is None or work.source.volume not in group.volume_ids:
             return self._report(work)
+        # Without a confirmation in the epoch of the write, a takeover could bring back the data that was replaced.
         await self.confirm(WriteHold(project=work.project, group=group.id, epoch=group.epoch, timeout_s=CONFIRM_S))
         return self._report(work, epoch=group.epoch)
 
     async def _wait_until_stopped(self, volume: str) -> None:
-        running = ""
+        """Wait until no replica uses `volume`. Raises ConflictError if one does not stop."""
+        service = ""
         with trio.move_on_after(STOP_WAIT_S):
-            while running := self._running_user(volume):  # noqa: ASYNC110
+            while service := self._running_user(volume):  # noqa: ASYNC110
                 await trio.sleep(POLL_S)
             return
-        raise ConflictError(f"a replica of {running} did not stop")
+        raise ConflictError(f"a replica of {service} did not stop")
 
     def _running_user(self, volume: str) -> str:
-        state, statuses = self.runner.proposer.state, self.observed.statuses
+        """Return the name of a service whose replica may still use `volume`; empty if there is none."""
+        state = self.runner.proposer.state
+        statuses = self.observed.statuses
         for node in self.observed.nodes:
-            for replica in allocations_using(state, node, (volume,)):
-                if replica.id not in statuses or statuses[replica.id].phase not in TERMINAL_PHASES:
-                    return display_name(replica.service)
+            for allocation in allocations_using(state, node, (volume,)):
+                status = statuses.get(allocation.id)
+                if status is None or status.phase not in TERMINAL_PHASES:
+                    return display_name(allocation.service)
         return ""
 
     def _report(

@@ -20,55 +20,65 @@ from orca.model.units import WallMs
 
 
 class RepositorySources:
-    """Works on a node that can read the repository's credentials."""
+    """The backup repository as a source of volumes. Apart from `reader`, it needs the repository's credentials."""
 
     def __init__(self, runner: RepositoryRunner, volumes: VolumeBackups) -> None:
-        self._runner, self._volumes = runner, volumes
+        self._runner = runner
+        self._volumes = volumes
 
     def reader(self) -> NodeId | None:
         """Return the node that has to search the repository. None stands for this node, or for no repository."""
-        runner, record = self._runner, self._runner.proposer.state.known_backups.repository
-        if record is None:
+        runner = self._runner
+        repository = runner.proposer.state.known_backups.repository
+        if repository is None:
             return None
-        if runner.is_alive(record.runner):  # a directory may be mounted only there
-            return None if record.runner == runner.node else record.runner
+        if runner.is_alive(repository.runner):  # a directory may be mounted only there
+            return None if repository.runner == runner.node else repository.runner
         return next(iter(runner.secrets.sealers()), None)
 
     async def find(self, wanted: Sequence[WantedVolume], at_ms: WallMs) -> list[VolumeSource]:
         """Return the latest data of each volume that has nothing from after `at_ms`, if there is any."""
         session = self._runner.shared_session()
-        await self._runner.wal.catch_up(session, {one.origin for one in wanted}, at_ms)
-        catalog, writers = await session.restic.catalog(), lineage(session.cluster, session.record)
-        catalog.require_complete()
-        archive, backups = WalArchive(catalog), own_backups(catalog, writers)
+        await self._runner.wal.catch_up(session, {volume.origin for volume in wanted}, at_ms)
+        catalog = await session.restic.catalog()
+        catalog.require_complete()  # with a gap, older data would pass for the latest
 
-        found = []
+        writers = lineage(session.cluster, session.record)
+        archive = WalArchive(catalog)
+        backups = own_backups(catalog, writers)
+        sources = []
         for volume in wanted:
-            copies = {bundle.copy for bundle in archive.bundles(writers, volume.origin)}
-            is_only_copy = volume.node is None and len(copies) == 1
-            point = archive.find(writers, volume.origin, "" if is_only_copy else volume.copy, at_ms)
-            found.append(later_source(session.state, volume, latest_part(backups, volume, at_ms), point))
-        return list(filter(None, found))
+            items = {bundle.copy for bundle in archive.bundles(writers, volume.origin)}
+            is_only_item = volume.node is None and len(items) == 1
+            point = archive.find(writers, volume.origin, "" if is_only_item else volume.item, at_ms)
+            source = later_source(session.state, volume, latest_part(backups, volume, at_ms), point)
+            if source is not None:
+                sources.append(source)
+        return sources
 
     async def named(self, backup_id: str) -> Manifest:
         """Return this cluster's backup with that ID."""
         session = self._runner.shared_session()
-        return named_backup(await session.restic.catalog(), lineage(session.cluster, session.record), backup_id)
+        catalog = await session.restic.catalog()
+        return named_backup(catalog, lineage(session.cluster, session.record), backup_id)
 
     async def keep(self, session: RepositorySession, source: VolumeSource) -> VolumeSource | None:
         """Store the stopped volume that `source` will replace, and return where; None if it has no data."""
-        node, record = self._target(source), session.state.volumes.get(source.volume)
+        node = self._target(source)
+        record = session.state.volumes.get(source.volume)
         if record is None or node in record.lost or not record.fingerprint(node):
             return None
-        has_files = (await session.peers.call(node, FindFiles(volume=source.volume))).files
-        if not has_files and primary_of(session.state, source.volume) is not None:
+
+        found = await session.peers.call(node, FindFiles(volume=source.volume))
+        if not found.files and primary_of(session.state, source.volume) is not None:
             return None  # a replicated database cannot be put back without files
+
         try:
             part = await BackupWriter(session, self._runner.prepare, self._runner.wal).store_alone(source.volume, node)
         except OrcaError:
-            if has_files:
+            if found.files:  # the restore would replace files that nothing can bring back
                 raise
-            return None  # nothing is lost: it was deleted outside Orca, for example
+            return None  # nothing is lost: the volume was deleted outside Orca, for example
         return VolumeSource(
             volume=source.volume,
             origin=source.volume,
@@ -89,7 +99,7 @@ class RepositorySources:
         return self._volumes.restore_target(ProjectName(project), name, source.node, self._storage(source))
 
     def _storage(self, source: VolumeSource) -> str | None:
-        """The volume of a new copy may not exist yet. It is created for the runtime that mounts it."""
+        """Return the runtime for which to create the volume of a new preview; None for a project's own volume."""
         if source.origin == source.volume:
             return None
         users = mounts_by_volume(self._runner.proposer.state).get(source.volume, ())

@@ -1,12 +1,12 @@
 """Find the latest data that a project's volumes had at a given time, in its pool or in the repository."""
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import trio
 
-from consensus.state.backup_queries import copy_name
+from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.returning_volumes import may_return_to_pool
@@ -27,11 +27,12 @@ from orca.model.units import WallMs
 SAME_INSTANT_MS: Final = 15_000
 """A snapshot is faster, and has all volumes from one instant. The repository's data must be this much later."""
 RELEASE_TIMEOUT_S: Final = 5.0
-SNAPSHOTS, REPOSITORY = "snapshots", "repository"
+SNAPSHOTS: Final = "snapshots"
+REPOSITORY: Final = "repository"
 
 
 class FoundSources(NamedTuple):
-    """`missing` has the volumes of which no data from that time exists. `warnings` name what could not be searched."""
+    """The result of a search. `missing` volumes have no data of that time. `warnings` name what was not searched."""
 
     sources: tuple[VolumeSource, ...]
     missing: tuple[WantedVolume, ...]
@@ -40,33 +41,37 @@ class FoundSources(NamedTuple):
 
 def volumes_written_by(specs: Iterable[ServiceSpec]) -> dict[str, Volume]:
     """Return the volumes to which any replica of `specs` writes data, by ID."""
-    return {one.id: one for spec in specs for slot in slots_of(spec) for one in written_volumes(spec, slot)}
+    volumes: dict[str, Volume] = {}
+    for spec in specs:
+        for slot in slots_of(spec):
+            volumes |= {volume.id: volume for volume in written_volumes(spec, slot)}
+    return volumes
 
 
 def volumes_to_restore(
     state: ClusterState, project: ProjectName, earlier: Iterable[ServiceSpec] = ()
 ) -> list[WantedVolume]:
-    """Return each copy of the data that the project's services, or their `earlier` specs, write on their nodes.
+    """Return the volumes that the project's services or their `earlier` specs write to, once for each holder."""
+    specs = list(earlier)
+    for service in state.services.values():
+        if service.spec.project == project:
+            specs += specs_in_use(service)
+    records = [state.volumes[name] for name in sorted(volumes_written_by(specs).keys() & state.volumes.keys())]
 
-    A bind inside another is a part of that.
-    """
-    records = (record for record in state.services.values() if record.spec.project == project)
-    volumes = volumes_written_by((*earlier, *(spec for record in records for spec in specs_in_use(record))))
-    written = [state.volumes[name] for name in sorted(volumes.keys() & state.volumes.keys())]
-    found = []
-    for record in written:
-        if not any(other.path != record.path and is_inside(record.path, other.path) for other in written):
-            nodes = holders(state, record)
-            found += [
-                WantedVolume(record.id, record.id, copy_name(state, record, node), node if len(nodes) > 1 else None)
-                for node in nodes
-            ]
-    return found
+    wanted = []
+    for record in records:
+        if any(other.path != record.path and is_inside(record.path, other.path) for other in records):
+            continue  # a bind inside another is restored as a part of that
+        nodes = holders(state, record)
+        for node in nodes:
+            item = item_name(state, record, node)
+            wanted.append(WantedVolume(record.id, record.id, item, node if len(nodes) > 1 else None))
+    return wanted
 
 
 @dataclass(frozen=True, kw_only=True)
 class SourceFinder:
-    """Only a node that can read the repository's credentials finds what is in it."""
+    """Searches a project's snapshots, and the repository if this node can read its credentials."""
 
     state: Callable[[], ClusterState]
     clock: Clock
@@ -87,41 +92,62 @@ class SourceFinder:
         If `release` is set, it began at `at_ms`. `only` is `SNAPSHOTS` or `REPOSITORY`. A snapshot that is found stays
         for an hour. Raises OrcaError if a place that a volume depends on cannot be searched.
         """
-        state, wanted_ms = self.state(), self.clock.wall() if at_ms is None else at_ms
-        group, best, warnings = state.failover.get(origin), dict[WantedVolume, VolumeSource](), list[str]()
-        if group is not None and (group.volumes or group.deletion) and only != REPOSITORY:
-            found = await self.ask_owner(group, FindSnapshot(group=group.id, at_ms=at_ms, release=release))
-            best = {} if found is None else _in_snapshot(state, group, found, wanted)
-        doubtful = [one for one in wanted if one not in best or wanted_ms - best[one].at_ms > SAME_INSTANT_MS]
-        doubtful = [one for one in doubtful if one.origin in state.volumes]  # only a snapshot brings back a removed one
-        if doubtful and state.known_backups.repository is not None and only != SNAPSHOTS:
+        state = self.state()
+        wanted_ms = self.clock.wall() if at_ms is None else at_ms
+
+        best: dict[WantedVolume, VolumeSource] = {}
+        group = state.failover.get(origin)
+        if group is not None and group.has_snapshots and only != REPOSITORY:
+            snapshot = await self.ask_owner(group, FindSnapshot(group=group.id, at_ms=at_ms, release=release))
+            if snapshot is not None:
+                best = _sources_in_snapshot(state, group, snapshot, wanted)
+
+        # Only a snapshot brings back a volume that was removed.
+        existing = (volume for volume in wanted if volume.origin in state.volumes)
+        improvable = [volume for volume in existing if _improves_on(best.get(volume), wanted_ms)]
+        warnings: tuple[str, ...] = ()
+        if improvable and state.known_backups.repository is not None and only != SNAPSHOTS:
             try:
-                stored = {source.key: source for source in await self.repository.find(doubtful, wanted_ms)}
+                best |= await self._later_in_repository(improvable, wanted_ms, best)
             except OrcaError as error:
-                if not all(one in best for one in doubtful):
+                if any(volume not in best for volume in improvable):
                     raise
-                stored, warnings = {}, [f"the repository may have later data, but cannot be read: {error.message}"]
-            for one in doubtful:
-                source = stored.get(one.key)
-                if source is not None and (one not in best or source.at_ms - best[one].at_ms > SAME_INSTANT_MS):
-                    best[one] = source
-        sources = tuple(best[one] for one in wanted if one in best)
-        return FoundSources(sources, tuple(one for one in wanted if one not in best), tuple(warnings))
+                warnings = (f"the repository may have later data, but cannot be read: {error.message}",)
+
+        sources = tuple(best[volume] for volume in wanted if volume in best)
+        missing = tuple(volume for volume in wanted if volume not in best)
+        return FoundSources(sources, missing, warnings)
+
+    async def _later_in_repository(
+        self, wanted: Sequence[WantedVolume], at_ms: WallMs, in_snapshot: Mapping[WantedVolume, VolumeSource]
+    ) -> dict[WantedVolume, VolumeSource]:
+        """Return the repository's sources that are better than those `in_snapshot`."""
+        stored = {source.key: source for source in await self.repository.find(wanted, at_ms)}
+        later = {}
+        for volume in wanted:
+            source = stored.get(volume.key)
+            if source is not None and _improves_on(in_snapshot.get(volume), source.at_ms):
+                later[volume] = source
+        return later
 
     async def ask_owner(self, group: FailoverGroup, query: FindSnapshot) -> FoundSnapshot | None:
-        """Return the owner's response. Raises NotAvailableError."""
+        """Return the snapshot that the pool's owner finds for `query`, if any. Raises NotAvailableError."""
         try:
-            return (await self.history.call(group.owner, query)).found
+            response = await self.history.call(group.owner, query)
         except OrcaError as error:
             message = f"cannot search the snapshots of {group.project}: {error.message}"
             raise NotAvailableError(message, hint="see `orca status`, and try again") from error
+        return response.found
 
     async def snapshot_before_release(self, projects: Collection[ProjectName]) -> tuple[str, ...]:
-        """Pin the present data of those `projects` that keep history, and return warnings. It fails no deploy."""
+        """Pin the present data of those `projects` that keep history. A failure is returned as a warning."""
+        groups = self.state().failover
         warnings = []
-        for group in filter(None, map(self.state().failover.get, sorted(projects))):
-            if not group.volumes or not group.settings.history.keep_s:
+        for project in sorted(projects):
+            group = groups.get(project)
+            if group is None or not group.volumes or not group.keeps_history:
                 continue
+
             reason = f"its owner did not respond within {RELEASE_TIMEOUT_S:g} s"
             with trio.move_on_after(RELEASE_TIMEOUT_S):
                 try:
@@ -129,24 +155,31 @@ class SourceFinder:
                     continue
                 except OrcaError as error:
                     reason = error.message
-            warnings.append(f"no snapshot of {group.project} was taken before this change: {reason}")
+            warnings.append(f"no snapshot of {project} was taken before this change: {reason}")
         return tuple(warnings)
 
 
-def _in_snapshot(
+def _improves_on(snapshot: VolumeSource | None, at_ms: WallMs) -> bool:
+    """Return whether the repository's data of `at_ms` would be a better source than `snapshot`."""
+    return snapshot is None or at_ms - snapshot.at_ms > SAME_INSTANT_MS
+
+
+def _sources_in_snapshot(
     state: ClusterState, group: FailoverGroup, found: FoundSnapshot, wanted: Sequence[WantedVolume]
 ) -> dict[WantedVolume, VolumeSource]:
-    return {
-        one: VolumeSource(
-            volume=one.volume,
-            origin=one.origin,
-            kind=SourceKind.SNAPSHOT,
-            at_ms=found.at_ms,
-            node=one.node,
-            group=group.id,
-            snapshot=found.snapshot,
-        )
-        for one in wanted
-        if one.origin.partition("/")[2] in found.entries
-        if one.origin in group.volume_ids or may_return_to_pool(state, group, one.origin)
-    }
+    """Return a source for each volume that the snapshot has, if the volume is in the pool or may return to it."""
+    sources = {}
+    for volume in wanted:
+        if volume.origin.partition("/")[2] not in found.entries:
+            continue
+        if volume.origin in group.volume_ids or may_return_to_pool(state, group, volume.origin):
+            sources[volume] = VolumeSource(
+                volume=volume.volume,
+                origin=volume.origin,
+                kind=SourceKind.SNAPSHOT,
+                at_ms=found.at_ms,
+                node=volume.node,
+                group=group.id,
+                snapshot=found.snapshot,
+            )
+    return sources

@@ -64,7 +64,7 @@ class RuleSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The conditions under which a rule fires and resolves.
 
     It fires after `count` events of `raised_by` for one replica (or member) within `window_s`, unless they are cleared
-    within `hold_s`. `clears_copy` events reset the count of that replica, `clears` events that of the whole subject.
+    within `hold_s`. `clears_replica` events reset the count of that replica, `clears` events that of the whole subject.
     With `calm_s` it resolves after that long without an event. With `figures` it matches only events of those metrics,
     which carry their own severity; `severity` is the minimum. A metric name that ends in a colon is a prefix. Only
     events with a severity in `raised_at` raise it.
@@ -75,7 +75,7 @@ class RuleSpec(msgspec.Struct, frozen=True, kw_only=True):
     subject: SubjectKind
     raised_by: frozenset[EventKind] = frozenset()
     clears: frozenset[EventKind] = frozenset()
-    clears_copy: frozenset[EventKind] = frozenset()
+    clears_replica: frozenset[EventKind] = frozenset()
     count: int = 1
     window_s: int = 10 * MINUTE
     hold_s: int = 0
@@ -116,7 +116,7 @@ def with_threshold_events(spec: RuleSpec) -> RuleSpec:
         spec,
         raised_by=frozenset({EventKind.FIGURE_EXCEEDED}),
         clears=GONE if is_of_service else frozenset(),
-        clears_copy=frozenset({EventKind.FIGURE_SETTLED, *(REPLICA_GONE if is_of_service else ())}),
+        clears_replica=frozenset({EventKind.FIGURE_SETTLED, *(REPLICA_GONE if is_of_service else ())}),
         window_s=7 * DAY,
         figures=frozenset(one.figure for one in spec.thresholds),
     )

@@ -12,7 +12,7 @@ from consensus.state.cluster import ServiceRecord
 from node.core.log_export_queue import LogExportQueue
 from node.core.trace_spans import Attributes, Tracer
 from node.monitoring.otlp.log_exporter import export_logs
-from node.monitoring.prometheus.snapshot import Snapshot
+from node.monitoring.prometheus.snapshot import MetricsSnapshot
 from node.proxy.server import ProxyServer
 from node.store.node_identity import Identity
 from orca.clock_rng_ids import Clock, Rng
@@ -42,7 +42,7 @@ class Telemetry:
         identity: Identity,
         clock: Clock,
         rng: Rng,
-        measure: Callable[[], Awaitable[Snapshot]],
+        measure: Callable[[], Awaitable[MetricsSnapshot]],
         services: Callable[[], Iterable[ServiceRecord]],
         *,
         leads: Callable[[], bool],
@@ -96,7 +96,7 @@ class Telemetry:
         config, identity = self._config, self._identity
         return Collector(config.otlp, config.headers, identity.name, str(identity.node), timeout_s=EXPORT_TIMEOUT_S)
 
-    def _send(self, collector: "Collector", tracer: Tracer, snapshot: Snapshot | None) -> None:
+    def _send(self, collector: "Collector", tracer: Tracer, snapshot: MetricsSnapshot | None) -> None:
         spans = tracer.take()
         has_failed = False
         if spans and not collector.send_spans(spans):
@@ -136,7 +136,7 @@ def make_telemetry(
     identity: Identity,
     clock: Clock,
     rng: Rng,
-    measure: Callable[[], Awaitable[Snapshot]],
+    measure: Callable[[], Awaitable[MetricsSnapshot]],
     replica: ReplicaDriver,
     proxy: ProxyServer,
 ) -> Telemetry:

@@ -17,7 +17,7 @@ class CommandCounters:
 
     def __init__(self) -> None:
         self.commands = Counter[tuple[str, ...]]()
-        self.copies = Counter[tuple[str, ...]]()
+        self.replicas = Counter[tuple[str, ...]]()
         self.leases = Counter[tuple[str, ...]]()
         self.notices = Counter[tuple[str, ...]]()
         self.runs = Counter[tuple[str, ...]]({(): 0})
@@ -31,10 +31,10 @@ class CommandCounters:
             return
         match command:
             case CommitPlan():
-                self.copies["placed",] += len(command.placements)
-                self.copies["stopped",] += len(command.stops)
-                self.copies["evicted",] += len(command.evictions)
-                self.copies["moved",] += len(command.moves)
+                self.replicas["placed",] += len(command.placements)
+                self.replicas["stopped",] += len(command.stops)
+                self.replicas["evicted",] += len(command.evictions)
+                self.replicas["moved",] += len(command.moves)
             case AcquireLease() | RenewLeases() | ReleaseLeases() | ExpireLeases():
                 self.leases[kind.partition("_")[0],] += 1
             case ClaimNotifications():

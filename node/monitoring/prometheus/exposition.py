@@ -10,7 +10,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector
 
-from node.monitoring.prometheus.snapshot import Snapshot
+from node.monitoring.prometheus.snapshot import MetricsSnapshot
 from node.proxy.request_metrics import BOUNDS_S
 from node.runtime.gpu.nvml import GpuReading
 
@@ -32,7 +32,7 @@ _COUNTED: Final[Mapping[str, tuple[str, Sequence[str]]]] = {
 """The help text and label names of each family in `Snapshot.counts`."""
 
 
-def expose(snapshot: Snapshot) -> bytes:
+def expose(snapshot: MetricsSnapshot) -> bytes:
     """Return the body of a scrape response."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(_Once(families(snapshot)))
@@ -40,7 +40,7 @@ def expose(snapshot: Snapshot) -> bytes:
     return generate_latest(registry)
 
 
-def all_families(snapshot: Snapshot) -> list[Metric]:
+def all_families(snapshot: MetricsSnapshot) -> list[Metric]:
     """Return all metric families, including the process metrics."""
     return [*families(snapshot), *ProcessCollector(registry=None).collect()]
 
@@ -54,7 +54,7 @@ class _Once(Collector):
         return self._found
 
 
-def families(snapshot: Snapshot) -> Iterator[Metric]:
+def families(snapshot: MetricsSnapshot) -> Iterator[Metric]:
     """Yield the metric families of `snapshot`."""
     info = GaugeMetricFamily(
         "orca_build_info", "Constant 1, labeled with the Orca version and node name.", labels=["version", "node"]
@@ -80,7 +80,7 @@ def families(snapshot: Snapshot) -> Iterator[Metric]:
     yield _gauge("orca_store_limit_bytes", "Size limit of the store in bytes.", snapshot.store_limit_bytes)
 
 
-def _counted(snapshot: Snapshot) -> Iterator[Metric]:
+def _counted(snapshot: MetricsSnapshot) -> Iterator[Metric]:
     for name, counts in snapshot.counts.items():
         text, labels = _COUNTED[name]
         family = CounterMetricFamily(f"orca_{name}", text, labels=labels)
@@ -89,7 +89,7 @@ def _counted(snapshot: Snapshot) -> Iterator[Metric]:
         yield family
 
 
-def _services(snapshot: Snapshot) -> Iterator[Metric]:
+def _services(snapshot: MetricsSnapshot) -> Iterator[Metric]:
     wanted = GaugeMetricFamily("orca_service_copies_wanted", "Number of desired replicas.", labels=["service"])
     ready = GaugeMetricFamily("orca_service_copies_ready", "Number of ready replicas.", labels=["service"])
     restarts = GaugeMetricFamily(
@@ -108,7 +108,7 @@ def _services(snapshot: Snapshot) -> Iterator[Metric]:
     yield from (wanted, ready, restarts, rollout)
 
 
-def _group(snapshot: Snapshot) -> Iterator[Metric]:
+def _group(snapshot: MetricsSnapshot) -> Iterator[Metric]:
     quorum = snapshot.quorum
     yield _gauge("orca_raft_leader", "Whether this node is the Raft leader (1 or 0).", snapshot.is_leader)
     yield _gauge("orca_raft_term", "Current Raft term.", quorum.term)
@@ -121,7 +121,7 @@ def _group(snapshot: Snapshot) -> Iterator[Metric]:
     yield _counter("orca_raft_messages_dropped", "Raft messages dropped as too old.", snapshot.dropped_messages)
 
 
-def _gossip(snapshot: Snapshot) -> Iterator[Metric]:
+def _gossip(snapshot: MetricsSnapshot) -> Iterator[Metric]:
     gossip = snapshot.gossip
     members = GaugeMetricFamily("orca_members", "Number of gossip members by state.", labels=["state"])
     for state, count in sorted(Counter(one.state.value for one in snapshot.members.members).items()):
@@ -137,7 +137,7 @@ def _gossip(snapshot: Snapshot) -> Iterator[Metric]:
     yield _gauge("orca_gossip_facts_bytes", "Bytes of gossip facts held by this node.", gossip.fact_bytes)
 
 
-def _proxy(snapshot: Snapshot) -> Iterator[Metric]:
+def _proxy(snapshot: MetricsSnapshot) -> Iterator[Metric]:
     proxy = snapshot.proxy
     yield _counter("orca_proxy_requests", "Requests received by the proxy.", proxy.requests)
     classes = {f"{number}xx": count for number, count in enumerate(proxy.responses) if number}
@@ -189,7 +189,7 @@ def _proxy(snapshot: Snapshot) -> Iterator[Metric]:
     yield from (answers, seconds)
 
 
-def _mesh(snapshot: Snapshot) -> Iterator[Metric]:
+def _mesh(snapshot: MetricsSnapshot) -> Iterator[Metric]:
     mesh = snapshot.mesh
     counts = {
         "accepted": mesh.accepted,

@@ -36,7 +36,7 @@ class ServiceMetrics(msgspec.Struct, frozen=True, kw_only=True):
     rollout: str
 
 
-class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
+class MetricsSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """All values of one scrape."""
 
     version: str
@@ -87,7 +87,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     counts: Mapping[str, Counts] = {}
 
 
-async def take_snapshot(sources: Sources) -> Snapshot:
+async def take_snapshot(sources: Sources) -> MetricsSnapshot:
     """Collect the current values, yielding to the event loop between batches of services."""
     replica = sources.replica
     services: list[ServiceMetrics] = []
@@ -101,7 +101,7 @@ async def take_snapshot(sources: Sources) -> Snapshot:
         if not number % SERVICES_PER_BATCH:
             await trio.lowlevel.checkpoint()
     store = sources.environment.usage()
-    return Snapshot(
+    return MetricsSnapshot(
         version=sources.version,
         node=sources.name,
         is_leader=replica.is_leader,

@@ -102,7 +102,7 @@ def query_of(query: SeriesQuery) -> tuple[tuple[str, str | int | bool | None], .
 
 
 def _is_wanted(query: SeriesQuery, caller: Caller, figure: str, subject: Subject) -> bool:
-    kinds = {SeriesOf.COPIES: subject.allocation is not None, SeriesOf.NODES: subject.service is None}
+    kinds = {SeriesOf.REPLICAS: subject.allocation is not None, SeriesOf.NODES: subject.service is None}
     is_of_service = subject.service is not None and subject.allocation is None
     return (
         kinds.get(query.of, is_of_service)

@@ -100,7 +100,7 @@ class MetricsCollector:
         store: SeriesStore,
         events: EventLog,
         source: NodeSource,
-        copies: ReplicaSource,
+        replica_source: ReplicaSource,
         proxy: Proxy,
         *,
         traffic: TrafficContext,
@@ -114,7 +114,7 @@ class MetricsCollector:
         self._store = store
         self._events = events
         self._source = source
-        self._copies = copies
+        self._replica_source = replica_source
         self._proxy = proxy
         self._peer_offset_s = peer_offset_s
         self.recorder = Recorder()
@@ -257,11 +257,11 @@ class MetricsCollector:
     async def _poll_replicas(self) -> None:
         while True:
             began = trio.current_time()
-            replicas = self._copies.own()
+            replicas = self._replica_source.own()
             known = {one.id for one in replicas}
             self._used = {name: one for name, one in self._used.items() if name in known}
             for first in range(0, len(replicas), POLLS_PER_S):
-                for one in await self._copies.measure(replicas[first : first + POLLS_PER_S]):
+                for one in await self._replica_source.measure(replicas[first : first + POLLS_PER_S]):
                     self._used[one.allocation] = one
                 if first + POLLS_PER_S < len(replicas):
                     await trio.sleep(1)

@@ -14,7 +14,7 @@ from node.core.observed_state_watch import WatchedObservedTable
 from node.network.dns.forwarder import BEHIND_STUB, RESOLV_CONF, domains_in, reachable, read_text, servers_in
 from node.network.dns.names import search_domain
 from node.network.dns.port_redirect import PortRedirect
-from node.network.dns.snapshot import Snapshot
+from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.dns.snapshot_file import FILE_NAME, load_snapshot, save_snapshot
 from node.network.dns.sockets import DnsSockets, acquire_sockets
@@ -50,8 +50,8 @@ class DnsService:
         self._observed = observed
         self._redirect = PortRedirect(address)
         self._standby = StandbyLauncher(self._path)
-        self._inherited: Snapshot | None = None
-        self._saved: Snapshot | None = None
+        self._inherited: DnsSnapshot | None = None
+        self._saved: DnsSnapshot | None = None
         self._failures: dict[str, str] = {}
 
     def settings(self, project: ProjectName, networks: tuple[str, ...]) -> DnsConfig:
@@ -110,7 +110,7 @@ class DnsService:
             while True:
                 seen = self._observed.changes
                 await self._prepare_standby(sockets)
-                replicas = sum(len(one.replicas) for one in (self._saved or Snapshot()).services)
+                replicas = sum(len(one.replicas) for one in (self._saved or DnsSnapshot()).services)
                 await trio.sleep(min(max(SAVE_INTERVAL_S, replicas * SAVE_PER_REPLICA_S), SAVE_INTERVAL_S_MAX))
                 with trio.move_on_after(VERIFY_S):
                     await self._observed.wait_change(seen)

@@ -5,7 +5,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from node.network.dns.names import Kind, Named, NameIndex, is_internal_name, queries_for
-from node.network.dns.snapshot import Replica, Service, Snapshot
+from node.network.dns.snapshot import DnsSnapshot, Replica, Service
 
 
 class Unresolved(enum.Enum):
@@ -25,7 +25,7 @@ class _Caller(NamedTuple):
 class Resolver:
     """Resolves names for the containers of one node. A `client` is the source address of a query."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
+    def __init__(self, snapshot: DnsSnapshot) -> None:
         self.snapshot = snapshot
 
     def resolve(self, name: str, client: str, *, is_about_host: bool = True) -> list[str] | Unresolved:

@@ -9,7 +9,7 @@ import trio
 from node.network.dns import codec
 from node.network.dns.forwarder import Upstream, receive_message, send_message
 from node.network.dns.resolver import Resolver, Unresolved
-from node.network.dns.snapshot import Snapshot
+from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.sockets import DnsSockets
 
 QUESTION_BYTES_MAX: Final = 4096
@@ -24,12 +24,12 @@ FINISH_S: Final = 4.0
 class DnsServer:
     """Responds from the current `snapshot`. A query waits up to `caller_wait_s` for its sender to appear there."""
 
-    def __init__(self, sockets: DnsSockets, snapshot: Callable[[], Snapshot], caller_wait_s: float = 0.0) -> None:
+    def __init__(self, sockets: DnsSockets, snapshot: Callable[[], DnsSnapshot], caller_wait_s: float = 0.0) -> None:
         self._sockets = sockets
         self._snapshot = snapshot
         self._caller_wait_s = caller_wait_s
         self._upstream = Upstream(sockets.udp.getsockname()[0])
-        self._cached = Resolver(Snapshot())
+        self._cached = Resolver(DnsSnapshot())
         self._receiving = (trio.CancelScope(), trio.CancelScope())
         self._is_finished = trio.Event()
 

@@ -53,7 +53,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_isolated: bool = False
 
 
-class Snapshot(msgspec.Struct, frozen=True):
+class DnsSnapshot(msgspec.Struct, frozen=True):
     """The cluster's services as one node sees them, ordered by ID."""
 
     services: tuple[Service, ...] = ()

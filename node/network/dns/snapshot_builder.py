@@ -10,7 +10,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from node.core.observed_state import ObservedTable
 from node.network.container_lookup_interface import LocalContainers
 from node.network.dns.names import label_of
-from node.network.dns.snapshot import Container, Network, Replica, Service, Snapshot
+from node.network.dns.snapshot import Container, DnsSnapshot, Network, Replica, Service
 from node.network.service_directory import Attachments, Directory
 from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.connectivity import (
@@ -48,18 +48,18 @@ class SnapshotBuilder:
         self._directory = directory
         self._containers = containers
         self._built: dict[ServiceId, tuple[object, Service]] = {}
-        self._snapshot = Snapshot()
+        self._snapshot = DnsSnapshot()
         self._version: object = None
         self._table: object = None
         self._starting: list[Allocation] = []
         self._alive: frozenset[NodeId] = frozenset()
 
-    def inherit(self, snapshot: Snapshot) -> None:
+    def inherit(self, snapshot: DnsSnapshot) -> None:
         """Continue from the previous daemon's snapshot, for the replicas whose status is not known yet."""
         self._built = {ServiceId(f"{one.project}/{one.name}"): (None, one) for one in snapshot.services}
         self._version = None
 
-    def current(self) -> Snapshot:
+    def current(self) -> DnsSnapshot:
         """Return the snapshot, which is the same object for as long as it does not change."""
         state = self._state()
         table = state.allocation_table
@@ -87,7 +87,7 @@ class SnapshotBuilder:
                 entry = inputs, self._service(record, self._replicas(record, known, attachments))
             built[name] = entry
         self._built = built
-        snapshot = Snapshot(tuple(service for _, service in built.values()))
+        snapshot = DnsSnapshot(tuple(service for _, service in built.values()))
         if snapshot != self._snapshot:
             self._snapshot = snapshot
         return self._snapshot

@@ -5,27 +5,27 @@ from typing import Final
 
 import msgspec
 
-from node.network.dns.snapshot import Snapshot
+from node.network.dns.snapshot import DnsSnapshot
 
 FILE_NAME: Final = "dns.json"
 
 
-def save_snapshot(path: Path, snapshot: Snapshot) -> None:
+def save_snapshot(path: Path, snapshot: DnsSnapshot) -> None:
     """Replace the file atomically. It is not synced, because a reboot ends the containers that it serves."""
     partial = path.with_suffix(".partial")
     partial.write_bytes(msgspec.json.encode(snapshot))
     partial.replace(path)
 
 
-def load_snapshot(path: Path) -> Snapshot | None:
+def load_snapshot(path: Path) -> DnsSnapshot | None:
     """Return the saved snapshot; None if it is unreadable or none of its containers is running."""
     try:
-        snapshot = msgspec.json.decode(path.read_bytes(), type=Snapshot)
+        snapshot = msgspec.json.decode(path.read_bytes(), type=DnsSnapshot)
     except (OSError, msgspec.DecodeError):
         return None
     return snapshot if has_running_container(snapshot) else None
 
 
-def has_running_container(snapshot: Snapshot) -> bool:
+def has_running_container(snapshot: DnsSnapshot) -> bool:
     """Docker deletes a container's network namespace file when it stops."""
     return any(one.namespace and Path(one.namespace).exists() for one in snapshot.containers)

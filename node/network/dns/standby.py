@@ -16,7 +16,7 @@ import trio
 
 from node.network.dns.port_redirect import PortRedirect
 from node.network.dns.server import DnsServer
-from node.network.dns.snapshot import Snapshot
+from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.snapshot_file import has_running_container, load_snapshot
 from node.network.dns.sockets import DnsSockets
 from node.network.dns.standby_launcher import DAEMON_RESUMED
@@ -46,7 +46,7 @@ async def stand_by(path: Path, sockets: DnsSockets) -> int:
     return DAEMON_RESUMED if ending is _Ending.RESUMED else 0
 
 
-async def _serve(path: Path, snapshot: Snapshot, sockets: DnsSockets) -> _Ending:
+async def _serve(path: Path, snapshot: DnsSnapshot, sockets: DnsSockets) -> _Ending:
     server, ending = DnsServer(sockets, lambda: snapshot), _Ending.RESUMED
     async with trio.open_nursery() as nursery:
         nursery.start_soon(server.serve)
@@ -69,7 +69,7 @@ async def _daemon_resumes() -> bool:
         return bool(lifeline.recv(1, socket.MSG_PEEK))
 
 
-async def _cancel_when_unneeded(path: Path, snapshot: Snapshot, scope: trio.CancelScope) -> None:
+async def _cancel_when_unneeded(path: Path, snapshot: DnsSnapshot, scope: trio.CancelScope) -> None:
     while not scope.cancel_called:
         await trio.sleep(CHECK_S)
         if not (await trio.Path(path).exists() and has_running_container(snapshot)):

@@ -96,7 +96,7 @@ class Autoscaler:
         replies = []
         scales = [one.spec.scale for one in found if one.spec.scale is not None]
         if any(one.cpu_percent is not None for one in scales):
-            replies.append(await self._measure(SeriesOf.COPIES, CPU, WINDOW_S))
+            replies.append(await self._measure(SeriesOf.REPLICAS, CPU, WINDOW_S))
         if any(one.answers_per_s is not None for one in scales):
             replies.append(await self._measure(SeriesOf.SERVICES, REQUEST_RATE, WINDOW_S))
         for record in found:

@@ -8,7 +8,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
-from consensus.state.copy_queries import is_withheld
+from consensus.state.preview_queries import is_withheld
 from node.core.wakeup import Wakeup
 from node.monitoring.event_feed import EventFeed
 from node.services.cron.event_trigger_queue import EventQueue, next_run

@@ -7,7 +7,7 @@ import msgspec
 
 from consensus.scheduler.run_overlap import active_runs, is_finished, may_interrupt
 from consensus.state.cluster import ClusterState, ServiceRecord
-from consensus.state.copy_queries import is_withheld
+from consensus.state.preview_queries import is_withheld
 from orca.model._copy import Allowance
 from orca.model.allocation import AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, RequestId, ServiceId, ServiceName, service_id

@@ -29,11 +29,11 @@ from node.api.routing import (
 )
 from node.api.streaming_responses import NDJSON, error_line, lines_response
 from node.cluster.endpoints.secrets import check_secrets
-from node.services.copies.data import RemotePlan
 from node.services.endpoints.build_request import BUILD_MEDIA_TYPES, read_build_request
 from node.services.hidden_settings import HiddenSettings
 from node.services.host_access_policy import check_confined
 from node.services.operations import ServiceOperations
+from node.services.previews.data import RemotePlan
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.images.deploy_pinning import Deployer
 from orca.client._restores import PLAN_TIMEOUT_S, RestoreClient
@@ -143,9 +143,10 @@ class DeployEndpoints:
         if request.copy is not None and request.copy.source is not None:
             caller.check_project(request.copy.source)
         complete = await self.hidden.restore(call.request, request, is_plan=is_plan)
-        if caller.projects:  # what a copy does not get needs no permission
+        if caller.projects:  # what a preview does not get needs no permission
             confined, entry, _ = await self.operations.prepare(complete)
-            if entry is not None:  # whoever changes a copy's restrictions or lifetime decides about the source's data
+            # Whoever changes a preview's restrictions or lifetime decides about the source's data.
+            if entry is not None:
                 caller.check_project(entry.source)
             for spec in confined.specs:
                 check_confined(caller, spec)

@@ -14,7 +14,7 @@ import trio
 from node.api.caller import Caller
 from node.api.peer_client import PeerClients
 from node.api.permissions import VIEWER, Permission, Scope
-from node.api.query_param_types import READY_COPIES_MAX, ReadyQuery
+from node.api.query_param_types import READY_REPLICAS_MAX, ReadyQuery
 from node.api.routing import Call, NoBody, route
 from node.cluster.membership import Membership
 from node.core.observed_state_watch import WatchedObservedTable
@@ -104,8 +104,8 @@ class ReadinessEndpoints:
         silent: list[NodeSilence] = []
 
         async def unrouted_on_peer(node: NodeId) -> Sequence[AllocationId]:
-            for start in range(0, len(replicas), READY_COPIES_MAX):
-                some = replicas[start : start + READY_COPIES_MAX]
+            for start in range(0, len(replicas), READY_REPLICAS_MAX):
+                some = replicas[start : start + READY_REPLICAS_MAX]
                 async with far.client(node, call.caller) as client:
                     if unknown := (await client.ready(query.service, within_s=within_s, copies=some)).unknown:
                         return unknown

@@ -15,7 +15,7 @@ from node.core.open_alerts import AlertSource, with_alerts
 from node.services.endpoints.deploys import TOML
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
-from node.services.views import with_copies_of
+from node.services.views import with_pool_reports_of
 from node.workloads.stale_status import known_nodes, mark_replicas, mark_services, seen_by
 from orca.errors import (
     InvalidRequestError,
@@ -95,7 +95,7 @@ class ServiceEndpoints:
         reply = seen_by(call.caller, self.membership.members(), await self.queries.status())
         return msgspec.structs.replace(
             reply,
-            nodes=tuple(with_copies_of(node, call.caller.projects) for node in reply.nodes),
+            nodes=tuple(with_pool_reports_of(node, call.caller.projects) for node in reply.nodes),
             services=with_alerts(reply.services, alerts, call.caller.projects),
             locks=tuple(one for one in reply.locks if call.caller.can_access(one.project)),
             project_copies=tuple(one for one in reply.project_copies if call.caller.can_access(one.project)),
@@ -103,7 +103,7 @@ class ServiceEndpoints:
 
     @route("GET", "/v1/node", Permission(VIEWER), summary="Get this node", tag="cluster", reply=NodeView)
     async def show_node(self, call: Call[NoQuery, NoBody]) -> NodeView:
-        return with_copies_of(self.queries.node(), call.caller.projects)
+        return with_pool_reports_of(self.queries.node(), call.caller.projects)
 
     @route(
         "GET",

@@ -11,7 +11,11 @@ from consensus.scheduler.data_controllers import replication_advice
 from consensus.scheduler.failover_obstacles import failover_advice
 from consensus.state.backup_queries import volume_backups
 from consensus.state.failover_records import FailoverGroup
-from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes, replicated_data
+from consensus.state.replicated_data.lookup import (
+    group_failing_over_from,
+    group_of_volumes,
+    replicated_data,
+)
 from consensus.state.replicated_data.project_volumes import ProjectVolumes
 from consensus.state.transfer_queries import standbys_of
 from consensus.state.volume_queries import has_moved_away
@@ -29,7 +33,7 @@ from orca.model.units import format_duration
 _BACKUP_FIX: Final = "back up to a place outside the cluster: `orca backup repository URL`"
 
 
-class _Copy(NamedTuple):
+class _Fallback(NamedTuple):
     at_ms: int
     name: str
 
@@ -47,8 +51,8 @@ def standby_fix(scenario: Scenario, volume: str) -> str:
 
 def protection_fix(scenario: Scenario, volume: str, writers: list[ServiceSpec]) -> str:
     """Return the settings that would let `volume` outlive the node without a command; empty if there are none."""
-    if copy := scenario.state.project_copies.get(ProjectName(volume.partition("/")[0])):
-        return f"a copy does not fail over; if it is lost, delete it and copy {copy.source} again"
+    if preview := scenario.state.project_copies.get(ProjectName(volume.partition("/")[0])):
+        return f"a copy does not fail over; if it is lost, delete it and copy {preview.source} again"
     failover = failover_advice(scenario.state, volume)
     if failover and len(scenario.state.nodes) < 3:
         failover = f"have three nodes, and {failover}"
@@ -59,8 +63,8 @@ def data_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     """Yield the volumes, standbys and backups on the node."""
     for (volume, path), writers in _volumes(scenario).items():
         group = group_of_volumes(scenario.state, (volume,))
-        pool = failover_group_of(scenario.state, (volume,))
-        if pool and pool.settings.fails_over and pool.owner == scenario.node and volume in pool.volume_ids:
+        pool = group_failing_over_from(scenario.state, (volume,), scenario.node)
+        if pool is not None:
             yield _pooled_volume(scenario, pool, volume, path, writers)
         elif group is None or scenario.node not in group.members:
             yield _lost_volume(scenario, volume, path, writers)
@@ -117,12 +121,12 @@ def _pooled_volume(
 
 
 def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[ServiceSpec]) -> LossImpact:
-    copies, caveats = _copies(scenario, volume)
+    fallbacks, caveats = _fallbacks(scenario, volume)
     age_s = None
     message = "is lost, with no known copy on another host"
-    if copies:
-        age_s = max(1, math.ceil((scenario.facts.now_ms - max(copies).at_ms) / 1000))
-        message = f"loses the writes of the last {format_duration(age_s)}, the age of {max(copies).name}"
+    if fallbacks:
+        age_s = max(1, math.ceil((scenario.facts.now_ms - max(fallbacks).at_ms) / 1000))
+        message = f"loses the writes of the last {format_duration(age_s)}, the age of {max(fallbacks).name}"
     if advice := protection_fix(scenario, volume, writers):
         fix = advice
     elif not writers:
@@ -145,10 +149,10 @@ def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[Servi
     )
 
 
-def _copies(scenario: Scenario, volume: str) -> tuple[list[_Copy], list[str]]:
+def _fallbacks(scenario: Scenario, volume: str) -> tuple[list[_Fallback], list[str]]:
     """Return the copies that outlive the node, and why others do not count."""
     state = scenario.state
-    copies, caveats = [], []
+    fallbacks, caveats = [], []
     for replicated in replicated_data(state, (volume,), scenario.node):
         for standby in replicated.standbys():
             name = f"its standby on {standby.node_name}"
@@ -157,19 +161,19 @@ def _copies(scenario: Scenario, volume: str) -> tuple[list[_Copy], list[str]]:
             elif standby.node not in scenario.remaining:
                 caveats.append(f"{name} is down")
             elif standby.data_at_ms is not None:
-                copies.append(_Copy(standby.data_at_ms, name))
+                fallbacks.append(_Fallback(standby.data_at_ms, name))
     backups = volume_backups(state, volume, scenario.node)
     for backup in backups:
         if backup.held_by is not None and backup.held_by not in scenario.remaining:
             caveats.append(f"its backup is on the disk of {scenario.name_of(backup.held_by)}")
         else:
-            copies.append(_Copy(backup.at_ms, "its backup"))
+            fallbacks.append(_Fallback(backup.at_ms, "its backup"))
             if backup.verification is not None and backup.verification.failure:
                 caveats.append("the last verification of its backup failed")
-    if not (copies or backups) and volume in state.volumes and (at_ms := state.volumes[volume].backup_at_ms):
+    if not (fallbacks or backups) and volume in state.volumes and (at_ms := state.volumes[volume].backup_at_ms):
         age = format_duration(max(1, (scenario.facts.now_ms - at_ms) // 1000))
         caveats.append(f"a backup file was made {age} ago, which helps if you keep it elsewhere")
-    return copies, caveats
+    return fallbacks, caveats
 
 
 def _cluster_backup_holders(scenario: Scenario) -> set[NodeId | None]:

@@ -8,6 +8,7 @@ from consensus.scheduler.failover_controller import TAKEOVER_AFTER_MS
 from consensus.scheduler.failover_members import URGENT_REBUILD_MS
 from consensus.scheduler.failover_obstacles import node_names
 from consensus.state.failover_records import FailoverGroup
+from consensus.state.replicated_data.lookup import groups_failing_over
 from node.services.node_loss.recovery_time import detection_s, start_s
 from node.services.node_loss.scenario import Scenario
 from orca.model.postgres import Priority
@@ -21,8 +22,8 @@ STANDBY_FIX: Final = "get its standbys following; `orca status` says why they ar
 
 def pool_outage(scenario: Scenario, spec: ServiceSpec) -> WriteOutage | None:
     """Return the effect on a service with pooled volumes; None if it has none, or the node has no copy of them."""
-    group = scenario.state.failover.get(spec.project)
-    if group is None or not group.settings.fails_over or scenario.node not in group.members:
+    group = groups_failing_over(scenario.state).get(spec.project)
+    if group is None or scenario.node not in group.members:
         return None
     if not any(volume.id in group.volume_ids for volume in local_volumes(spec)):
         return None

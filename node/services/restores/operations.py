@@ -11,7 +11,6 @@ from consensus.state.commands.restores import CancelRestore, ForgetReplacedData,
 from consensus.state.former_services import former_revisions
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import services_of
-from consensus.state.restore_records import ServiceGoal
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.undone_releases import UndoneReleases
 from node.app_data.failover.history_rpc import ListSnapshots
@@ -20,17 +19,21 @@ from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import Proposer
 from node.services.restores.planner import RestorePlanner
 from node.services.restores.prerequisites import Prerequisites
+from node.services.restores.release_choice import Goals
 from node.services.restores.undone_warnings import risky_rollbacks
 from node.services.restores.views import restore_points, restore_reply
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError, UpgradePendingError
 from orca.model._restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
-from orca.model.ids import ProjectName, RequestId, ServiceId
+from orca.model.ids import ProjectName, RequestId
 from orca.model.roles_and_ca_states import Author
 
 
 @dataclass(frozen=True, kw_only=True)
 class RestoreOperations:
-    """`check_revisions` rejects earlier revisions that the author may not run. Methods raise OrcaError."""
+    """The API's operations on restores, which raise OrcaError.
+
+    `check_revisions` rejects earlier revisions that the author may not run.
+    """
 
     replica: ReplicaDriver
     proposer: Proposer
@@ -40,31 +43,40 @@ class RestoreOperations:
 
     async def show(self, project: ProjectName, *, with_snapshots: bool = False) -> RestoreReply:
         """Return the project's latest restore."""
-        state, now_ms = self.proposer.state, self.proposer.clock.wall()
+        state = self.proposer.state
+        now_ms = self.proposer.clock.wall()
         _require_project(state, project)
-        reply, group = restore_reply(state, project, now_ms), state.failover.get(project)
+        reply = restore_reply(state, project, now_ms)
         if UndoneReleases(state, project):
             reply = replace(reply, has_undone_release=True, risky_rollbacks=tuple(risky_rollbacks(state, project)))
         if not with_snapshots:
             return reply
+
         history = None
-        if group is not None and (group.volumes or group.deletion):
-            history = (await self.sources.history.call(group.owner, ListSnapshots(group=group.id))).history
+        group = state.failover.get(project)
+        if group is not None and group.has_snapshots:
+            response = await self.sources.history.call(group.owner, ListSnapshots(group=group.id))
+            history = response.history
         return replace(reply, snapshots=restore_points(state, project, history, now_ms))
 
     async def plan(self, project: ProjectName, request: RestoreRequest, by: Author) -> RestorePlan:
         """Return what `restore` would do."""
-        return (await self._plan(project, request, by))[0]
+        plan, _ = await self._checked_plan(project, request, by)
+        return plan
 
     async def restore(self, project: ProjectName, request: RestoreRequest, by: Author) -> RestoreReply:
         """Begin a restore. It goes on by itself."""
+        # A repeated request would otherwise be rejected because of the restore that it has begun.
         if request.request_id is not None:
             await self.replica.read_barrier()
-            if (known := self.proposer.state.restores.get(project)) is not None and known.id == request.request_id:
+            latest = self.proposer.state.restores.get(project)
+            if latest is not None and latest.id == request.request_id:
                 return await self.show(project)
-        plan, goals = await self._plan(project, request, by)
-        if request.plan not in {"", plan.digest}:
+
+        plan, goals = await self._checked_plan(project, request, by)
+        if request.plan and request.plan != plan.digest:
             raise ConflictError("the restore would no longer do what its plan showed; nothing was changed")
+
         stamp = self.proposer.stamp(by, request.request_id)
         command = RestoreProject(
             **stamp, project=project, sources=plan.sources, goals=goals, release=plan.present_release
@@ -77,9 +89,8 @@ class RestoreOperations:
     async def cancel(self, project: ProjectName, request: CancelRequest, by: Author) -> RestoreReply:
         """End the running restore with the data from before it."""
         await self._check_upgraded()
-        await self.proposer.commit(
-            CancelRestore(**self.proposer.stamp(by, request.request_id), project=project, gives_up=request.gives_up)
-        )
+        stamp = self.proposer.stamp(by, request.request_id)
+        await self.proposer.commit(CancelRestore(**stamp, project=project, gives_up=request.gives_up))
         return await self.show(project)
 
     async def forget(
@@ -94,27 +105,32 @@ class RestoreOperations:
         return restore_reply(self.proposer.state, project, self.proposer.clock.wall())
 
     async def _check_upgraded(self) -> None:
-        if lag := await wait_for_schema(self.replica, RestoreProject.since):
+        lag = await wait_for_schema(self.replica, RestoreProject.since)
+        if lag:
             raise UpgradePendingError(
                 f"a whole project can be restored when every node is upgraded; {lag}",
                 hint="restore its volumes with `orca backup restore --volume`",
             )
 
-    async def _plan(
+    async def _checked_plan(
         self, project: ProjectName, request: RestoreRequest, by: Author
-    ) -> tuple[RestorePlan, dict[ServiceId, ServiceGoal]]:
+    ) -> tuple[RestorePlan, Goals]:
+        """Return the plan and the services' goals, if the author may run that code and the cluster still can."""
         targets = (request.at_ms is not None, request.before_release is not None, bool(request.backup), request.is_undo)
         if sum(targets) != 1:
             raise InvalidRequestError("name exactly one of a time, a deploy, a backup, or the undoing of a restore")
         if request.backup and request.source == SNAPSHOTS:
             raise InvalidRequestError("a backup is in the repository; remove `--from snapshots`")
+
         await self._check_upgraded()
         await self.replica.read_barrier()
         _require_project(self.proposer.state, project)
         planner = RestorePlanner(self.sources, project, request)
         plan, goals, revisions = await planner.plan()
+
         self.check_revisions(revisions, by)
-        await self.prerequisites.check(planner.starting(goals, revisions), {source.volume for source in plan.sources})
+        restored_volumes = {source.volume for source in plan.sources}
+        await self.prerequisites.check(planner.starting_specs(goals, revisions), restored_volumes)
         return plan, goals
 
 

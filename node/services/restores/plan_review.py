@@ -28,16 +28,17 @@ def service_returns(state: ClusterState, goals: Goals, revisions: Sequence[Revis
 
 def review_goals(state: ClusterState, goals: Goals, revisions: Sequence[RevisionRecord]) -> Iterator[str]:
     """Yield the warnings about the code that runs after a restore."""
-    for revision in revisions:
-        if goals[revision.spec.id].is_running:
-            yield from _review_revision(state, revision)
+    running = [revision for revision in revisions if goals[revision.spec.id].is_running]
+    served = set()
+    for revision in running:
+        yield from _review_revision(state, revision)
+        served |= {route.claim for route in revision.spec.routes}
 
-    served = {route.claim for one in revisions if goals[one.spec.id].is_running for route in one.spec.routes}
+    returning = {revision.spec.id for revision in revisions}
     for service, goal in sorted(goals.items()):
         record = state.services.get(service)
-        if record is None or record.is_stopped:
-            continue
-        if goal.is_running and all(revision.spec.id != service for revision in revisions):
+        keeps_its_routes = goal.is_running and service not in returning
+        if record is None or record.is_stopped or keeps_its_routes:
             continue
         for route in record.spec.routes:
             if route.claim not in served:
@@ -45,7 +46,9 @@ def review_goals(state: ClusterState, goals: Goals, revisions: Sequence[Revision
 
 
 def _review_revision(state: ClusterState, revision: RevisionRecord) -> Iterator[str]:
-    spec, name = revision.spec, display_name(revision.spec.id)
+    """Yield the warnings about the image and the secrets of a revision that returns."""
+    spec = revision.spec
+    name = display_name(spec.id)
     has_later_pin = spec.id in state.services and bool(pin_of(state.services[spec.id].spec).digest)
     if image_of(spec) and not pin_of(spec).digest and has_later_pin:
         yield f"that revision of {name} has no pinned image; it runs whatever {image_of(spec)} refers to now"

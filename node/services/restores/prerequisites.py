@@ -14,7 +14,7 @@ from orca.model.storage import volumes_of
 
 @dataclass(frozen=True, kw_only=True)
 class Prerequisites:
-    """Asks the nodes and the registries.
+    """Asks the nodes and the registries for what a revision needs in order to start.
 
     `image_problem` says why no node could get a spec's image, and `fetch_blobs` raises NotAvailableError for a blob
     that none has. `missing_paths` selects the host paths that none has.
@@ -29,10 +29,12 @@ class Prerequisites:
         problems: list[str] = []
 
         async def check_service(spec: ServiceSpec) -> None:
-            found = [await self.image_problem(spec), *await self._lost_files(spec)]
-            for path in await self.missing_paths(_needed_paths(spec, restored)):
-                found.append(f"the host path {path}, which no live node has")
-            problems.extend(f"{display_name(spec.id)} needs {problem}" for problem in found if problem)
+            image_problem = await self.image_problem(spec)
+            lost_files = await self._lost_files(spec)
+            paths = await self.missing_paths(_needed_paths(spec, restored))
+            lost_paths = [f"the host path {path}, which no live node has" for path in paths]
+            for problem in filter(None, (image_problem, *lost_files, *lost_paths)):
+                problems.append(f"{display_name(spec.id)} needs {problem}")
 
         async with trio.open_nursery() as nursery:
             for spec in specs:
@@ -44,8 +46,10 @@ class Prerequisites:
             )
 
     async def _lost_files(self, spec: ServiceSpec) -> list[str]:
+        """Describe the files and the module of `spec` that no node has."""
         targets = {file.content: file.target for file in spec.files}
         targets |= {mount.content: mount.target for mount in spec.mounts}
+
         lost = []
         for digest in blobs_of(spec):
             try:

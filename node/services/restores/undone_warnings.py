@@ -26,38 +26,48 @@ def undone_by_rollback(state: ClusterState, revisions: Iterable[RevisionRecord |
 
 
 def risky_rollbacks(state: ClusterState, project: ProjectName) -> list[RiskyRollback]:
-    """Return the rollbacks of `project` and of its services that have such a warning, for a client to ask first."""
+    """Return the rollbacks of `project` and of its services that bring back undone code, for a client to ask first."""
     undone = UndoneReleases(state, project)
     if not undone or project not in state.releases:
         return []
-    whole = restored_revisions(state, project, state.releases[project].number)
-    found = [RiskyRollback(warning=warning) for warning in undone_by_rollback(state, whole)]
+    of_whole_project = restored_revisions(state, project, state.releases[project].number)
+    risky = [RiskyRollback(warning=warning) for warning in undone_by_rollback(state, of_whole_project)]
 
     for record in services_of(state, project):
-        default = default_rollback_target(record)
+        default_target = default_rollback_target(record)
         for revision in record.revisions:
-            if (release := undone.release_of(revision.spec, revision.template)) is not None:
-                warning = _warning(state, project, release, [revision.spec])
-                found.append(RiskyRollback(warning=warning, service=record.id, revision=revision.revision))
-                if revision.revision == default:
-                    found.append(RiskyRollback(warning=warning, service=record.id))
-    return found
+            release = undone.release_of(revision.spec, revision.template)
+            if release is None:
+                continue
+            warning = _warning(state, project, release, [revision.spec])
+            risky.append(RiskyRollback(warning=warning, service=record.id, revision=revision.revision))
+            if revision.revision == default_target:
+                risky.append(RiskyRollback(warning=warning, service=record.id))
+    return risky
 
 
 def _warnings(state: ClusterState, arriving: Sequence[tuple[ServiceSpec, str]]) -> tuple[str, ...]:
+    """Return a warning for each project in which one of the `arriving` specs, with its template, is undone code."""
     warnings = []
     for project in sorted({spec.project for spec, _ in arriving}):
         undone = UndoneReleases(state, project)
-        releases = [(spec, undone.release_of(spec, template)) for spec, template in arriving]
-        specs = [spec for spec, release in releases if release is not None]
+        specs = []
+        latest_release = 0
+        for spec, template in arriving:
+            release = undone.release_of(spec, template)
+            if release is not None:
+                specs.append(spec)
+                latest_release = max(latest_release, release)
         if specs:
-            warnings.append(_warning(state, project, max(release or 0 for _, release in releases), specs))
+            warnings.append(_warning(state, project, latest_release, specs))
     return tuple(warnings)
 
 
 def _warning(state: ClusterState, project: ProjectName, release: int, specs: Sequence[ServiceSpec]) -> str:
+    deploy = f"deploy {release}" if release else "a deploy"
     names = ", ".join(sorted(display_name(spec.id) for spec in specs))
+    restored_at = format_time(state.restores[project].began_at_ms)
     return (
-        f"this brings back the code of {f'deploy {release}' if release else 'a deploy'} ({names}), which the restore "
-        f"of {format_time(state.restores[project].began_at_ms)} undid; if it damaged the data, it may do so again"
+        f"this brings back the code of {deploy} ({names}), which the restore of {restored_at} undid; "
+        "if it damaged the data, it may do so again"
     )

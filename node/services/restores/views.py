@@ -1,8 +1,11 @@
 """Describe the restores and the snapshots of a project. No I/O."""
 
 from consensus.state.cluster import ClusterState
+from consensus.state.releases import next_release
+from consensus.state.restore_records import ReplacedData
 from node.app_data.failover.history import History
 from orca.model._restore import RestorePoint, RestoreReply, RestoreStatus, VolumeSource
+from orca.model.failover import SnapshotId
 from orca.model.ids import ProjectName
 from orca.model.storage import volume_label
 from orca.model.units import WallMs
@@ -10,53 +13,64 @@ from orca.model.units import WallMs
 
 def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> RestoreReply:
     """Return the project's latest restore."""
-    if (restore := state.restores.get(project)) is None:
+    restore = state.restores.get(project)
+    if restore is None:
         return RestoreReply(project=project)
+
+    goals = restore.before | restore.goals
     status = RestoreStatus(
         id=restore.id,
         phase=restore.phase,
         began_at_ms=restore.began_at_ms,
         actor=restore.actor,
         sources=restore.sources,
-        services=tuple(name for name, goal in sorted((restore.before | restore.goals).items()) if goal.is_running),
+        services=tuple(service for service in sorted(goals) if goals[service].is_running),
         failure=restore.failure,
         is_stuck=restore.is_stuck,
     )
-    until_ms = next((data.until_ms for data in restore.replaced[-1:] if data.sources and now_ms < data.until_ms), None)
-    return RestoreReply(project=project, restore=status, undo_until_ms=until_ms)
+    last = restore.replaced[-1] if restore.replaced else None
+    if last is None or not last.sources or now_ms >= last.until_ms:
+        return RestoreReply(project=project, restore=status)
+    return RestoreReply(project=project, restore=status, undo_until_ms=last.until_ms)
+
+
+def replaced_data(state: ClusterState, project: ProjectName, now_ms: WallMs) -> list[ReplacedData]:
+    """Return the data that the project's restores have replaced and that is still kept, oldest first."""
+    restore = state.restores.get(project)
+    return [] if restore is None else [data for data in restore.replaced if now_ms < data.until_ms]
 
 
 def restore_points(
     state: ClusterState, project: ProjectName, history: History | None, now_ms: WallMs
 ) -> tuple[RestorePoint, ...]:
     """Return the snapshots, and the data that restores have replaced outside the pool, newest first."""
-    restore, last = state.restores.get(project), state.releases.get(project)
-    replaced = [] if restore is None else [data for data in restore.replaced if now_ms < data.until_ms]
-    kept = {source.snapshot for data in replaced for source in data.sources}
-    points = [
-        RestorePoint(at_ms=max(source.at_ms for source in data.sources), is_before_restore=True)
-        for data in replaced
-        if any(source.snapshot is None for source in data.sources)
-    ]
-    group = state.failover.get(project)
-    deletion = None if group is None else group.recent_deletion(now_ms)
-    before_deletion = None if history is None or deletion is None else history.at(deletion.at_ms)
-    for entry in () if history is None else history.entries:
-        pins = (pin for pin in history.pins if pin.snapshot == entry.snapshot) if history else ()
-        releases = sorted(pin.release for pin in pins if last is not None and 0 < pin.release <= last.number)
-        points.append(
-            RestorePoint(
+    points = []
+    before_restores: set[SnapshotId | None] = set()
+    for data in replaced_data(state, project, now_ms):
+        before_restores.update(source.snapshot for source in data.sources)
+        if any(source.snapshot is None for source in data.sources):
+            points.append(RestorePoint(at_ms=max(source.at_ms for source in data.sources), is_before_restore=True))
+
+    if history is not None:
+        group = state.failover.get(project)
+        deletion = None if group is None else group.recent_deletion(now_ms)
+        before_deletion = None if deletion is None else history.at(deletion.at_ms)
+        # A snapshot is pinned before its deploy is committed, so a pin may name a release that never came.
+        pins = [pin for pin in history.pins if 0 < pin.release < next_release(state, project)]
+        for entry in history.entries:
+            point = RestorePoint(
                 at_ms=entry.at_ms,
-                before_releases=tuple(releases),
-                is_before_restore=entry.snapshot in kept,
+                before_releases=tuple(sorted(pin.release for pin in pins if pin.snapshot == entry.snapshot)),
+                is_before_restore=entry.snapshot in before_restores,
                 is_before_deletion=entry == before_deletion,
             )
-        )
+            points.append(point)
     return tuple(sorted(points, key=lambda point: -point.at_ms))
 
 
 def label_of(state: ClusterState, source: VolumeSource) -> str:
     """Return the display name of the data that `source` replaces."""
-    record, node = state.volumes.get(source.volume), None if source.node is None else state.nodes.get(source.node)
+    record = state.volumes.get(source.volume)
     label = volume_label(source.volume, "" if record is None else record.path)
+    node = None if source.node is None else state.nodes.get(source.node)
     return label if node is None else f"{label} on {node.name}"

@@ -17,10 +17,15 @@ from orca.model._restore import RestoreRequest
 from orca.model.ids import ProjectName
 
 
+def full_volume_id(project: ProjectName, name: str) -> str:
+    """Return the ID of a volume that a user has named with or without its project."""
+    return name if "/" in name else f"{project}/{name}"
+
+
 def scoped_request(
     state: ClusterState, project: ProjectName, request: RestoreRequest, replaced: Sequence[ReplacedData]
 ) -> RestoreRequest:
-    """Return `request` with what its `volume` implies, and that volume's full ID. Raises OrcaError.
+    """Return `request` with the skipped volumes and the other settings that its `volume` implies. Raises OrcaError.
 
     `replaced` is the data that the project's restores have replaced, oldest first.
     """
@@ -32,12 +37,12 @@ def scoped_request(
     if request.skip:
         raise InvalidRequestError("--skip applies to a whole project, not to one volume")
 
-    volume = request.volume if "/" in request.volume else f"{project}/{request.volume}"
+    volume = full_volume_id(project, request.volume)
     restorable = sorted({wanted.volume for wanted in volumes_to_restore(state, project)})
     if volume not in restorable:
+        names = ", ".join(restorable) or "none"
         raise NotFoundError(
-            f"{project} has no volume {volume[:120]!r} that can be restored alone; it has: "
-            + (", ".join(restorable) or "none"),
+            f"{project} has no volume {volume[:120]!r} that can be restored alone; it has: {names}",
             hint=f"a volume that was removed or renamed returns with its services: `orca restore {project} --at TIME`",
         )
 

@@ -8,7 +8,7 @@ import msgspec
 from orca.cli.response_tables import service_state
 from orca.cli.top.layout import Box, arrange
 from orca.cli.top.panes import Pane, PaneTable, Row, make_table, matching, panes_of, replicas_by_node
-from orca.cli.top.snapshot import Snapshot
+from orca.cli.top.snapshot import TopSnapshot
 from orca.model.core_api_view import ServiceView
 from orca.model.ids import ServiceId, display_name
 from orca.model.node import NodeAvailability
@@ -32,7 +32,7 @@ class InputMode(msgspec.Struct, frozen=True):
 
     text: str = ""
     service: str = ""
-    copies: int = 0
+    replicas: int = 0
 
 
 class PagerMode(msgspec.Struct, frozen=True):
@@ -102,16 +102,16 @@ class ScreenState:
         self._has_chosen_below = False
         self._chosen: dict[Pane, str] = {}
         self._filters: dict[Pane, str] = {}
-        self._drawn: Snapshot | None = None
+        self._drawn: TopSnapshot | None = None
         self._sheets: dict[tuple[Pane, int, bool, str], PaneTable] = {}
         """Tables cached for the last drawn snapshot: laying out 1,000 services takes 40 ms."""
 
-    def boxes(self, news: Snapshot) -> tuple[Box, ...]:
+    def boxes(self, news: TopSnapshot) -> tuple[Box, ...]:
         """Return the position of each pane."""
         count = len(news.services or ())
         return arrange(self.rows, self.columns, self.below, self.stream, count, panes_of(news))
 
-    def sheet(self, pane: Pane, news: Snapshot) -> PaneTable:
+    def sheet(self, pane: Pane, news: TopSnapshot) -> PaneTable:
         """Return the filtered table of `pane`."""
         width = next((box.width for box in self.boxes(news) if box.pane is pane), self.columns)
         if news is not self._drawn:
@@ -137,12 +137,12 @@ class ScreenState:
             return max(len(rows) - 1, 0) if pane.is_stream else 0
         return at
 
-    def chosen(self, pane: Pane, news: Snapshot) -> str:
+    def chosen(self, pane: Pane, news: TopSnapshot) -> str:
         """Return the key of the selected row in `pane`, or an empty string."""
         rows = self.sheet(pane, news).rows
         return rows[self.place(pane, rows)].key if rows else ""
 
-    def service(self, news: Snapshot) -> ServiceView | None:
+    def service(self, news: TopSnapshot) -> ServiceView | None:
         """Return the selected alert's service if the alerts pane has focus, else the selected service."""
         key = self.chosen(Pane.SERVICES, news)
         if self.focus is Pane.ALERTS:
@@ -150,13 +150,13 @@ class ScreenState:
             key = key if of_alert is None else str(of_alert)
         return next((one for one in news.services or () if one.id == key), None)
 
-    def wants_logs_of(self, news: Snapshot) -> ServiceId | None:
+    def wants_logs_of(self, news: TopSnapshot) -> ServiceId | None:
         """Return the service whose logs are visible, if any."""
         is_shown = any(box.pane is Pane.LOGS for box in self.boxes(news))
         service = self.service(news) if is_shown else None
         return None if service is None else service.id
 
-    def select_default_pane(self, news: Snapshot) -> None:
+    def select_default_pane(self, news: TopSnapshot) -> None:
         """Show the alerts pane while alerts are firing, until the user selects a pane."""
         if not self._has_chosen_below:
             self.below = Pane.ALERTS if self.sheet(Pane.ALERTS, news).rows else Pane.EVENTS
@@ -170,7 +170,7 @@ class ScreenState:
         if isinstance(self.mode, PagerMode):
             self.mode = msgspec.structs.replace(self.mode, lines=tuple(lines))
 
-    def press(self, key: str, news: Snapshot) -> Action | None:
+    def press(self, key: str, news: TopSnapshot) -> Action | None:
         """Handle `key`, a character or a name such as up, tab, enter or escape. Return the resulting action."""
         self.notice, self.read_moved = ("", ""), news.moved
         if key == "c-c":
@@ -195,7 +195,7 @@ class ScreenState:
             self.mode = NormalMode()
             if not typed.service:
                 self._filters[self.focus] = typed.text
-            elif typed.text and int(typed.text) != typed.copies:
+            elif typed.text and int(typed.text) != typed.replicas:
                 return Run(("scale", f"{typed.service}={int(typed.text)}", "--detach"))
             return None
         if key == "escape":
@@ -216,7 +216,7 @@ class ScreenState:
         at = {"g": 0, "home": 0, "G": len(read.lines), "end": len(read.lines)}.get(key, read.at + steps.get(key, 0))
         self.mode = msgspec.structs.replace(read, at=min(max(at, 0), len(read.lines) - 1))
 
-    def _handle_normal(self, key: str, news: Snapshot) -> Action | None:
+    def _handle_normal(self, key: str, news: TopSnapshot) -> Action | None:
         if key == "q":
             return Quit()
         if self._move(key, news) or self._go(key, news):
@@ -235,7 +235,7 @@ class ScreenState:
             self._confirm(key, news)
         return None
 
-    def _move(self, key: str, news: Snapshot) -> bool:
+    def _move(self, key: str, news: TopSnapshot) -> bool:
         steps = {"up": -1, "k": -1, "down": 1, "j": 1, "pageup": -PAGE, "pagedown": PAGE}
         if key not in steps and key not in {"g", "home", "G", "end"}:
             return False
@@ -250,7 +250,7 @@ class ScreenState:
                 self._chosen[self.focus] = rows[at].key
         return True
 
-    def _go(self, key: str, news: Snapshot) -> bool:
+    def _go(self, key: str, news: TopSnapshot) -> bool:
         panes = panes_of(news)
         by_key = {pane.key: pane for pane in panes}
         if key in {"tab", "s-tab", "right", "left"}:
@@ -277,7 +277,7 @@ class ScreenState:
         if pane.is_stream or pane is Pane.GPUS:
             self.stream = pane
 
-    def _describe(self, news: Snapshot) -> Action | None:
+    def _describe(self, news: TopSnapshot) -> Action | None:
         key = self.chosen(self.focus, news)
         if not key:
             return None
@@ -297,7 +297,7 @@ class ScreenState:
         self.mode = PagerMode(" · ".join(f"orca {' '.join(words)}" for words in found))
         return Open(found)
 
-    def _confirm(self, key: str, news: Snapshot) -> None:
+    def _confirm(self, key: str, news: TopSnapshot) -> None:
         if self.focus is Pane.NODES:
             self.mode = self._confirm_node_action(news) if key == "x" else self.mode
         elif key == "a":
@@ -307,7 +307,7 @@ class ScreenState:
         elif (service := self.service(news)) is not None:
             self.mode = _confirm_service_action(key, service)
 
-    def _confirm_node_action(self, news: Snapshot) -> Mode:
+    def _confirm_node_action(self, news: TopSnapshot) -> Mode:
         name = self.chosen(Pane.NODES, news)
         node = next((one for one in news.nodes if one.facts.name == name), None)
         if node is None:
@@ -324,7 +324,7 @@ class ScreenState:
 def _confirm_service_action(key: str, service: ServiceView) -> Mode:
     name = _short(service.id)
     if key == "s":
-        return InputMode(service=name, copies=service.replicas)
+        return InputMode(service=name, replicas=service.replicas)
     if key == "r":
         return ConfirmMode(f"Restart {name} ({_replicas_text(service.replicas)})?", ("restart", name, "--detach"))
     if service_state(service).text == "stopped":

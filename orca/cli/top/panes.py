@@ -9,7 +9,7 @@ from orca.cli import response_tables
 from orca.cli.nodes_and_gossip import STATE_STYLES, format_span
 from orca.cli.sparklines import bars
 from orca.cli.text_layout import Cell, Column, clean
-from orca.cli.top.snapshot import POINTS, Snapshot, newest
+from orca.cli.top.snapshot import POINTS, TopSnapshot, newest
 from orca.commands.name_resolution import current_replicas
 from orca.model.alert import AlertState, AlertView
 from orca.model.core_api_view import NodeView, ServiceView
@@ -64,12 +64,12 @@ _SEVERITIES: Final = {Severity.INFO: "", Severity.WARNING: "yellow", Severity.ER
 _URGENCY: Final = {"red": 0, "yellow": 1, "cyan": 2}
 
 
-def panes_of(news: Snapshot) -> tuple[Pane, ...]:
+def panes_of(news: TopSnapshot) -> tuple[Pane, ...]:
     """Return the available panes. The GPU pane exists only if a node has GPUs."""
     return tuple(pane for pane in Pane if pane is not Pane.GPUS or any(node.facts.gpus for node in news.nodes))
 
 
-def make_table(pane: Pane, news: Snapshot, width: int, *, shows_traffic: bool = False) -> PaneTable:
+def make_table(pane: Pane, news: TopSnapshot, width: int, *, shows_traffic: bool = False) -> PaneTable:
     """Build the table of `pane` for `width` columns. `shows_traffic` prefers traffic to resource usage."""
     if pane is Pane.SERVICES:
         return _services(news, width, shows_traffic=shows_traffic)
@@ -100,7 +100,7 @@ def by_urgency(services: Sequence[ServiceView]) -> list[ServiceView]:
     )
 
 
-def _services(news: Snapshot, width: int, *, shows_traffic: bool) -> PaneTable:
+def _services(news: TopSnapshot, width: int, *, shows_traffic: bool) -> PaneTable:
     columns = [Column("SERVICE", shrinks_to=12), Column("READY", is_number=True), Column("STATE")]
     has_use, has_traffic = width >= WIDE or not shows_traffic, width >= WIDE or shows_traffic
     if has_use:
@@ -130,12 +130,12 @@ def _services(news: Snapshot, width: int, *, shows_traffic: bool) -> PaneTable:
     return PaneTable(tuple(columns), rows, said)
 
 
-def _metric(news: Snapshot, subject: str, figure: str, text: Callable[[float], str], width: int) -> str:
+def _metric(news: TopSnapshot, subject: str, figure: str, text: Callable[[float], str], width: int) -> str:
     value = newest(news.trends.get((subject, figure), ()))
     return " " * width if value is None else f"{text(value):>{width}}"
 
 
-def _sparkline(news: Snapshot, subject: str, figure: str, top_min: float) -> Cell:
+def _sparkline(news: TopSnapshot, subject: str, figure: str, top_min: float) -> Cell:
     """Render the last `POINTS` values as a sparkline, using the higher of each pair."""
     trend = news.trends.get((subject, figure), (None,) * POINTS)
     pairs = [[value for value in trend[at : at + 2] if value is not None] for at in range(0, POINTS, 2)]
@@ -154,7 +154,7 @@ def _share(value: float) -> str:
     return f"{value * 100:.0f}%"
 
 
-def _nodes(news: Snapshot, width: int) -> PaneTable:
+def _nodes(news: TopSnapshot, width: int) -> PaneTable:
     columns = (
         Column("NODE", shrinks_to=8),
         Column("STATE"),
@@ -188,7 +188,7 @@ def _nodes(news: Snapshot, width: int) -> PaneTable:
     return PaneTable(columns, rows, news.refusals.get(Pane.NODES.value, "loading …"))
 
 
-def replicas_by_node(news: Snapshot) -> Counter[NodeId]:
+def replicas_by_node(news: TopSnapshot) -> Counter[NodeId]:
     """Count the replicas assigned to each node."""
     return Counter(replica.node for service in news.services or () for replica in current_replicas(service))
 
@@ -210,7 +210,7 @@ def _node_state(member: MemberView, node: NodeView | None) -> Cell:
     )
 
 
-def _gpus(news: Snapshot) -> PaneTable:
+def _gpus(news: TopSnapshot) -> PaneTable:
     columns = (
         Column("NODE", shrinks_to=8),
         Column("GPUS", shrinks_to=8),
@@ -237,14 +237,14 @@ def _gpus(news: Snapshot) -> PaneTable:
     return PaneTable(columns, rows, "no node has a GPU")
 
 
-def firing(news: Snapshot) -> list[AlertView]:
+def firing(news: TopSnapshot) -> list[AlertView]:
     """Return the firing alerts, most severe first."""
     found = [one for one in news.alerts if one.state is AlertState.FIRING]
     order = [Severity.ERROR, Severity.WARNING, Severity.INFO]
     return sorted(found, key=lambda one: (one.acknowledged is not None, order.index(one.severity), -one.since_ms))
 
 
-def _alerts(news: Snapshot) -> PaneTable:
+def _alerts(news: TopSnapshot) -> PaneTable:
     columns = (
         Column("ALERT"),
         Column("SUBJECT", shrinks_to=10),
@@ -266,7 +266,7 @@ def _alerts(news: Snapshot) -> PaneTable:
     return PaneTable(columns, rows, news.refusals.get(Pane.ALERTS.value, "no alerts"))
 
 
-def _events(news: Snapshot) -> PaneTable:
+def _events(news: TopSnapshot) -> PaneTable:
     columns = (Column("TIME"), Column("SUBJECT", shrinks_to=8), Column("EVENT"))
     rows = [
         Row(
@@ -282,11 +282,11 @@ def _events(news: Snapshot) -> PaneTable:
     return PaneTable(columns, rows, news.refusals.get(Pane.EVENTS.value, "no events yet"))
 
 
-def _node_name(news: Snapshot, node: str) -> str:
+def _node_name(news: TopSnapshot, node: str) -> str:
     return next((clean(one.name) for one in news.members if one.id == node), node)
 
 
-def _logs(news: Snapshot) -> PaneTable:
+def _logs(news: TopSnapshot) -> PaneTable:
     rows = [
         Row(str(number), [Cell(f"{display_name(one.service)}.{one.slot + 1}", "cyan"), clean(one.text)])
         for number, one in enumerate(news.lines, news.lines_before)

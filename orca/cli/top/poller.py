@@ -13,7 +13,7 @@ import trio
 
 from orca.cli.parser_and_dispatch import first_error
 from orca.cli.top.panes import Pane
-from orca.cli.top.snapshot import EVENTS_KEPT, LINES_KEPT, POINTS, STEP_S, Snapshot, trends_of
+from orca.cli.top.snapshot import EVENTS_KEPT, LINES_KEPT, POINTS, STEP_S, TopSnapshot, trends_of
 from orca.client import NodeClient
 from orca.client.reads import Query
 from orca.commands.events import follow_events
@@ -55,7 +55,7 @@ class Poller:
         ask: Callable[[str], ClusterCache],
         wake: Callable[[], None],
     ) -> None:
-        self.news = Snapshot(address=address)
+        self.news = TopSnapshot(address=address)
         self._open_client = open_client
         self._ask = ask
         self._wake = wake

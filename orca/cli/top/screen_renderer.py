@@ -8,7 +8,7 @@ from orca.cli.text_layout import clean, cut, paint, table, width_of, wrap
 from orca.cli.top.key_handling import ConfirmMode, InputMode, PagerMode, ScreenState
 from orca.cli.top.layout import COLUMNS_MIN, ROWS_MIN, Box, window
 from orca.cli.top.panes import Pane, firing
-from orca.cli.top.snapshot import Snapshot
+from orca.cli.top.snapshot import TopSnapshot
 from orca.model.ids import display_name
 from orca.model.units import format_duration
 
@@ -24,7 +24,7 @@ _KEYS: Final = {
 }
 
 
-def draw(board: ScreenState, news: Snapshot, now_s: float) -> list[str]:
+def draw(board: ScreenState, news: TopSnapshot, now_s: float) -> list[str]:
     """Render `board.rows` lines of `board.columns` columns. `now_s` uses the clock of `news.heard_s`."""
     rows, columns = board.rows, board.columns
     if rows < ROWS_MIN or columns < COLUMNS_MIN:
@@ -49,7 +49,7 @@ def _paint(text: str, style: str) -> str:
     return paint(text, style, is_coloured=True)
 
 
-def _header(news: Snapshot, columns: int, now_s: float) -> str:
+def _header(news: TopSnapshot, columns: int, now_s: float) -> str:
     alerts = [one for one in firing(news) if one.acknowledged is None]
     unwell = sum(response_tables.service_state(one).style in {"red", "yellow"} for one in news.services or ())
     members = [one for one in news.members if not one.state.is_for_good]
@@ -78,14 +78,14 @@ def _header(news: Snapshot, columns: int, now_s: float) -> str:
     return _fill(left, room) + " " + where
 
 
-def _status_line(board: ScreenState, news: Snapshot, columns: int) -> str:
+def _status_line(board: ScreenState, news: TopSnapshot, columns: int) -> str:
     match board.mode:
         case ConfirmMode(question=question):
             return _fill(_paint(f" {question} ", "bold reverse") + "  y confirm · any other key cancels", columns)
-        case InputMode(text=text, service="", copies=_):
+        case InputMode(text=text, service="", replicas=_):
             return _fill(f" filter: {text}▏  Enter apply · Esc clear", columns)
-        case InputMode(text=text, service=service, copies=copies):
-            said = f" scale {service} from {copies} replicas to: {text}▏  Enter apply · Esc cancel"
+        case InputMode(text=text, service=service, replicas=replicas):
+            said = f" scale {service} from {replicas} replicas to: {text}▏  Enter apply · Esc cancel"
             return _fill(said, columns)
     text, style = board.notice
     if not text and news.moved != board.read_moved:
@@ -95,7 +95,7 @@ def _status_line(board: ScreenState, news: Snapshot, columns: int) -> str:
     return _fill(_paint(cut(f" {clean(text)}", columns), style), columns)
 
 
-def _selection_hint(board: ScreenState, news: Snapshot) -> tuple[str, str]:
+def _selection_hint(board: ScreenState, news: TopSnapshot) -> tuple[str, str]:
     """Return the most important detail of the selected row, and its style."""
     if board.focus is Pane.ALERTS:
         alert = next((one for one in news.alerts if one.id == board.chosen(Pane.ALERTS, news)), None)
@@ -123,7 +123,7 @@ def _keys(board: ScreenState, columns: int) -> str:
     return _paint(_fill(said, room) + "  " + rest, "dim")
 
 
-def _boxes(board: ScreenState, news: Snapshot, height: int) -> list[str]:
+def _boxes(board: ScreenState, news: TopSnapshot, height: int) -> list[str]:
     """Compose all panes into screen lines."""
     lines: list[list[tuple[int, str]]] = [[] for _ in range(height)]
     for box in board.boxes(news):
@@ -139,7 +139,7 @@ def _boxes(board: ScreenState, news: Snapshot, height: int) -> list[str]:
     return whole
 
 
-def _box(box: Box, board: ScreenState, news: Snapshot) -> list[str]:
+def _box(box: Box, board: ScreenState, news: TopSnapshot) -> list[str]:
     """Render a pane's title and table in `box.height` lines and mark the selected row."""
     sheet = board.sheet(box.pane, news)
     has_head = any(column.title for column in sheet.columns) and box.pane is not Pane.LOGS
@@ -168,7 +168,7 @@ def _box(box: Box, board: ScreenState, news: Snapshot) -> list[str]:
     return lines + [" " * box.width] * (box.height - len(lines))
 
 
-def _title(box: Box, board: ScreenState, count: int, news: Snapshot) -> str:
+def _title(box: Box, board: ScreenState, count: int, news: TopSnapshot) -> str:
     """Render `─ 1 services ──────── 12 ─`. Panes that share the region are all listed, the visible one in bold."""
     names = []
     for pane in box.tabs:

@@ -26,7 +26,7 @@ Trends = dict[tuple[str, str], Trend]
 """Trends by service or node ID and metric name."""
 
 
-class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
+class TopSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """Latest known state of the cluster.
 
     `at_ms` is the time of the node's last response by its own clock, and `heard_s` by our monotonic clock. `lines` are

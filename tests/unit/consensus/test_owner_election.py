@@ -19,7 +19,7 @@ def test_no_preference_outweighs_a_higher_position(a, b, preferred, unfit):
     found = reports(a=a, b=b)
     winner = elect_owner(WITNESSES, VERSION, found, oldest=0, preferred=preferred, unfit=unfit)
     assert found[winner.node].position == max(a, b)
-    assert {winner.copy: winner.node, **winner.standbys} == WITNESSES
+    assert {winner.data_id: winner.node, **winner.standbys} == WITNESSES
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import copy_name
+from consensus.state.backup_queries import item_name
 from consensus.state.commands import ChangeSettings
 from consensus.state.commands.backups import RecordRestoreProgress, SetBackupRepository
 from consensus.state.repository_records import RepositorySettings
@@ -182,15 +182,15 @@ class RepositoryOperations:
             await write_source(session, catalog, chosen, target, write)
         return VolumeRestored(volume=volume, node=target, made_at_ms=chosen.at_ms, omissions=chosen.omissions)
 
-    def _choose(self, parts: list[Part], volume: str, target: NodeId, copy: str) -> Part:
+    def _choose(self, parts: list[Part], volume: str, target: NodeId, item: str) -> Part:
         """Never give one replica the data of another, unless asked to."""
         state = self._proposer.state
-        if not copy and (record := state.volumes.get(volume)) is not None and (record.homes or len(parts) > 1):
-            copy = copy_name(state, record, replaced_node(record, target) or target)
-        if len(found := [one for one in parts if copy in {"", one.copy}]) != 1:
-            copies = ", ".join(one.copy for one in parts)
+        if not item and (record := state.volumes.get(volume)) is not None and (record.homes or len(parts) > 1):
+            item = item_name(state, record, replaced_node(record, target) or target)
+        if len(found := [one for one in parts if item in {"", one.copy}]) != 1:
+            items = ", ".join(one.copy for one in parts)
             raise ConflictError(
-                f"cannot tell which copy of {parts[0].name} to restore; the backup has: {copies}",
+                f"cannot tell which copy of {parts[0].name} to restore; the backup has: {items}",
                 hint="choose one with --copy",
             )
         return found[0]

@@ -13,7 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from consensus.state.repository_records import CopyStatus, RepositoryRecord, RepositoryStatus, RestoreProgress
+from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositoryStatus, RestoreProgress
 from node.app_data.backups.destination_checks import is_off_hosts
 from node.app_data.backups.repository.catalog import STATE_FILE, VOLUME, Catalog, Manifest
 from node.app_data.backups.repository.read_only import ReadOnlyRestic
@@ -47,9 +47,7 @@ class RepositorySource:
         """Return `record` with the restore of all that `state` needs."""
         pending = tuple(restore_items(state, self.manifest, self.catalog, self.at))
         at_ms, volumes = record.since_ms, (one for one in self.manifest.parts if one.kind == VOLUME)
-        copies = tuple(
-            CopyStatus(volume=one.name, copy=one.copy, at_ms=one.at_ms, method=one.method) for one in volumes
-        )
+        items = tuple(ItemStatus(volume=one.name, copy=one.copy, at_ms=one.at_ms, method=one.method) for one in volumes)
         return replace(
             record,
             settings=replace(record.settings, url=self.access.url, is_off_hosts=self.is_off_hosts),
@@ -58,7 +56,7 @@ class RepositorySource:
                 made_at_ms=self.manifest.at_ms,
                 tried_at_ms=at_ms,
                 verified_at_ms=at_ms,
-                copies=copies,
+                copies=items,
             ),
             restore=RestoreProgress(pending=pending, nodes=self.nodes),
         )

@@ -19,7 +19,7 @@ VOLUME, IMAGE = "volume", "image"
 STATE_FILE: Final = "cluster.age"
 
 
-class Snapshot(msgspec.Struct, frozen=True):
+class ResticSnapshot(msgspec.Struct, frozen=True):
     """An entry of `restic snapshots`. `time` is when restic began it."""
 
     id: str
@@ -130,7 +130,7 @@ def _tag(label: str, value: msgspec.Struct) -> str:
     return f"{label}?{urlencode(fields, safe='/:@')}"
 
 
-def _read(snapshot: Snapshot, label: str, kind: type[T]) -> Iterator[T]:
+def _read(snapshot: ResticSnapshot, label: str, kind: type[T]) -> Iterator[T]:
     for tag in snapshot.tags or ():
         if tag.startswith(f"{label}?"):
             try:
@@ -147,7 +147,7 @@ class Catalog:
     `unread` has restic's IDs of the snapshots that exist but could not be read. They may be of any kind and age.
     """
 
-    def __init__(self, listed: Sequence[Snapshot], unread: Sequence[str] = ()) -> None:
+    def __init__(self, listed: Sequence[ResticSnapshot], unread: Sequence[str] = ()) -> None:
         self.unread = tuple(unread)
         self._lacking_parts: set[str] = set()
         uploads = [(origin, one.id) for one in listed for origin in _read(one, "orca-part", Origin)]

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.app_data.backups.repository.catalog import Snapshot
+from node.app_data.backups.repository.catalog import ResticSnapshot
 from node.app_data.backups.repository.restic import Restic
 from orca.errors import ConflictError
 
@@ -30,6 +30,6 @@ class ReadOnlyRestic(Restic):
         listed = await self._output("snapshots", "--json", "--no-lock")
         return {
             snapshot.id: snapshot.time.timestamp()
-            for snapshot in msgspec.json.decode(listed, type=list[Snapshot] | None) or ()
+            for snapshot in msgspec.json.decode(listed, type=list[ResticSnapshot] | None) or ()
             if any(cluster in tag for tag in snapshot.tags or ())
         }

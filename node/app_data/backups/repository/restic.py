@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import msgspec
 import trio
 
-from node.app_data.backups.repository.catalog import Catalog, Snapshot
+from node.app_data.backups.repository.catalog import Catalog, ResticSnapshot
 from node.app_data.backups.thread_streams import CHUNK_BYTES, unwrap_single_exception
 from node.core.system_calls import create_memory_file
 from orca.errors import UNREADABLE, ConflictError, ForbiddenError, NotAvailableError, NotFoundError, OrcaError
@@ -84,12 +84,12 @@ class Restic:
             unread &= await self._snapshot_ids()
         return Catalog(listed, sorted(unread))
 
-    async def _read_snapshots(self) -> tuple[list[Snapshot], bool]:
+    async def _read_snapshots(self) -> tuple[list[ResticSnapshot], bool]:
         """Return the snapshots that restic could read, and whether it printed a warning."""
         async with self._start(("snapshots", "--json", "--no-lock"), 3 * OPEN_S) as child:
             output = await child.output()
             has_warned = await child.has_warned()
-        return _decoded(b"[]" if output.strip() == b"null" else output, list[Snapshot]), has_warned
+        return _decoded(b"[]" if output.strip() == b"null" else output, list[ResticSnapshot]), has_warned
 
     async def _snapshot_ids(self) -> set[str]:
         """Return the IDs of all snapshots, without reading them."""

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.feasible import check_static_fit
 from consensus.scheduler.node_snapshot import NodeSnapshot
-from consensus.state.backup_queries import copy_name
+from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
 from consensus.state.repository_records import RestoreItem, RestoreProgress
 from node.app_data.backups.coverage import built_images, holders, mounts_by_volume
@@ -39,7 +39,7 @@ def restore_items(state: ClusterState, backup: Manifest, catalog: Catalog, at: s
         writers = [one.service.id for one in users if one.volume.mount.is_data and not one.volume.mount.read_only]
         holds = tuple(dict.fromkeys(one.service.id for one in users if not record.homes or one.service.spec.is_global))
         for node in sorted({one.node for one in record.homes}) or (holders(state, record) if writers else ()):
-            if part := backup.volume(record.id, copy_name(state, record, node)):
+            if part := backup.volume(record.id, item_name(state, record, node)):
                 snapshot = catalog.snapshots[part.id]
                 item = RestoreItem(name=record.id, snapshot=snapshot, storage=part.storage, source=node, holds=holds)
                 point = archive.find(lineage, record.id, part.copy, until_ms or 0)

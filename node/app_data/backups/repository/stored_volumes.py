@@ -18,11 +18,11 @@ from orca.model.ids import NodeId
 
 
 class WantedVolume(NamedTuple):
-    """`volume` needs the data of `origin`. Of separate copies, it is the one named `copy`, which is on `node`."""
+    """`volume` needs the data of `origin`. If several nodes have some, it is the backup `item` of `node`."""
 
     volume: str
     origin: str
-    copy: str = ""
+    item: str = ""
     node: NodeId | None = None
 
     @property

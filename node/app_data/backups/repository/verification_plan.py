@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from consensus.scheduler.feasible import check_static_fit
 from consensus.scheduler.node_snapshot import NodeSnapshot
-from consensus.state.backup_queries import copy_name
+from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
 from consensus.state.volume_queries import data_nodes
 from node.app_data.backups.coverage import holders
@@ -34,7 +34,7 @@ def trials(state: ClusterState, backup: Manifest) -> Iterator[Trial]:
         spec = record.spec
         for slot, node in () if is_run(spec) else _replicas(state, spec):
             found = {
-                one.id: backup.volume(one.id, copy_name(state, state.volumes[one.id], node))
+                one.id: backup.volume(one.id, item_name(state, state.volumes[one.id], node))
                 for one in local_volumes(spec, slot)
                 if one.id in state.volumes
             }

@@ -43,8 +43,8 @@ def repository_view(state: ClusterState) -> RepositoryView | None:
 
 def _omissions(state: ClusterState, record: RepositoryRecord) -> dict[str, tuple[str, ...]]:
     found: dict[str, tuple[str, ...]] = {}
-    for copy in (copy for copy in record.status.copies if copy.omissions and copy.volume in state.volumes):
-        found[copy.volume] = tuple(dict.fromkeys((*found.get(copy.volume, ()), *copy.omissions)))
+    for item in (item for item in record.status.copies if item.omissions and item.volume in state.volumes):
+        found[item.volume] = tuple(dict.fromkeys((*found.get(item.volume, ()), *item.omissions)))
     return found
 
 

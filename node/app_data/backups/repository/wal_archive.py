@@ -60,10 +60,10 @@ class WalArchive:
         """Return the base backups of a bundle's history, oldest first."""
         return self._bases[bundle.id]
 
-    def bundles(self, writers: Lineage, volume: str = "", copy: str = "") -> list[Bundle]:
+    def bundles(self, writers: Lineage, volume: str = "", item: str = "") -> list[Bundle]:
         """Return the bundles of `writers`, by default of all volumes and copies."""
         found = (bundle for bundle in self._catalog.bundles.values() if bundle.writer in writers)
-        return [bundle for bundle in found if volume in {"", bundle.volume} and copy in {"", bundle.copy}]
+        return [bundle for bundle in found if volume in {"", bundle.volume} and item in {"", bundle.copy}]
 
     def with_successors(self, writer: tuple[str, int]) -> Lineage:
         """Add the clusters that were restored after `writer` had ended. They have WAL before their first backup."""
@@ -78,9 +78,9 @@ class WalArchive:
         bases = [base for base in self.bases(bundle) if base.until_ms <= reached_ms]
         return RecoveryPoint(bases[-1], bundle, reached_ms) if bases and bundle.at_ms <= reached_ms else None
 
-    def find(self, writers: Lineage, volume: str, copy: str, at_ms: float) -> RecoveryPoint | None:
+    def find(self, writers: Lineage, volume: str, item: str, at_ms: float) -> RecoveryPoint | None:
         """Return the latest point that is not after `at_ms`, in the history that was live then."""
-        points = (self.point(one, min(at_ms, writers[one.writer])) for one in self.bundles(writers, volume, copy))
+        points = (self.point(one, min(at_ms, writers[one.writer])) for one in self.bundles(writers, volume, item))
         return max(filter(None, points), key=lambda one: (one.at_ms, one.bundle.at_ms, one.bundle.id), default=None)
 
     def ranges(self, base: Base, bundle: Bundle) -> Iterator[tuple[Bundle, int]]:
@@ -100,14 +100,14 @@ class WalArchive:
             for one in self.bundles(writers)
             if (bases := self.bases(one))
         )
-        for volume, copy, from_ms, until_ms in sorted(covered):
-            if found and found[-1][:2] == (volume, copy) and from_ms <= found[-1][3]:
-                found[-1] = (volume, copy, found[-1][2], max(until_ms, found[-1][3]))
+        for volume, item, from_ms, until_ms in sorted(covered):
+            if found and found[-1][:2] == (volume, item) and from_ms <= found[-1][3]:
+                found[-1] = (volume, item, found[-1][2], max(until_ms, found[-1][3]))
             elif from_ms <= until_ms:
-                found.append((volume, copy, from_ms, until_ms))
+                found.append((volume, item, from_ms, until_ms))
         return [
-            RecoveryPeriodView(volume=volume, copy=copy, from_ms=WallMs(from_ms), until_ms=WallMs(until_ms))
-            for volume, copy, from_ms, until_ms in found
+            RecoveryPeriodView(volume=volume, copy=item, from_ms=WallMs(from_ms), until_ms=WallMs(until_ms))
+            for volume, item, from_ms, until_ms in found
         ]
 
     def needed(self, writer: tuple[str, int], horizon_ms: int, others_ms: Iterable[int] = ()) -> set[str]:

@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.repository_records import CopyStatus, RepositoryRecord
+from consensus.state.repository_records import ItemStatus, RepositoryRecord
 from node.app_data.backups.coverage import coverage
 from node.app_data.backups.repository.peer_rpc import ReleaseWal
 from node.app_data.backups.repository.runner import RepositoryRunner
@@ -83,28 +83,28 @@ class WalDriver:
     def _problems(self) -> Iterator[tuple[str, str]]:
         for key, track in self._shipper.tracks.items():
             if (reason := track.failure or track.refusal) and self._is_postgres(track):
-                yield track.copy.volume, reason
+                yield track.item.volume, reason
             elif track.is_current and not track.base_at_ms:
                 failure = self._timings.get(key, _Timing()).base_failure
-                yield track.copy.volume, f"its base backup failed: {failure}" if failure else "it awaits a base backup"
+                yield track.item.volume, f"its base backup failed: {failure}" if failure else "it awaits a base backup"
 
     def _record(self) -> RepositoryRecord | None:
         state = self._runner.proposer.state
         return state.known_backups.repository if archives_wal(state) else None
 
-    def _status(self, volume: str, copy: str) -> CopyStatus | None:
-        copies = () if (record := self._record()) is None else record.status.copies
-        return next((one for one in copies if (one.volume, one.copy) == (volume, copy) and one.at_ms), None)
+    def _status(self, volume: str, name: str) -> ItemStatus | None:
+        items = () if (record := self._record()) is None else record.status.copies
+        return next((one for one in items if (one.volume, one.copy) == (volume, name) and one.at_ms), None)
 
     def _is_postgres(self, track: Track) -> bool:
-        status = self._status(track.copy.volume, track.copy.name)
+        status = self._status(track.item.volume, track.item.name)
         return track.is_postgres or (status is not None and status.method == "postgres")
 
     def _tick(self, nursery: trio.Nursery, record: RepositoryRecord | None) -> None:
         runner = self._runner
         is_vacant = record is not None and record.runner != runner.node and not runner.is_alive(record.runner)
         if record is not None and is_vacant and record.status.copies and not runner.secrets.sealers():
-            if self._vacant_since is None and any(copy.method == "postgres" for copy in record.status.copies):
+            if self._vacant_since is None and any(item.method == "postgres" for item in record.status.copies):
                 self._vacant_since = trio.current_time()
             self._start_chore(nursery, self._take_over)
         else:
@@ -112,13 +112,13 @@ class WalDriver:
         if record is None or record.runner != runner.node:
             self._drop(nursery, set(), releases=record is None)
             return
-        session, copies = runner.shared_session(), coverage(runner.proposer.state, record.settings.exclude)[0]
-        self._drop(nursery, {(record.since_ms, copy.volume, copy.name) for copy in copies}, releases=True)
+        session, items = runner.shared_session(), coverage(runner.proposer.state, record.settings.exclude)[0]
+        self._drop(nursery, {(record.since_ms, item.volume, item.name) for item in items}, releases=True)
         stored = {(status.volume, status.copy) for status in record.status.copies if status.at_ms}
-        for copy in copies:
-            key = (record.since_ms, copy.volume, copy.name)
+        for item in items:
+            key = (record.since_ms, item.volume, item.name)
             if key[1:] in stored or key in self._shipper.tracks:  # WAL is of no use before the first backup
-                track, timing = self._shipper.track(session, copy), self._timings.setdefault(key, _Timing())
+                track, timing = self._shipper.track(session, item), self._timings.setdefault(key, _Timing())
                 if self._is_round_due(track, timing):
                     self._start(nursery, key, partial(self._round, session, track, timing))
                 if self._is_base_due(track) and trio.current_time() >= timing.base_at + timing.base_pause_s:
@@ -148,18 +148,18 @@ class WalDriver:
         for key in self._shipper.tracks.keys() - wanted:
             track = self._shipper.tracks.pop(key)
             self._timings.pop(key, None)
-            nursery.start_soon(self._close, track, releases and track.copy.volume not in volumes)
+            nursery.start_soon(self._close, track, releases and track.item.volume not in volumes)
 
     async def _close(self, track: Track, releases: bool) -> None:
         async with track.turn:
             await trio.to_thread.run_sync(partial(shutil.rmtree, track.directory, ignore_errors=True))
         if releases and track.is_postgres:
             with trio.move_on_after(SILENCE_S), suppress(OrcaError):  # what stays is still bounded
-                await self._runner.peers.call(track.copy.node, ReleaseWal(volume=track.copy.volume))
+                await self._runner.peers.call(track.item.node, ReleaseWal(volume=track.item.volume))
 
     def _is_round_due(self, track: Track, timing: _Timing) -> bool:
-        copy = track.copy
-        containers = {one.id for one in containers_writing(self._runner.proposer.state, copy.node, copy.volume)}
+        item = track.item
+        containers = {one.id for one in containers_writing(self._runner.proposer.state, item.node, item.volume)}
         if containers != timing.containers:
             timing.containers, timing.round_at, timing.search_s = containers, -math.inf, TICK_S
         if track.is_current:
@@ -175,11 +175,11 @@ class WalDriver:
         await self._shipper.ship(session, track)
         timing.search_s = TICK_S if track.is_current else min(2 * timing.search_s, SEARCH_S_MAX)
         if track.failure and not failure and self._is_postgres(track):
-            _log.warning("cannot archive WAL; will retry", volume=track.copy.volume, reason=track.failure)
+            _log.warning("cannot archive WAL; will retry", volume=track.item.volume, reason=track.failure)
 
     def _is_base_due(self, track: Track) -> bool:
         """A backup that read the volume in another way also calls for one, or the WAL to replay would only grow."""
-        status = self._status(track.copy.volume, track.copy.name)
+        status = self._status(track.item.volume, track.item.name)
         return track.is_current and not track.bases and status is not None and track.base_at_ms < (status.at_ms or 0)
 
     async def _make_base(self, track: Track, timing: _Timing) -> None:
@@ -188,9 +188,9 @@ class WalDriver:
                 return
             is_repeat = trio.current_time() < timing.base_at + 2 * timing.base_pause_s + ROUND_S
             timing.base_pause_s = min(2 * timing.base_pause_s, BASE_PAUSE_S_MAX) if is_repeat else BASE_PAUSE_S
-            copy, writer = track.copy, BackupWriter(session, self._runner.prepare, self._shipper)
+            item, writer = track.item, BackupWriter(session, self._runner.prepare, self._shipper)
             try:
-                part = await self._shipper.with_base(session, copy, partial(writer.store_alone, copy.volume, copy.node))
+                part = await self._shipper.with_base(session, item, partial(writer.store_alone, item.volume, item.node))
                 if part.method != "postgres":
                     raise ConflictError("pg_basebackup cannot read it")
                 timing.base_failure = ""

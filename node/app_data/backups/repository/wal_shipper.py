@@ -13,7 +13,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from node.app_data.backups.coverage import Copy, coverage
+from node.app_data.backups.coverage import BackupItem, coverage
 from node.app_data.backups.repository.catalog import Base, Bundle, Part, bundle_tags
 from node.app_data.backups.repository.peer_rpc import ReadWal, Result, discard
 from node.app_data.backups.repository.restic import Send
@@ -41,7 +41,7 @@ class Track:
     its latest base backup began at `base_at_ms`. `bases` are not named in a bundle yet.
     """
 
-    copy: Copy
+    item: BackupItem
     directory: Path
     turn: trio.Lock = field(default_factory=trio.Lock)
     is_loaded: bool = False
@@ -67,12 +67,12 @@ class WalShipper:
         self.superseded = 0
         self._uploads = trio.Semaphore(UPLOADS_MAX)
 
-    def track(self, session: RepositorySession, copy: Copy) -> Track:
+    def track(self, session: RepositorySession, item: BackupItem) -> Track:
         """Return the track of `copy`, which may have moved to another node."""
-        key = (session.since_ms, copy.volume, copy.name)
+        key = (session.since_ms, item.volume, item.name)
         if key not in self.tracks:
-            self.tracks[key] = Track(copy, session.directory / "wal" / secrets.token_hex(6))
-        self.tracks[key].copy = copy
+            self.tracks[key] = Track(item, session.directory / "wal" / secrets.token_hex(6))
+        self.tracks[key].item = item
         return self.tracks[key]
 
     @asynccontextmanager
@@ -83,9 +83,9 @@ class WalShipper:
                 await stack.enter_async_context(self._uploads)
             yield
 
-    async def flush(self, session: RepositorySession, copy: Copy) -> Track:
+    async def flush(self, session: RepositorySession, item: BackupItem) -> Track:
         """Archive up to now if that takes only a moment, and return the track."""
-        track = self.track(session, copy)
+        track = self.track(session, item)
         with trio.move_on_after(FLUSH_S):
             await self.ship(session, track)
         return track
@@ -94,26 +94,28 @@ class WalShipper:
         """Archive those of `volumes` whose WAL in the repository ends before `at_ms`, if this node is the runner."""
         if session.record.runner == session.node:
             async with trio.open_nursery() as nursery:
-                for copy in coverage(session.state, session.record.settings.exclude)[0]:
-                    track = self.tracks.get((session.since_ms, copy.volume, copy.name))
-                    if track and copy.volume in volumes and (not track.bundle or track.bundle.mark.until_ms < at_ms):
-                        nursery.start_soon(self.flush, session, copy)
+                for item in coverage(session.state, session.record.settings.exclude)[0]:
+                    track = self.tracks.get((session.since_ms, item.volume, item.name))
+                    if track and item.volume in volumes and (not track.bundle or track.bundle.mark.until_ms < at_ms):
+                        nursery.start_soon(self.flush, session, item)
 
-    async def with_base(self, session: RepositorySession, copy: Copy, store: Callable[[], Awaitable[Part]]) -> Part:
+    async def with_base(
+        self, session: RepositorySession, item: BackupItem, store: Callable[[], Awaitable[Part]]
+    ) -> Part:
         """Store a volume, and add it to the archive if it is a base backup that lies within one history."""
-        track = await self.flush(session, copy)
+        track = await self.flush(session, item)
         before, history = track.bundle, track.history
         part = await store()
         if part.method == "postgres" and before is not None and track.history == history:
             track.bases.append(Base(**msgspec.structs.asdict(part), start=before.mark.end))
-            await self.flush(session, copy)
+            await self.flush(session, item)
         return part
 
     async def ship(self, session: RepositorySession, track: Track) -> None:
         """Run one round, and leave its outcome in `track`."""
         async with track.turn:
-            state, copy = session.state, track.copy
-            if not archives_wal(state) or not containers_writing(state, copy.node, copy.volume):
+            state, item = session.state, track.item
+            if not archives_wal(state) or not containers_writing(state, item.node, item.volume):
                 track.is_current, track.behind_since, track.failure = False, None, ""
                 return
             if track.behind_since is None:
@@ -178,8 +180,8 @@ def _extended(session: RepositorySession, track: Track, previous: Bundle | None,
         cluster=session.cluster,
         since_ms=session.since_ms,
         at_ms=mark.until_ms if previous is None else previous.mark.until_ms,
-        volume=track.copy.volume,
-        copy=track.copy.name,
+        volume=track.item.volume,
+        copy=track.item.name,
         parent="" if previous is None else previous.id,
         start=mark.tail if previous is None else previous.mark.end,
         mark=mark,
@@ -188,7 +190,7 @@ def _extended(session: RepositorySession, track: Track, previous: Bundle | None,
 
 async def _load(session: RepositorySession, track: Track) -> None:
     archive = WalArchive(await session.restic.catalog())
-    own = archive.bundles({(session.cluster, session.since_ms): math.inf}, track.copy.volume, track.copy.name)
+    own = archive.bundles({(session.cluster, session.since_ms): math.inf}, track.item.volume, track.item.name)
     if (bundle := max(own, key=lambda one: one.mark.until_ms, default=None)) is not None:
         track.bundle, track.base_at_ms = bundle, max((base.at_ms for base in archive.bases(bundle)), default=0)
     track.is_loaded = True
@@ -214,9 +216,9 @@ async def _read(session: RepositorySession, track: Track, previous: Mark | None,
         await send(piece)
         silence.deadline = trio.current_time() + SILENCE_S
 
-    copy = track.copy
+    item = track.item
     with trio.move_on_after(SILENCE_S) as silence:
-        result = await session.peers.call(copy.node, ReadWal(volume=copy.volume, previous=previous), send=forward)
+        result = await session.peers.call(item.node, ReadWal(volume=item.volume, previous=previous), send=forward)
     if silence.cancelled_caught:
         raise NotAvailableError(f"its server or node did not respond within {SILENCE_S:g} s")
     track.is_postgres, track.refusal = result.mark is not None or bool(result.note), result.note

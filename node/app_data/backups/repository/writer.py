@@ -10,10 +10,10 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.backup_queries import needed_sources
-from consensus.state.repository_records import CopyStatus
+from consensus.state.repository_records import ItemStatus
 from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.archive_contents import PreparedBackup, write
-from node.app_data.backups.coverage import Copy, built_images, coverage, groups
+from node.app_data.backups.coverage import BackupItem, built_images, coverage, groups
 from node.app_data.backups.omissions import listed
 from node.app_data.backups.repository.catalog import (
     IMAGE,
@@ -59,9 +59,9 @@ class BackupWriter:
             raise ConflictError("a change of the recovery key was interrupted; repeat `orca backup key --new`")
         if prepared.missing:
             self._failures["modules and shipped files", ""] = f"{len(prepared.missing)} are on no reachable node"
-        copies, _ = coverage(prepared.state, session.record.settings.exclude)
+        items, _ = coverage(prepared.state, session.record.settings.exclude)
         own = [one for one in before.backups if one.writer == origin.writer or one.id == session.record.status.backup]
-        parts = await self._volumes(copies, own, origin.id)
+        parts = await self._volumes(items, own, origin.id)
         for digest, specs in built_images(prepared.state).items():
             parts += await self._image(digest, image_of(specs[0]), [one for one in own if one.writer == origin.writer])
         backup = Manifest(
@@ -78,7 +78,7 @@ class BackupWriter:
         catalog = await session.restic.catalog()
         if catalog.find(backup.id) != backup:
             raise NotAvailableError(f"the repository does not list all of backup {backup.id} after it was written")
-        await self._record(backup, copies)
+        await self._record(backup, items)
         await self._prune(backup, before, catalog)
         return backup, catalog
 
@@ -92,30 +92,30 @@ class BackupWriter:
             id=secrets.token_hex(6), cluster=session.cluster, since_ms=session.since_ms, at_ms=session.now_ms()
         )
 
-    async def _volumes(self, copies: Sequence[Copy], earlier: Sequence[Manifest], backup: str) -> list[Part]:
+    async def _volumes(self, items: Sequence[BackupItem], earlier: Sequence[Manifest], backup: str) -> list[Part]:
         parts = {(part.name, part.copy): part for one in reversed(earlier) for part in one.parts if part.kind == VOLUME}
-        for group in groups(self._session.state, copies):
+        for group in groups(self._session.state, items):
             parts |= await self._group(group, backup)
         return [parts[key] for key in sorted(parts)]
 
-    async def _group(self, copies: Sequence[Copy], backup: str) -> dict[tuple[str, str], Part]:
+    async def _group(self, items: Sequence[BackupItem], backup: str) -> dict[tuple[str, str], Part]:
         """Store volumes of one node, which copies them at one instant if it can."""
         parts: dict[tuple[str, str], Part] = {}
-        for index, copy in enumerate(copies):
+        for index, item in enumerate(items):
             request = ReadVolume(
-                volume=copy.volume, backup=backup, companions=tuple(later.volume for later in copies[index + 1 :])
+                volume=item.volume, backup=backup, companions=tuple(later.volume for later in items[index + 1 :])
             )
             try:
-                record = self._session.state.volumes.get(copy.volume)
-                if record is None or copy.node in record.lost:
+                record = self._session.state.volumes.get(item.volume)
+                if record is None or item.node in record.lost:
                     raise ConflictError("its data is lost")
-                if all(one.id != copy.node for one in self._session.live_nodes()):
+                if all(one.id != item.node for one in self._session.live_nodes()):
                     raise NotAvailableError("its node is down")
-                store = partial(self._store, copy.node, request, VOLUME, copy.volume)
-                part = await self._wal.with_base(self._session, copy, store)
-                parts[copy.volume, copy.name] = replace(part, copy=copy.name)
+                store = partial(self._store, item.node, request, VOLUME, item.volume)
+                part = await self._wal.with_base(self._session, item, store)
+                parts[item.volume, item.name] = replace(part, copy=item.name)
             except OrcaError as error:
-                self._failures[copy.volume, copy.name] = reason_of(error)
+                self._failures[item.volume, item.name] = reason_of(error)
         snapshots = [part for part in parts.values() if part.method == "snapshot"]
         for part in snapshots:
             if others := [other.name for other in snapshots if other.until_ms != part.until_ms]:
@@ -181,10 +181,10 @@ class BackupWriter:
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(lambda: shutil.rmtree(staging, ignore_errors=True))
 
-    async def _record(self, backup: Manifest, copies: Sequence[Copy]) -> None:
-        known = {(one.volume, one.name): CopyStatus(volume=one.volume, copy=one.name) for one in copies}
+    async def _record(self, backup: Manifest, items: Sequence[BackupItem]) -> None:
+        known = {(one.volume, one.name): ItemStatus(volume=one.volume, copy=one.name) for one in items}
         for part in (one for one in backup.parts if one.kind == VOLUME):
-            known[part.name, part.copy] = CopyStatus(
+            known[part.name, part.copy] = ItemStatus(
                 volume=part.name,
                 copy=part.copy,
                 at_ms=part.at_ms,

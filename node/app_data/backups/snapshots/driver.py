@@ -29,7 +29,7 @@ from orca.model.units import WallMs
 if TYPE_CHECKING:
     from node.runtime.docker.volume_paths import ContainerMount
 
-Copy: TypeAlias = FileCopy | ArchiveCopy
+VolumeCopy: TypeAlias = FileCopy | ArchiveCopy
 _GUARD_S: Final = PAUSE_S_MAX + 5
 _BETWEEN_PASSES_S: Final = 0.01
 
@@ -52,10 +52,10 @@ class Source:
 
 
 @dataclass(kw_only=True)
-class Snapshot:
+class VolumeSnapshot:
     """The copy of one volume, with nothing that was written after `at_ms`, which was `at` on trio's clock."""
 
-    copy: Copy
+    copy: VolumeCopy
     summary: TarSummary
     at: float
     at_ms: WallMs
@@ -84,7 +84,7 @@ class Snapshots:
     pool: PooledVolumes | None = None
     _turn: trio.Lock = field(default_factory=trio.Lock)
 
-    async def take(self, sources: Sequence[Source], unpausable: Collection[AllocationId]) -> list[Snapshot]:
+    async def take(self, sources: Sequence[Source], unpausable: Collection[AllocationId]) -> list[VolumeSnapshot]:
         """Copy the volumes at one instant. The caller closes each copy. Raises OrcaError."""
         try:
             if snapshots := await self._take_in_pool(_Attempt(self.containers, sources, unpausable)):
@@ -102,7 +102,7 @@ class Snapshots:
         if self.pool is not None:
             await self.pool.check_current(volume)
 
-    async def _take_in_pool(self, attempt: "_Attempt") -> list[Snapshot]:
+    async def _take_in_pool(self, attempt: "_Attempt") -> list[VolumeSnapshot]:
         """Return nothing unless one snapshot has all the volumes. It is repeated if it shows that a lock is needed."""
         snapshots = await self._pool_snapshots(attempt, ())
         needs_lock = [
@@ -114,7 +114,7 @@ class Snapshots:
             snapshot.copy.close()
         return await self._pool_snapshots(attempt, needs_lock)
 
-    async def _pool_snapshots(self, attempt: "_Attempt", needs_lock: Sequence[Source]) -> list[Snapshot]:
+    async def _pool_snapshots(self, attempt: "_Attempt", needs_lock: Sequence[Source]) -> list[VolumeSnapshot]:
         sources = attempt.sources
         places = {source.id: source.place.directory for source in sources if source.place.directory is not None}
         if self.pool is None or len(places) < len(sources):
@@ -139,7 +139,7 @@ class Snapshots:
                 summary = await copy.summarize()
                 is_unsafe = source.mysql is not None and summary.has_crash_unsafe_tables and source not in locked
                 snapshots.append(
-                    Snapshot(
+                    VolumeSnapshot(
                         copy=copy,
                         summary=summary,
                         at=at,
@@ -152,11 +152,11 @@ class Snapshots:
             on_failure.pop_all()
             return snapshots
 
-    async def _take(self, attempt: "_Attempt", on_failure: ExitStack) -> list[Snapshot]:
+    async def _take(self, attempt: "_Attempt", on_failure: ExitStack) -> list[VolumeSnapshot]:
         usage = await trio.to_thread.run_sync(shutil.disk_usage, self.directory or tempfile.gettempdir())
         budget = DiskBudget(usage.free // 2, reserved_bytes=usage.free // 8)
         for source in attempt.sources:
-            copy: Copy
+            copy: VolumeCopy
             if (root := source.place.directory) is None:
                 copy = ArchiveCopy(source.read, self.directory, budget)
             else:
@@ -166,7 +166,7 @@ class Snapshots:
         obstacle = await attempt.run()
         at, at_ms = trio.current_time(), self.clock.wall()
         return [
-            Snapshot(
+            VolumeSnapshot(
                 copy=copy,
                 summary=await copy.summarize(),
                 at=at,
@@ -184,9 +184,9 @@ class _Attempt:
     containers: Containers | None
     sources: Sequence[Source]
     unpausable: Collection[AllocationId]
-    copies: list[Copy] = field(default_factory=list)
+    copies: list[VolumeCopy] = field(default_factory=list)
     pauses_s: list[float] = field(default_factory=list)
-    unlocked: list[Copy] = field(default_factory=list)
+    unlocked: list[VolumeCopy] = field(default_factory=list)
 
     async def run(self) -> str:
         """Refresh the copies until they are of one instant. Return why that failed, if it did."""

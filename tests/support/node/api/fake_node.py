@@ -12,7 +12,7 @@ from node.core.replica_selector import PlacedReplica, ReplicaSelector
 from node.monitoring.timeseries.aggregation import Recorder
 from node.monitoring.timeseries.reader import SeriesReader
 from node.runtime.interface import ExecRequest
-from node.services.copies.preparation import PreparedDeploy
+from node.services.previews.preparation import PreparedDeploy
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from orca.errors import ConflictError, NotFoundError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.core_api_view import (

@@ -124,7 +124,7 @@ def test_plan_never_overcommits_or_violates_constraints(
             spec = world.state.spec_of(one)
             assert check_static_fit(spec, site) is None
             most = spec.placement.copies_per_node_max
-            own = world.fleet().usage(site.id).copies[spec.id]
+            own = world.fleet().usage(site.id).replicas_by_service[spec.id]
             assert most is None or own <= most
 
 

@@ -308,6 +308,7 @@ def test_failed_rollback_target_is_not_rolled_back_again() -> None:
     world.settle()
     record = world.record()
     assert record.current.cause == "automatic rollback to 2"
+    assert record.current.is_rollback
     assert record.current.revision == 4
 
 

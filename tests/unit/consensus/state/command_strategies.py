@@ -105,10 +105,10 @@ from consensus.state.commands.backups import (
     RecordRestoreProgress,
     SetBackupRepository,
 )
-from consensus.state.commands.copies import CopyEntry, ExpireCopy
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
+from consensus.state.commands.previews import ExpirePreview, PreviewEntry
 from consensus.state.commands.public_address import (
     AdoptDomain,
     PutFloatingIp,
@@ -137,8 +137,8 @@ from consensus.state.commands.volume_transfers import (
     SwitchOwner,
 )
 from consensus.state.commands.volumes import RecordVolumeBackup
-from consensus.state.copy_records import ProjectCopy
-from consensus.state.copy_specs import confined
+from consensus.state.preview_records import PreviewRecord
+from consensus.state.preview_specs import confined
 from consensus.state.records import TunnelEndpoint
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
 from consensus.state.transfer_records import VolumeRef
@@ -580,10 +580,10 @@ OF_VOLUMES: list[Drawn] = [
     st.builds(
         PutServices,
         entries=st.just(
-            (SpecEntry(spec=confined(make_spec(project="copy"), ProjectCopy(source="default")), template="t"),)
+            (SpecEntry(spec=confined(make_spec(project="copy"), PreviewRecord(source="default")), template="t"),)
         ),
         copy=st.builds(
-            CopyEntry,
+            PreviewEntry,
             project=mostly(st.just("copy"), "default"),
             source=PROJECTS,
             expires_at_ms=st.none() | TIMES,
@@ -591,7 +591,7 @@ OF_VOLUMES: list[Drawn] = [
         ),
         **STAMP,
     ),
-    st.builds(ExpireCopy, project=st.just("copy"), removal=mostly(st.just("r"), "../x"), at_ms=TIMES),
+    st.builds(ExpirePreview, project=st.just("copy"), removal=mostly(st.just("r"), "../x"), at_ms=TIMES),
     st.builds(ForgetReplacedData, project=PROJECTS, **STAMP),
     st.builds(
         ReportRestore,

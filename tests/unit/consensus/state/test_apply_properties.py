@@ -37,16 +37,16 @@ from consensus.state.commands.backups import (
     SetBackupRepository,
 )
 from consensus.state.commands.base import SCHEMA
-from consensus.state.commands.copies import CopyEntry, ExpireCopy
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
+from consensus.state.commands.previews import ExpirePreview, PreviewEntry
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
-from consensus.state.copy_records import ProjectCopy
-from consensus.state.copy_specs import confined
 from consensus.state.handlers.quotas import ResourceUsage, project_usage
+from consensus.state.preview_records import PreviewRecord
+from consensus.state.preview_specs import confined
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_queries import barred_nodes
@@ -261,13 +261,13 @@ def applied_to_scheduled_states() -> list[type]:
     site = Site(3)
     assert not site.command(SwitchPrimary, service=database().id, node=site.standbys[0])
     assert not site.command(ResetReplication, service=database().id, node=site.standbys[0])
-    previewed, entry = FailoverWorld.running(), CopyEntry(project="pr", source="shop", expires_at_ms=1, sources=())
+    previewed, entry = FailoverWorld.running(), PreviewEntry(project="pr", source="shop", expires_at_ms=1, sources=())
     assert not previewed.put(
-        confined(msgspec.structs.replace(app(), project="pr"), ProjectCopy(source="shop")), copy=entry
+        confined(msgspec.structs.replace(app(), project="pr"), PreviewRecord(source="shop")), copy=entry
     ).error
-    assert not previewed.apply(ExpireCopy(at_ms=previewed.at_ms, project="pr", removal="r")).error
+    assert not previewed.apply(ExpirePreview(at_ms=previewed.at_ms, project="pr", removal="r")).error
     assert not previewed.state.project_copies
-    return [SwitchProject, PromoteService, SwitchPrimary, ResetReplication, ExpireCopy, *restores]
+    return [SwitchProject, PromoteService, SwitchPrimary, ResetReplication, ExpirePreview, *restores]
 
 
 @pytest.mark.medium

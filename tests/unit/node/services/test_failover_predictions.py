@@ -8,7 +8,7 @@ from node.core.request_to_command import plan_services, put_command
 from node.services.deploy_warnings import protection_warnings
 from node.services.failover_preview import failover_plans
 from node.services.placement_preview import with_placements
-from node.services.views import with_copies_of
+from node.services.views import with_pool_reports_of
 from orca.model.core_api_view import DeployRequest, NodeView
 from orca.model.failover import FailoverSpec
 from orca.model.failover_view import FAILOVER_SETTING
@@ -118,5 +118,5 @@ def test_outage_advice_gives_the_setting_and_never_a_forced_switchover_during_a_
 
 def test_limited_reader_sees_only_its_own_copies_in_a_pool():
     node = NodeView(facts=FailoverWorld.running().nodes[0], is_leader=False, allocations=0)
-    seen = [list(with_copies_of(node, projects).facts.pool.copies) for projects in ((), ("shop",), ("blog",))]
+    seen = [list(with_pool_reports_of(node, projects).facts.pool.copies) for projects in ((), ("shop",), ("blog",))]
     assert seen == [["shop"], ["shop"], []]

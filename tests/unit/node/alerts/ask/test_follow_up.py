@@ -21,7 +21,7 @@ KNOWN = KnownNames(services=tuple(view_of(one, ready=1) for one in SPECS), specs
     [
         (["is the database ok"], Topic.HEALTH, ["store"]),
         (["why does postgress keep restarting"], Topic.RESTARTS, ["store"]),
-        (["how many replcias does web1 have"], Topic.COPIES, ["web1"]),
+        (["how many replcias does web1 have"], Topic.REPLICAS, ["web1"]),
         (["web1 shows 1/1 ready so it is fine?"], Topic.HEALTH, ["web1"]),
         (["should I roll something back?"], Topic.FIX, []),
         (["can I lose a node"], Topic.TOLERANCE, []),

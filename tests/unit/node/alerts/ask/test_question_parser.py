@@ -49,7 +49,7 @@ QUESTIONS = [
     ("why is web on n1", Topic.PLACEMENT, (WEB,)),
     ("which image does web run", Topic.VERSION, (WEB,)),
     ("what is the url of web", Topic.ADDRESS, (WEB,)),
-    ("how many copies of web are there", Topic.COPIES, (WEB,)),
+    ("how many copies of web are there", Topic.REPLICAS, (WEB,)),
     ("do certificates expire soon?", Topic.CERTIFICATES, ()),
     ("is there enough disk space on Athene", Topic.SPACE, ()),
     ("who is the leader", Topic.LEADER, ()),
@@ -135,7 +135,10 @@ def test_time_span_is_parsed(text: str, span_s: int | None) -> None:
 
 
 def test_replicas_and_nodes_are_known_by_name_and_id() -> None:
-    assert parse_question("why is web.1 slow", KNOWN).copies == parse_question("why is aaaaaaaaaaaa slow", KNOWN).copies
+    assert (
+        parse_question("why is web.1 slow", KNOWN).replicas
+        == parse_question("why is aaaaaaaaaaaa slow", KNOWN).replicas
+    )
     assert parse_question("is athene ok", KNOWN).nodes == parse_question("is n-def ok", KNOWN).nodes == ("Athene",)
 
 
@@ -157,4 +160,4 @@ def test_same_name_in_two_projects_means_both() -> None:
 
 
 def test_only_a_replica_id_is_parsed_as_an_id() -> None:
-    assert parse_question("is aaaaaaaaaaaa ok", KNOWN).copies == (AllocationId("aaaaaaaaaaaa"),)
+    assert parse_question("is aaaaaaaaaaaa ok", KNOWN).replicas == (AllocationId("aaaaaaaaaaaa"),)

@@ -18,7 +18,15 @@ from consensus.state.repository_records import (
     Verification,
 )
 from node.app_data.backups.job_catalog import is_outdated, repository_job
-from node.app_data.backups.repository.catalog import Catalog, Manifest, Origin, Part, Snapshot, backup_tags, part_tags
+from node.app_data.backups.repository.catalog import (
+    Catalog,
+    Manifest,
+    Origin,
+    Part,
+    ResticSnapshot,
+    backup_tags,
+    part_tags,
+)
 from node.app_data.backups.repository.destination import RepositoryDestination
 from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.views import backup_view
@@ -41,7 +49,7 @@ def time_of(hour):
 
 def upload(hour, cluster="c", since=0):
     origin = Origin(id=f"p{hour}", cluster=cluster, since_ms=since * HOUR, at_ms=hour * HOUR)
-    return Snapshot(origin.id, time_of(hour), tuple(part_tags(origin, "shop/data")))
+    return ResticSnapshot(origin.id, time_of(hour), tuple(part_tags(origin, "shop/data")))
 
 
 def backup(hour, cluster="c", since=0, reuses=None, files=1):
@@ -64,7 +72,7 @@ def backup(hour, cluster="c", since=0, reuses=None, files=1):
         parts=(part,),
     )
     return [
-        Snapshot(made.id, time_of(hour), tuple(backup_tags(made))),
+        ResticSnapshot(made.id, time_of(hour), tuple(backup_tags(made))),
         *([] if reuses else [upload(hour, cluster, since)]),
     ]
 
@@ -94,7 +102,7 @@ def test_backup_whose_part_was_deleted_is_incomplete():
         ([*backup(1), *backup(2)], {"b1", "p1"}),
         ([*backup(1), *backup(2, reuses=1), *backup(3, reuses=1)], {"b2"}),
         ([*backup(1), *backup(2, files=0), *backup(3, files=0)], {"b2", "p2"}),
-        ([Snapshot("theirs", time_of(0)), *backup(1, "other"), upload(2, "other"), *backup(3)], set()),
+        ([ResticSnapshot("theirs", time_of(0)), *backup(1, "other"), upload(2, "other"), *backup(3)], set()),
         ([*backup(1), *backup(2), *backup(4, since=3)], set()),
         ([*backup(1), *backup(3, since=2, reuses=1), *backup(4)], {"b1"}),
     ],
@@ -146,8 +154,10 @@ def slow_backup(name, began_s, committed_s, **until_s):
     origin = {"cluster": "c", "since_ms": 0, "at_ms": began_s * 1000}
     made = Manifest(id=name, recipient="age1", is_complete=True, parts=tuple(parts), **origin)
     tags = tuple(tag.replace("&until_ms=0&pause_ms=0", "") for tag in backup_tags(made))
-    uploads = [Snapshot(part.id, time_of(0), tuple(part_tags(Origin(id=part.id, **origin), ""))) for part in parts]
-    return [Snapshot(name, datetime.fromtimestamp(committed_s, UTC), tags), *uploads]
+    uploads = [
+        ResticSnapshot(part.id, time_of(0), tuple(part_tags(Origin(id=part.id, **origin), ""))) for part in parts
+    ]
+    return [ResticSnapshot(name, datetime.fromtimestamp(committed_s, UTC), tags), *uploads]
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from consensus.postgres.group import PostgresGroup
 from consensus.scheduler.node_snapshot import snapshot_node
-from consensus.state.backup_queries import copy_name
+from consensus.state.backup_queries import item_name
 from consensus.state.commands import AdmitNode, ConfirmVolume, RaiseSchema, RemoveNode
 from consensus.state.commands.backups import (
     ClaimRepository,
@@ -15,7 +15,7 @@ from consensus.state.commands.backups import (
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.records import BackupsRecord
 from consensus.state.repository_records import (
-    CopyStatus,
+    ItemStatus,
     RepositoryRecord,
     RepositorySettings,
     RepositoryStatus,
@@ -113,7 +113,7 @@ def test_files_cover_only_what_running_services_ask_for():
 def test_copies_with_the_same_replica_number_get_different_names():
     world = running(make_spec())
     homes = tuple(VolumeHome(service=f"default/{one.name}", slot=0, node=one.id) for one in world.nodes)
-    assert [copy_name(world.state, VolumeRecord(id="v", homes=homes), one.id) for one in world.nodes] == ["1@a", "1@b"]
+    assert [item_name(world.state, VolumeRecord(id="v", homes=homes), one.id) for one in world.nodes] == ["1@a", "1@b"]
 
 
 def test_only_the_primary_is_backed_up_and_verified_whatever_its_slot():
@@ -184,7 +184,7 @@ def test_volumes_of_a_pool_are_backed_up_together_after_its_postgres():
     assert grouped() == [["rows", "files", "tables"]]
     methods = {"rows": "snapshot", "tables": "postgres"}
     status = RepositoryStatus(
-        copies=tuple(CopyStatus(volume=f"default/{name}", copy="1", method=method) for name, method in methods.items())
+        copies=tuple(ItemStatus(volume=f"default/{name}", copy="1", method=method) for name, method in methods.items())
     )
     record = RepositoryRecord(settings=RepositorySettings(url="/r"), since_ms=1, runner="n-a", status=status)
     state.backups = BackupsRecord(repository=record)

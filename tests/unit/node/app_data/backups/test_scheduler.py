@@ -23,7 +23,7 @@ from consensus.state.handlers.backups import CLAIM_MS
 from consensus.state.repository_records import RepositoryRecord, RepositorySettings, RestoreProgress
 from node.app_data.backups.api_operations import BackupManager
 from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo
-from node.app_data.backups.coverage import Copy
+from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.diagnosis import local_findings, recorded_problems
 from node.app_data.backups.file_destination import FileDestination
 from node.app_data.backups.schedule import RETRY_MS
@@ -61,7 +61,7 @@ class Saved:
         self.member = Member()
         self.content = content
         self.told: list[tuple[EventKind, str]] = []
-        self.read_volumes: list[Copy] = []
+        self.read_volumes: list[BackupItem] = []
         self.replica = cast("ReplicaDriver", self.member.replica)
         self.proposer = Proposer(self.replica, self.member.clock, CountingIds())
         self.manager = BackupManager(self.proposer, self, self.prepare)
@@ -88,18 +88,18 @@ class Saved:
         self.member.state.backups = replace(self.member.state.known_backups, repository=record)
 
     @asynccontextmanager
-    async def read(self, copy: Copy | None) -> AsyncGenerator[AsyncIterator[bytes], None]:
+    async def read(self, item: BackupItem | None) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """A volume holds its own key; `bad` cannot be read."""
-        if copy is None:
+        if item is None:
             async with await self.manager.create() as chunks:
                 yield chunks
             return
-        self.read_volumes.append(copy)
+        self.read_volumes.append(item)
 
         async def content() -> AsyncGenerator[bytes, None]:
-            yield copy.key.encode()
+            yield item.key.encode()
 
-        if copy.volume == "default/bad":
+        if item.volume == "default/bad":
             raise ConflictError("the dump failed")
         async with aclosing(content()) as chunks:
             yield chunks
@@ -348,7 +348,7 @@ async def test_opted_in_volumes_are_backed_up_with_the_cluster(saved: Saved, pla
     )
     assert not cluster.apply(CommitPlan(base=cluster.state.revision, at_ms=NOW_MS, rollouts=completed)).error
     assert await keeper.run_due(), "one of them failed"
-    assert [(copy.volume, copy.before) for copy in saved.read_volumes] == [("default/bad", ""), ("default/db", "dump")]
+    assert [(item.volume, item.before) for item in saved.read_volumes] == [("default/bad", ""), ("default/db", "dump")]
     assert saved.told[-2] == (EventKind.BACKUP_FAILED, "backup of volume default/bad failed: the dump failed")
     bad, good = saved.manager.list().volumes
     assert (bad.failure, bad.made_at_ms, good.failure) == ("the dump failed", None, "")

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import SCHEMA
-from consensus.state.repository_records import CopyStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
-from node.app_data.backups.coverage import Copy
+from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
+from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.repository import wal_driver, wal_shipper
 from node.app_data.backups.repository.catalog import (
     Base,
@@ -25,7 +25,7 @@ from node.app_data.backups.repository.catalog import (
     Manifest,
     Origin,
     Part,
-    Snapshot,
+    ResticSnapshot,
     backup_tags,
     bundle_tags,
     part_tags,
@@ -59,15 +59,16 @@ def bundle(name, start, end, parent="", bases=(), since=0):
         id=name, at_ms=start, volume=VOLUME, copy="1", start=start, parent=parent, mark=mark, parts=parts, **origin
     )
     uploads = [
-        Snapshot(one.id, EPOCH, tuple(part_tags(Origin(id=one.id, at_ms=one.at_ms, **origin), ""))) for one in parts
+        ResticSnapshot(one.id, EPOCH, tuple(part_tags(Origin(id=one.id, at_ms=one.at_ms, **origin), "")))
+        for one in parts
     ]
-    return [Snapshot(f"{name}@{end}", EPOCH, tuple(bundle_tags(made))), *uploads]
+    return [ResticSnapshot(f"{name}@{end}", EPOCH, tuple(bundle_tags(made))), *uploads]
 
 
 def backup(at):
     part = Part(id=f"p{at}", kind="volume", name=VOLUME, copy="1", at_ms=at, until_ms=at + 1)
     made = Manifest(id=f"b{at}", cluster="c", since_ms=0, at_ms=at, recipient="age1", is_complete=True, parts=(part,))
-    return [Snapshot(made.id, EPOCH, tuple(backup_tags(made)))]
+    return [ResticSnapshot(made.id, EPOCH, tuple(backup_tags(made)))]
 
 
 def found(snapshots, at_ms, writers=OWN):
@@ -199,7 +200,7 @@ class Site(wal_shipper.WalShipper):
         self.wal = self.proposer = self.peers = self
         self.state, self.turn = ClusterState(schema=SCHEMA), trio.Lock()
         self.rounds, self.bases, self.requests, self.is_reachable = 0, 0, [], True
-        copies = (CopyStatus(volume=VOLUME, copy="1", at_ms=5, method="postgres"),)
+        copies = (ItemStatus(volume=VOLUME, copy="1", at_ms=5, method="postgres"),)
         self.use(replace(RECORD, status=RepositoryStatus(copies=copies)))
 
     def use(self, record):
@@ -234,7 +235,7 @@ async def test_rounds_go_on_during_a_backup_and_an_outage_shows_until_it_is_over
         return work()
 
     monkeypatch.setattr(trio.to_thread, "run_sync", at_once)
-    monkeypatch.setattr(wal_driver, "coverage", lambda *_: ([Copy(VOLUME, "1", "n1", ())], {}))
+    monkeypatch.setattr(wal_driver, "coverage", lambda *_: ([BackupItem(VOLUME, "1", "n1", ())], {}))
     for module in (wal_driver, wal_shipper):
         monkeypatch.setattr(module, "containers_writing", lambda *_: [SimpleNamespace(id="db")])
     site = Site()

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from consensus.state.commands.base import SCHEMA
 from node.network.dns.names import parse_name, search_domain
 from node.network.dns.resolver import Resolver, Unresolved
-from node.network.dns.snapshot import Snapshot
+from node.network.dns.snapshot import DnsSnapshot
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.runtime.network_attachment_types import Attachment
 from orca.model.allocation import Phase
@@ -55,7 +55,7 @@ class Names(Seen):
 
     def resolve(self, name, client=STRANGER):
         saved = msgspec.json.encode(self.builder.current())
-        return Resolver(msgspec.json.decode(saved, type=Snapshot)).resolve(name, client)
+        return Resolver(msgspec.json.decode(saved, type=DnsSnapshot)).resolve(name, client)
 
     def search(self, name, project="default", network="default", client=STRANGER):
         found = self.resolve(f"{name}.{search_domain(project, network)}", client)

@@ -44,7 +44,7 @@ class Busy(Admitted):
         found: Iterable[SeriesView] = ()
         if figure == IN_USE and self.at_ms - self.used_at_ms < since_s * 1000:
             found = [series(figure, 1.0)]
-        if of is SeriesOf.COPIES:
+        if of is SeriesOf.REPLICAS:
             found = [series(figure, self.cpu, allocation=one.id) for one in self.state.allocations_of(WEB)]
         return SeriesReply(observation=self.observation(), step_s=15, series=tuple(found))
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from orca.cli.top.snapshot import Snapshot
+from orca.cli.top.snapshot import TopSnapshot
 from orca.model.alert import AlertRule, AlertState, AlertView, PossibleCause
 from orca.model.core_api_view import LogRecord, RolloutState
 from orca.model.event import EventKind, NodeEvent, Severity
@@ -36,7 +36,7 @@ def event(sequence: int, message: str, service_id: ServiceId | None = WEB) -> No
     return NodeEvent(sequence=sequence, at_ms=NOW_MS, node=NODE, kind=kind, message=message, service=service_id)
 
 
-def example_news(**fields: Any) -> Snapshot:
+def example_news(**fields: Any) -> TopSnapshot:
     """`web` has one of two replicas, `api` is well, a job is done; one node, one alert, three events."""
     api = service("api", allocation_view("api", ready=True), state=RolloutState.COMPLETED)
     nodes = status().nodes
@@ -60,7 +60,7 @@ def example_news(**fields: Any) -> Snapshot:
         "events": (event(1, "web.1 runs"), event(2, "api.1 runs", ServiceId("default/api")), event(3, "web.2 runs")),
         "trends": trends,
     }
-    return Snapshot(**{**given, **fields})
+    return TopSnapshot(**{**given, **fields})
 
 
 def said(text: str, slot: int = 0) -> LogRecord:

@@ -14,12 +14,12 @@ from orca.cli.top.key_handling import (
     ScreenState,
 )
 from orca.cli.top.panes import Pane
-from orca.cli.top.snapshot import Snapshot
+from orca.cli.top.snapshot import TopSnapshot
 from orca.model.node import NodeAvailability
 from tests.unit.orca.cli.top.snapshots import LOOP, WEB, alert, example_news
 
 
-def press(board: ScreenState, keys: str, news: Snapshot | None = None) -> Action | None:
+def press(board: ScreenState, keys: str, news: TopSnapshot | None = None) -> Action | None:
     """Keys by their names, or single characters; the last order."""
     order = None
     for key in keys.split():
@@ -63,7 +63,7 @@ def test_destructive_action_requires_y_to_confirm(key: str, words: tuple[str, ..
 def test_typed_replica_count_is_submitted_with_enter() -> None:
     board = ScreenState()
     press(board, "s 5 x 0 backspace")
-    assert board.mode == InputMode(text="5", service="web", copies=2)
+    assert board.mode == InputMode(text="5", service="web", replicas=2)
     assert press(board, "enter") == Run(("scale", "web=5", "--detach"))
     assert press(board, "s enter") is None, "nothing typed is nothing asked for"
     assert press(board, "s 2 enter") is None, "it has two"

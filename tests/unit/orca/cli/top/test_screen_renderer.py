@@ -8,7 +8,7 @@ from orca.cli.console import unpainted
 from orca.cli.text_layout import width_of
 from orca.cli.top.key_handling import ScreenState
 from orca.cli.top.screen_renderer import draw
-from orca.cli.top.snapshot import Snapshot, newest, trends_of
+from orca.cli.top.snapshot import TopSnapshot, newest, trends_of
 from orca.model.gpu import GpuFacts
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.timeseries import SeriesPoint, SeriesReply, SeriesView
@@ -19,7 +19,7 @@ from tests.unit.orca.cli.top.snapshots import WEB, example_news, said
 KEYS = ["up", "down", "tab", "enter", "escape", "G", "g", *"12345/letsrxad?y9w"]
 
 
-def screen(board: ScreenState, news: Snapshot, now_s: float = 101.0) -> str:
+def screen(board: ScreenState, news: TopSnapshot, now_s: float = 101.0) -> str:
     return "\n".join(unpainted(line).rstrip() for line in draw(board, news, now_s))
 
 
@@ -67,7 +67,7 @@ SMALL = """
 def test_every_line_of_every_size_is_exactly_as_wide_as_the_screen(
     rows: int, columns: int, keys: list[str], *, is_empty: bool
 ) -> None:
-    news = Snapshot() if is_empty else example_news(lines=(said("größe 漢字 \x1b[31m" * 9),), logs_of=WEB)
+    news = TopSnapshot() if is_empty else example_news(lines=(said("größe 漢字 \x1b[31m" * 9),), logs_of=WEB)
     board = ScreenState()
     board.rows, board.columns = rows, columns
     for key in keys:

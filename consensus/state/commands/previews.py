@@ -1,4 +1,4 @@
-"""Commands about the copies of projects."""
+"""Commands about previews."""
 
 from typing import ClassVar
 
@@ -9,9 +9,10 @@ from orca.model.ids import NodeId, ProjectName
 from orca.model.units import WallMs
 
 
-class CopyEntry(CommandPart, frozen=True, kw_only=True):
-    """Makes `project` a copy of `source` with the data in `sources`. With None, it is one already and keeps its data.
+class PreviewEntry(CommandPart, frozen=True, kw_only=True):
+    """Makes `project` a preview of `source` with the data in `sources`.
 
+    If that is None, it is a preview already and keeps its data.
     `pool_node` has the snapshot that `sources` name, if they do. `budget_bytes` needs schema 5.
     """
 
@@ -25,8 +26,8 @@ class CopyEntry(CommandPart, frozen=True, kw_only=True):
     budget_bytes: int | None = None
 
 
-class ExpireCopy(SystemCommand, frozen=True, kw_only=True, tag="expire_copy"):
-    """Delete as much of an expired copy as nothing uses. `removal` names the cleanup of its volumes."""
+class ExpirePreview(SystemCommand, frozen=True, kw_only=True, tag="expire_copy"):
+    """Delete as much of an expired preview as nothing uses. `removal` names the cleanup of its volumes."""
 
     since: ClassVar[int] = 4
 

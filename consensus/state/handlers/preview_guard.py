@@ -1,4 +1,4 @@
-"""The part of a deploy that concerns copies: only confined specs enter one, and only a new one gets data."""
+"""The part of a deploy that concerns previews: only confined specs enter one, and only a new one gets data."""
 
 from collections.abc import Mapping
 
@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PutServices
-from consensus.state.copy_queries import copy_after, copy_conflict, deploy_obstacle, domain_conflicts
-from consensus.state.copy_records import ProjectCopy
-from consensus.state.copy_specs import confined
-from consensus.state.handlers.restores import begin_copy
+from consensus.state.handlers.restores import begin_preview
 from consensus.state.handlers.results_and_validation import CommandRejected, check_text, check_time
+from consensus.state.preview_queries import deploy_obstacle, preview_after, preview_conflict
+from consensus.state.preview_records import PreviewRecord
+from consensus.state.preview_specs import confined
 from consensus.state.volume_queries import slots_of
 from orca.model._copy import Allowance
 from orca.model.ids import ProjectName, display_name
@@ -18,27 +18,27 @@ from orca.model.job_derivation import CRON_ACTOR
 from orca.model.storage import volumes_of
 
 
-def checked_copies(state: ClusterState, command: PutServices) -> dict[ProjectName, ProjectCopy]:
-    """Return the records that the copies in a deploy will have. Raises CommandRejected."""
+def checked_previews(state: ClusterState, command: PutServices) -> dict[ProjectName, PreviewRecord]:
+    """Return the records that the previews in a deploy will have. Raises CommandRejected."""
     entry, specs = command.copy, [one.spec for one in command.entries]
-    copies = {
+    previews = {
         spec.project: state.project_copies[spec.project] for spec in specs if spec.project in state.project_copies
     }
     if entry is not None:
         _check_entry(state, command)
-        copies[entry.project] = copy_after(state, entry)
-    for project, copy in copies.items():
+        previews[entry.project] = preview_after(state, entry)
+    for project, preview in previews.items():
         own = [spec for spec in specs if spec.project == project]
-        reason = deploy_obstacle(state, project, is_given_data=entry is not None and entry.sources is not None)
-        if reason := reason or next(domain_conflicts(state, project, own), ""):
+        is_given_data = entry is not None and entry.sources is not None
+        if reason := deploy_obstacle(state, project, own, is_given_data=is_given_data):
             raise CommandRejected("conflict", reason)
-        if command.actor == CRON_ACTOR and Allowance.SCHEDULES not in copy.allows:
+        if command.actor == CRON_ACTOR and Allowance.SCHEDULES not in preview.allows:
             raise CommandRejected("conflict", f"{project} is a copy, which runs no schedules")
-        if spec := next((spec for spec in own if confined(spec, copy) != spec), None):
+        if spec := next((spec for spec in own if confined(spec, preview) != spec), None):
             raise CommandRejected("conflict", f"{display_name(spec.id)} is not confined to its copy; deploy again")
         mounted = {one.id for spec in own for slot in slots_of(spec) for one in volumes_of(spec, slot)}
-        copies[project] = replace(copy, volumes=tuple(sorted(mounted.union(copy.volumes))))
-    return copies
+        previews[project] = replace(preview, volumes=tuple(sorted(mounted.union(preview.volumes))))
+    return previews
 
 
 def _check_entry(state: ClusterState, command: PutServices) -> None:
@@ -49,15 +49,15 @@ def _check_entry(state: ClusterState, command: PutServices) -> None:
     is_own = all(source.volume.startswith(f"{entry.project}/") for source in entry.sources or ())
     if not is_own or {one.spec.project for one in command.entries} != {entry.project}:
         raise CommandRejected("invalid_request", "the deploy of a copy must have exactly one project")
-    if reason := copy_conflict(state, entry):
+    if reason := preview_conflict(state, entry):
         raise CommandRejected("conflict", reason)
 
 
-def put_copies(state: ClusterState, copies: Mapping[ProjectName, ProjectCopy], command: PutServices) -> None:
-    """Store the result of `checked_copies`, and begin to copy the data of a new one."""
-    state.project_copies.update(copies)
+def put_previews(state: ClusterState, previews: Mapping[ProjectName, PreviewRecord], command: PutServices) -> None:
+    """Store the result of `checked_previews`, and begin to copy the data of a new one."""
+    state.project_copies.update(previews)
     if (entry := command.copy) is None or entry.sources is None:
         return
     if (group := state.failover.get(entry.project)) is not None and not group.claimed_ids:
         del state.failover[entry.project]  # that of an earlier project of this name, which may be on another node
-    begin_copy(state, entry.project, entry.sources, command)
+    begin_preview(state, entry.project, entry.sources, command)

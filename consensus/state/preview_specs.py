@@ -1,7 +1,7 @@
-"""Confine the spec of a service to its copy: it gets nothing that the source or the host has too.
+"""Confine the spec of a service to its preview: it gets nothing that the source or the host has too.
 
-`apply` accepts only specs that `confined` leaves as they are, so these rules are part of the state schema. A copy can
-only be allowed more, and so every revision that it could return to is confined as well.
+`apply` accepts only specs that `confined` leaves as they are, so these rules are part of the state schema. A preview
+can only be allowed more, and so every revision that it could return to is confined as well.
 """
 
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.copy_records import ProjectCopy
+from consensus.state.preview_records import PreviewRecord
 from orca.model._copy import Allowance
 from orca.model.connectivity import definition_of, network_of, options_of, with_network, with_options
 from orca.model.failover import FailoverSpec
@@ -23,17 +23,17 @@ from orca.model.spec import MountKind, MountSpec, PortSpec, RouteSpec, ServiceSp
 _HISTORY: Final = FailoverSpec(standbys=0)
 
 
-def confined(spec: ServiceSpec, copy: ProjectCopy, volume_names: Mapping[str, str] | None = None) -> ServiceSpec:
-    """Return `spec` as it runs in `copy`. A bind becomes the volume that `volume_names` has for its path, or goes."""
-    is_open = Allowance.OUTGOING in copy.allows
+def confined(spec: ServiceSpec, preview: PreviewRecord, volume_names: Mapping[str, str] | None = None) -> ServiceSpec:
+    """Return `spec` as it runs in `preview`. A bind becomes the volume that `volume_names` names for it, or goes."""
+    is_open = Allowance.OUTGOING in preview.allows
     mounts = (_own_mount(mount, volume_names or {}) for mount in spec.mounts)
     spec = replace(
         _with_own_addresses(spec),
         mounts=tuple(filter(None, mounts)),
-        failover=None if copy.pool_node is None or is_run(spec) else _HISTORY,
+        failover=None if preview.pool_node is None or is_run(spec) else _HISTORY,
         postgres=None,
         standby=None,
-        backup=spec.backup if Allowance.BACKUPS in copy.allows else None,
+        backup=spec.backup if Allowance.BACKUPS in preview.allows else None,
         preempts=False,
     )
     if isinstance(spec.source, WasmModule):
@@ -43,7 +43,7 @@ def confined(spec: ServiceSpec, copy: ProjectCopy, volume_names: Mapping[str, st
 
 
 def own_domain(project: ProjectName, domain: str | None) -> str:
-    """Return the name at which a copy serves what its files route at `domain`. One that names the copy stays."""
+    """Return the name at which a preview serves what its files route at `domain`. One that names the preview stays."""
     if domain is None or ":" in domain or domain.rpartition(".")[2].isdecimal():
         return f"{project}.localhost"
     if any(label == project or label.endswith(f"-{project}") for label in domain.split(".")[:-1]):

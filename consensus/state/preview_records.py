@@ -1,4 +1,4 @@
-"""The record of a project that is a copy of another. It exists since schema 4; `handlers.copies` has its rules."""
+"""The record of a project that is a preview of another. It exists since schema 4; `handlers.previews` has its rules."""
 
 import msgspec
 
@@ -8,11 +8,11 @@ from orca.model.ids import NodeId, ProjectName, SecretId
 from orca.model.units import WallMs
 
 
-class ProjectCopy(Record, frozen=True, kw_only=True):
-    """A copy of `source`, which lasts as long as it has a service or a volume.
+class PreviewRecord(Record, frozen=True, kw_only=True):
+    """A preview of `source`, which lasts as long as it has a service or a volume.
 
     `data` has the instant of each copied volume, and `asked_at_ms` the time that was asked for, if any. If the data
-    comes from a snapshot, `pool_node` has that, and the copy keeps history. Nothing runs until it `has_data`.
+    comes from a snapshot, `pool_node` has that, and the preview keeps history. Nothing runs until it `has_data`.
     `volumes` are all that it has ever mounted. The `earlier_secrets` of the project are not its to delete.
     Its volumes may grow by `budget_bytes`, which exists since schema 5. None leaves that to the node with its pool.
     """

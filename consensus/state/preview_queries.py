@@ -1,4 +1,4 @@
-"""Queries about the projects that are copies of others."""
+"""Queries about previews."""
 
 from collections.abc import Iterator, Sequence
 
@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
-from consensus.state.commands.copies import CopyEntry
-from consensus.state.copy_records import ProjectCopy
+from consensus.state.commands.previews import PreviewEntry
+from consensus.state.preview_records import PreviewRecord
 from consensus.state.traffic_claims import DomainIndex, held_specs, is_shared
 from consensus.state.transfer_records import Cleanup
 from orca.model._copy import Allowance
@@ -18,15 +18,15 @@ from orca.model.spec import ServiceSpec
 
 
 def is_withheld(state: ClusterState, project: str, allowance: Allowance) -> bool:
-    """Return whether `project` is a copy that lacks `allowance`."""
-    copy = state.project_copies.get(ProjectName(project))
-    return copy is not None and allowance not in copy.allows
+    """Return whether `project` is a preview that lacks `allowance`."""
+    preview = state.project_copies.get(ProjectName(project))
+    return preview is not None and allowance not in preview.allows
 
 
 def has_failed(state: ClusterState, project: ProjectName) -> bool:
-    """Return whether `project` is a copy that did not get its data. Nothing has run in it."""
-    copy = state.project_copies.get(project)
-    return copy is not None and not copy.has_data and running_restore(state, project) is None
+    """Return whether `project` is a preview that did not get its data. Nothing has run in it."""
+    preview = state.project_copies.get(project)
+    return preview is not None and not preview.has_data and running_restore(state, project) is None
 
 
 def volumes_in(state: ClusterState, project: ProjectName) -> list[str]:
@@ -46,36 +46,38 @@ def is_in_use(state: ClusterState, project: ProjectName) -> bool:
     return any(one.spec.project == project for one in state.services.values()) or bool(volumes_in(state, project))
 
 
-def copy_after(state: ClusterState, entry: CopyEntry) -> ProjectCopy:
-    """Return the record that `entry` leads to, unless it has a `copy_conflict`."""
-    copy = state.project_copies.get(entry.project)
-    if copy is None:
-        copy = ProjectCopy(source=entry.source, earlier_secrets=tuple(secrets_in(state, entry.project)))
+def preview_after(state: ClusterState, entry: PreviewEntry) -> PreviewRecord:
+    """Return the record that `entry` leads to, unless it has a `preview_conflict`."""
+    preview = state.project_copies.get(entry.project)
+    if preview is None:
+        preview = PreviewRecord(source=entry.source, earlier_secrets=tuple(secrets_in(state, entry.project)))
     if entry.sources is not None:
         data = {source.volume: source.at_ms for source in entry.sources}
-        copy = replace(copy, source=entry.source, asked_at_ms=entry.asked_at_ms, data=data, pool_node=entry.pool_node)
+        preview = replace(
+            preview, source=entry.source, asked_at_ms=entry.asked_at_ms, data=data, pool_node=entry.pool_node
+        )
     if entry.budget_bytes is not None:
-        copy = replace(copy, budget_bytes=entry.budget_bytes)
-    allows = tuple(one for one in Allowance if one in copy.allows or one in entry.allows)
-    return replace(copy, allows=allows, expires_at_ms=entry.expires_at_ms or copy.expires_at_ms)
+        preview = replace(preview, budget_bytes=entry.budget_bytes)
+    allows = tuple(one for one in Allowance if one in preview.allows or one in entry.allows)
+    return replace(preview, allows=allows, expires_at_ms=entry.expires_at_ms or preview.expires_at_ms)
 
 
-def copy_conflict(state: ClusterState, entry: CopyEntry) -> str:
+def preview_conflict(state: ClusterState, entry: PreviewEntry) -> str:
     """Return why `entry` must not be applied; empty if it may. It never replaces data that a service has used."""
-    project, copy = entry.project, state.project_copies.get(entry.project)
+    project, preview = entry.project, state.project_copies.get(entry.project)
     if entry.sources is None:
-        is_same = copy is not None and copy.source == entry.source
+        is_same = preview is not None and preview.source == entry.source
         return "" if is_same else f"{project} is no longer a copy of {entry.source}; deploy again"
     if project in {entry.source, DEFAULT_PROJECT}:
         return f"a copy of {entry.source} needs a project name of its own; choose one with -p"
-    if copy is None and is_in_use(state, project):
+    if preview is None and is_in_use(state, project):
         return f"{project} exists and is not a copy, so it cannot get the data of {entry.source}; choose another name"
     group = state.failover.get(project)
-    if copy is None and group is not None and group.deletion is not None:  # a copy would put an end to that group
+    if preview is None and group is not None and group.deletion is not None:  # a preview would put an end to that group
         return f"the history of an earlier project {project} is still kept; choose another name for the copy"
-    if copy is not None and not has_failed(state, project):
+    if preview is not None and not has_failed(state, project):
         return f"{project} has become a copy meanwhile; deploy again"
-    if copy is not None and entry.pool_node != copy.pool_node and volumes_in(state, project):
+    if preview is not None and entry.pool_node != preview.pool_node and volumes_in(state, project):
         return f"{project} has the volumes of a failed attempt; first run `orca down {project} --volumes`"
     deletions = (one for one in state.leftovers.values() if one.action is Cleanup.DELETE)
     if entry.pool_node is None and any(one.volume.id.startswith(f"{project}/") for one in deletions):
@@ -83,20 +85,22 @@ def copy_conflict(state: ClusterState, entry: CopyEntry) -> str:
     return ""
 
 
-def deploy_obstacle(state: ClusterState, project: ProjectName, *, is_given_data: bool) -> str:
-    """Return why nothing can be deployed in `project` because of what it is as a copy; empty if it can."""
-    copy = state.project_copies.get(project)
-    if copy is not None and copy.is_expired:
+def deploy_obstacle(
+    state: ClusterState, project: ProjectName, specs: Sequence[ServiceSpec], *, is_given_data: bool
+) -> str:
+    """Return why `specs` cannot be deployed in the preview `project`; empty if they can."""
+    preview = state.project_copies.get(project)
+    if preview is not None and preview.is_expired:
         return (
             f"the copy {project} has expired and is being deleted; deploy again when `orca status` no longer lists it"
         )
-    if copy is not None and has_failed(state, project) and not is_given_data:
-        return f"the copy {project} did not get its data; deploy it with `--data-from {copy.source}` again"
-    return ""
+    if preview is not None and has_failed(state, project) and not is_given_data:
+        return f"the copy {project} did not get its data; deploy it with `--data-from {preview.source}` again"
+    return next(_domain_conflicts(state, project, specs), "")
 
 
-def domain_conflicts(state: ClusterState, project: ProjectName, specs: Sequence[ServiceSpec]) -> Iterator[str]:
-    """Describe the routes with which the copy `project` would take requests from another project's domains."""
+def _domain_conflicts(state: ClusterState, project: ProjectName, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    """Describe the routes with which the preview `project` would take requests from another project's domains."""
     routes = [(spec, pattern_of(route.domain)) for spec in specs for route in spec.routes]
     index = DomainIndex(spec for spec in (held_specs(state) if routes else ()) if spec.project != project)
     for spec, pattern in routes:

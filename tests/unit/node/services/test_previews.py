@@ -5,22 +5,22 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.commands import AdmitNode, ConfirmVolume, PutDataKey, PutSecrets, StartService
-from consensus.state.commands.copies import CopyEntry, ExpireCopy
 from consensus.state.commands.credentials import EncryptedEntry
+from consensus.state.commands.previews import ExpirePreview, PreviewEntry
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.copy_records import ProjectCopy
-from consensus.state.copy_specs import confined, own_domain
+from consensus.state.preview_records import PreviewRecord
+from consensus.state.preview_specs import confined, own_domain
 from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.coverage import coverage
 from node.core.clock_jumps import DISTRUST_S
-from node.services.copies.data import with_data
-from node.services.copies.keeper import PATIENCE_S, CopyKeeper
-from node.services.copies.preparation import prepare_deploy
-from node.services.copies.status import copy_views
 from node.services.cron.schedule_policy import scheduled
-from orca.cli.copy_output import copy_line
+from node.services.previews.controller import PATIENCE_S, PreviewController
+from node.services.previews.data import with_data
+from node.services.previews.preparation import prepare_deploy
+from node.services.previews.status import preview_views
+from orca.cli.preview_output import preview_line
 from orca.errors import ConflictError, OrcaError
 from orca.model._copy import Allowance, CopyRequest
 from orca.model._restore import RestorePhase, RestorePlan, SourceKind, VolumeSource
@@ -81,7 +81,7 @@ class World(RestoreWorld):
         self.run()
 
     def expire(self):
-        outcome = self.apply(ExpireCopy(at_ms=self.at_ms, project="pr", removal=self.fresh().replace("-", "")))
+        outcome = self.apply(ExpirePreview(at_ms=self.at_ms, project="pr", removal=self.fresh().replace("-", "")))
         self.run()
         return outcome
 
@@ -117,8 +117,8 @@ async def test_copy_waits_for_its_data_on_the_node_of_the_snapshot():
     assert (world.state.failover["pr"].members, world.placed_in("pr")) == ((world.group.owner,), {})
     world.finish()
     assert world.placed_in("pr") == {"pr/web": world.group.owner}
-    (view,) = copy_views(world.state, ["pr", "shop"])
-    assert copy_line(view, view.expires_at_ms - 60_000) == (
+    (view,) = preview_views(world.state, ["pr", "shop"])
+    assert preview_line(view, view.expires_at_ms - 60_000) == (
         "pr: copy of shop; at pr.shop.example; no outgoing connections, no schedules, no backups; expires in 1m"
     )
 
@@ -139,14 +139,14 @@ def test_copy_shares_nothing_with_the_host_or_other_projects():
     assert (options_of(web).dns, options_of(web).log_driver) == ((), "")
     assert (agent.source.privileged, agent.source.options, database.preempts) == (False, None, False)
     assert all(words in " ".join(prepared.warnings) for words in ("docker.sock", "/srv/keys", "port 25", "mode host"))
-    copy = ProjectCopy(source="shop", pool_node="n")
+    copy = PreviewRecord(source="shop", pool_node="n")
     assert [confined(spec, copy) for spec in prepared.request.specs] == [web, agent, database]
 
 
 def test_wasm_module_has_its_hosts_only_if_outgoing_connections_are_allowed():
     spec = replace(WEB, source=WasmModule(module="sha256:0", allowed_hosts=("smtp.example",)))
     for allows, hosts in (((), ()), ((Allowance.OUTGOING,), ("smtp.example",))):
-        assert confined(spec, ProjectCopy(source="shop", allows=allows)).source.allowed_hosts == hosts
+        assert confined(spec, PreviewRecord(source="shop", allows=allows)).source.allowed_hosts == hosts
 
 
 @pytest.mark.parametrize(
@@ -279,7 +279,7 @@ async def test_failed_copy_never_starts_and_is_retried_with_its_migration():
     world.finish("no space")
     world.order(StartService, service="pr/web")
     world.run()
-    assert (world.placed_in("pr"), copy_views(world.state, ["pr"])[0].failure) == ({}, "no space")
+    assert (world.placed_in("pr"), preview_views(world.state, ["pr"])[0].failure) == ({}, "no space")
     with pytest.raises(OrcaError, match="did not get its data"):
         await world.deploy(spec)
     await world.deploy(spec, **NEW)
@@ -289,7 +289,7 @@ async def test_failed_copy_never_starts_and_is_retried_with_its_migration():
 
 async def run_keeper(world, seconds):
     with trio.move_on_after(seconds):
-        await CopyKeeper(world.proposer, world, world.situation, lambda: True).run()
+        await PreviewController(world.proposer, world, world.situation, lambda: True).run()
 
 
 async def test_copy_that_cannot_get_its_pool_fails_with_the_reason(autojump_clock):
@@ -303,8 +303,8 @@ async def test_copy_that_cannot_get_its_pool_fails_with_the_reason(autojump_cloc
 async def test_expiry_deletes_only_what_the_copy_created(autojump_clock):
     world = World.running(WEB)
     for node in world.nodes:
-        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=SchemaGate.EXPIRED_COPIES))
-    world.state.schema = SchemaGate.EXPIRED_COPIES
+        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=SchemaGate.EXPIRED_PREVIEWS))
+    world.state.schema = SchemaGate.EXPIRED_PREVIEWS
     world.set_secret("shop/key")
     world.set_secret("pr/earlier")
     before = (dict(world.state.services), dict(world.state.volumes), dict(world.state.failover))
@@ -362,7 +362,7 @@ async def test_budget_needs_every_node_to_be_upgraded():
     world.state.schema = 4
     with pytest.raises(ConflictError, match="every node is upgraded"):
         await world.deploy(budget_bytes=2**30)
-    entry = CopyEntry(project="pr", source="shop", budget_bytes=2**30)
+    entry = PreviewEntry(project="pr", source="shop", budget_bytes=2**30)
     assert "schema" in world.put(world.state.services["pr/web"].spec, copy=entry).message
     assert world.state.project_copies["pr"].budget_bytes is None
 

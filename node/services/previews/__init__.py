@@ -1,0 +1,8 @@
+"""Previews: projects that start with the data of another project, their *source*, and cannot affect it.
+
+`preparation` confines the specs of every deploy to their preview, and `data` finds what a new one starts with. The
+preview's first restore writes that. On the leader, `controller` fails a preview that cannot get its pool, and deletes
+those that have expired. The rules are in `consensus.state.preview_specs` and `consensus.state.handlers.previews`.
+
+The API, the stored records and the messages call a preview a "copy".
+"""
