@@ -16,7 +16,7 @@ def follow_group(
 ) -> dict[NodeId, NodeFacts]:
     """Return the facts of the members once they have acted on `group`, which was `before` when the forecast began.
 
-    A new member has its copy at once. An earlier one keeps its faults, and stays silent if it has reported nothing.
+    A new member has its data at once. An earlier one keeps its faults, and stays silent if it has reported nothing.
     """
     known = () if before is None or before.id != group.id else before.members
     fresh = CopyReport(group=group.id, mount="forecast", has_data=True)

@@ -1,4 +1,4 @@
-"""Choose the nodes that hold the copies of a project's volumes."""
+"""Choose the nodes that are the members of a project's group."""
 
 from collections.abc import Collection, Iterator, Set
 from typing import Final
@@ -46,7 +46,7 @@ def ownership_obstacle(
 
 
 def pool_obstacle(site: NodeSnapshot) -> str:
-    """Return why `site` can keep no copy; empty if it can."""
+    """Return why `site` cannot be a member; empty if it can."""
     return "has yet to report whether it can have a pool" if site.facts.pool is None else site.facts.pool.problem
 
 

@@ -1,4 +1,4 @@
-"""Describe each project that fails over: its copies, and why it does not serve or is not protected. No I/O."""
+"""Describe each project that fails over: its members, and why it does not serve or is not protected. No I/O."""
 
 from collections.abc import Collection, Iterator
 from typing import Final

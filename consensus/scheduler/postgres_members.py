@@ -1,4 +1,4 @@
-"""Choose the nodes that hold the copies of a replicated database, and when replication begins and ends."""
+"""Choose the nodes that are the members of a replicated database, and when replication begins and ends."""
 
 from collections.abc import Iterator
 from itertools import count
@@ -42,7 +42,7 @@ def new_group(situation: SchedulingContext, spec: ServiceSpec, ids: IdSource) ->
 def adjust_members(
     situation: SchedulingContext, spec: ServiceSpec, group: PostgresGroup, reports: Reports
 ) -> PostgresGroup:
-    """Add members for those that are leaving or gone, and drop a member once nothing depends on its copy."""
+    """Add members for those that are leaving or gone, and drop a member once nothing depends on its data."""
     group = replace(group, volumes=tuple(dict.fromkeys((*group.volumes, *(one.id for one in pinned_volumes(spec))))))
     if primary_report(group, reports) is None:
         return group
@@ -105,7 +105,7 @@ def ending_groups(situation: SchedulingContext) -> list[ServiceId]:
         if group.primary in lost:
             is_over = not group.primary_copy or lost == group.members.keys()
         else:
-            # Until it is promoted, the elected copy would start read-only.
+            # Until it is promoted, the elected member would start read-only.
             is_writable = group.phase is not GroupPhase.PROMOTING and is_usable(situation, group.primary)
             is_over = (is_writable or not group.primary_copy) and _is_unwanted(situation, service, group)
         if is_over:

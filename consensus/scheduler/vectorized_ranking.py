@@ -48,7 +48,7 @@ class Columns:
         replicas: Mapping[int, float],
         holders: Iterable[int],
     ) -> Numbers:
-        """Return feasible nodes, best first, given the service's `copies` per node and the `holders` of its image."""
+        """Return feasible nodes, best first, given the service's `replicas` per node and the `holders` of its image."""
         self._catch_up()
         able = np.flatnonzero(self._feasible_mask(spec, bounds))
         load = np.maximum(

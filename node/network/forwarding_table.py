@@ -63,7 +63,7 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
     `multihomed` are the containers on more than one network. TCP handshakes with `starting` addresses are dropped, so
     the client's kernel retries them until a replica is ready. `isolated` containers are on internal networks only.
     `subnets` and `tunnel_address` are the node's own; they are empty while it is alone. Docker may give the
-    `reusable` addresses to other containers. From the `sealed` bridges, which are those of copies, the host accepts
+    `reusable` addresses to other containers. From the `sealed` bridges, which are those of previews, the host accepts
     only DNS and the relay.
     """
 

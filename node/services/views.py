@@ -186,7 +186,7 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
 
 
 def with_pool_reports_of(node: NodeView, projects: Collection[ProjectName]) -> NodeView:
-    """Hide the copies in a node's pool from a reader who is limited to other `projects`."""
+    """Hide the other projects in a node's pool from a reader who is limited to `projects`."""
     pool, replace = node.facts.pool, msgspec.structs.replace
     if pool is None or not projects:
         return node

@@ -52,7 +52,7 @@ class AssignmentTracker:
 
 
 def _spec_of(state: ClusterState, allocation: Allocation) -> ServiceSpec:
-    """A member of a replicated database is always restarted, or a crash would cost the group a copy."""
+    """A member of a replicated database is always restarted, or a crash would cost the group a member."""
     spec = state.spec_of(allocation)
     return spec if spec.postgres is None else replace(spec, restart=RestartSpec())
 

@@ -15,7 +15,7 @@ class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """The committed changes and the result of waiting for them (None if detached).
 
     `failover` is where the deployed projects that ask for it stood at the end of the wait.
-    `project_copies` are those that are copies of others.
+    `project_copies` are those that are previews.
     """
 
     changes: tuple[ServiceChange, ...]

@@ -36,7 +36,7 @@ class SeriesNeed(enum.Enum):
     """Time series that a topic needs. They are expensive, because every node is queried."""
 
     TRAFFIC = "of services, as proxies answered for them"
-    USE = "of copies"
+    USE = "of replicas"
     COMPUTERS = "of nodes"
 
 

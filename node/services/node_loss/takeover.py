@@ -16,12 +16,12 @@ from orca.model.spec import ServiceSpec
 from orca.model.storage import local_volumes
 
 ELECTION_S: Final = 2.5
-"""For the standbys to report their newest snapshots, and for the winner to mount its copy."""
+"""For the standbys to report their newest snapshots, and for the winner to mount its data."""
 STANDBY_FIX: Final = "get its standbys following; `orca status` says why they are not"
 
 
 def pool_outage(scenario: Scenario, spec: ServiceSpec) -> WriteOutage | None:
-    """Return the effect on a service with pooled volumes; None if it has none, or the node has no copy of them."""
+    """Return the effect on a service with pooled volumes; None if it has none, or the node is not a member."""
     group = groups_failing_over(scenario.state).get(spec.project)
     if group is None or scenario.node not in group.members:
         return None
