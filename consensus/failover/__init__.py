@@ -1,7 +1,7 @@
 """Decide which node owns the volumes of a project that fails over. No I/O.
 
 btrfs stores the volumes and ships their snapshots. The scheduler only changes the group's record
-(`consensus.state.failover_records`), and each member follows that (`node.app_data.failover`). Safety depends on no
+(`consensus.state.failover_records`), and each member follows that (`node.app_data.pool_members`). Safety depends on no
 clock:
 
 1. The ingress releases a response only when a `synchronous` standby has stored a snapshot that has its writes, and has

@@ -3,12 +3,12 @@
 from collections.abc import Awaitable, Callable
 
 from node.app_data.backups.restore_locks import RestoreLocks
-from node.app_data.failover.confirmation import Confirmations
-from node.app_data.failover.context import FailoverContext
-from node.app_data.failover.driver import FailoverDriver
-from node.app_data.failover.history_rpc import history_rpc
-from node.app_data.failover.pool import PoolLocation
-from node.app_data.failover.start_gate import StartGate
+from node.app_data.history.rpc import history_rpc
+from node.app_data.pool.context import FailoverContext
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool_members.driver import FailoverDriver
+from node.app_data.pool_members.start_gate import StartGate
+from node.app_data.replication.confirmation import Confirmations
 from node.app_data.space_usage import largest_volumes
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck

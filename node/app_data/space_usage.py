@@ -6,8 +6,8 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.app_data.failover.context import FailoverContext
-from node.app_data.failover.set_aside import entry_name
+from node.app_data.pool.context import FailoverContext
+from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.local_volumes import disk_usage
 from node.app_data.volumes.volume_inventory import SIZES_S, InventoryRequest, list_local_volumes
 from orca.model.ids import ProjectName

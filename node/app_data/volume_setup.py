@@ -9,9 +9,9 @@ from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.backups.volumes import VolumeData
 from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
-from node.app_data.failover.driver import FailoverDriver
-from node.app_data.failover.history_rpc import HistoryRpc, pin_last_data
-from node.app_data.failover.preparation import fetch_for_takeover, gather_volumes
+from node.app_data.history.rpc import HistoryRpc, pin_last_data
+from node.app_data.pool_members.driver import FailoverDriver
+from node.app_data.pool_members.preparation import fetch_for_takeover, gather_volumes
 from node.app_data.replication_monitor import monitor_databases, monitor_projects
 from node.app_data.volumes.standby_reconciler import StandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up

@@ -9,7 +9,7 @@ import msgspec
 from consensus.scheduler.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
-from node.app_data.failover.start_gate import StartGate
+from node.app_data.pool_members.start_gate import StartGate
 from node.app_data.postgres.driver import MemberDriver
 from node.app_data.postgres.member import Decision
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck

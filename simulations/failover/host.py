@@ -6,8 +6,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.app_data.failover.copy_record import CopyRecord
-from node.app_data.failover.start_gate import StartGate, must_stop_writers
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool_members.start_gate import StartGate, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.allocation import AllocationStatus
 from orca.model.failover import CopyFault, CopyReport, PoolReport

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus.state.commands import ConfirmVolume
 from consensus.state.failover_records import UNATTACHED, FailoverGroup, FailoverPhase, VolumeChange
-from node.app_data.failover.start_gate import MountedVolumes
+from node.app_data.pool_members.start_gate import MountedVolumes
 from orca.model.failover import ChangeReport, CopyReport
 from orca.model.ids import NodeId
 from simulations.failover.machine import PROJECT, VOLUME, Machine

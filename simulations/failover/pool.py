@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeAlias
 
-from node.app_data.failover.copy_record import CopyRecord
+from node.app_data.pool.member_record import CopyRecord
 from orca.model.failover import SnapshotId
 
 Writes: TypeAlias = int

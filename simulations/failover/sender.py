@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from node.app_data.failover.messages import Inventory, Offer
-from node.app_data.failover.shipping import Lane, Round, Shipping
+from node.app_data.replication.messages import Inventory, Offer
+from node.app_data.replication.shipping import Lane, Round, Shipping
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from simulations.failover.ledger import Ledger

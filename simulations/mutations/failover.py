@@ -13,10 +13,10 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_controller import _stops
 from consensus.scheduler.failover_volumes import FailoverProject
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from node.app_data.failover.copy_record import CopyRecord
-from node.app_data.failover.messages import Offer
-from node.app_data.failover.shipping import Round, Shipping
-from node.app_data.failover.start_gate import StartGate
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool_members.start_gate import StartGate
+from node.app_data.replication.messages import Offer
+from node.app_data.replication.shipping import Round, Shipping
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.failover import CopyReport, WriteHold
 from orca.model.ids import AllocationId, NodeId

@@ -23,15 +23,15 @@ from trio.testing import memory_stream_pair
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import VolumeRef
-from node.app_data.failover.copy_record import CopyRecord
-from node.app_data.failover.copy_store import CopyStore
-from node.app_data.failover.history_keeper import HistoryKeeper
-from node.app_data.failover.history_rpc import FindSnapshot, PinForRelease
-from node.app_data.failover.messages import read_offer
-from node.app_data.failover.pool import PoolLocation
-from node.app_data.failover.receiver import Receiver
-from node.app_data.failover.sender import Sender
-from node.app_data.failover.set_aside import SetAsideArea, entry_name
+from node.app_data.history.keeper import HistoryKeeper
+from node.app_data.history.rpc import FindSnapshot, PinForRelease
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.set_aside import SetAsideArea, entry_name
+from node.app_data.replication.messages import read_offer
+from node.app_data.replication.receiver import Receiver
+from node.app_data.replication.sender import Sender
 from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream

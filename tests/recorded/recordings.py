@@ -14,8 +14,8 @@ from consensus.state.snapshot import decode_snapshot
 from gossip.facts.frames import decode_frame
 from node.api.forwarded_identity import decode_identity
 from node.app_data.backups.repository import peer_rpc as backup_rpc
-from node.app_data.failover.history_rpc import HistoryReply, Query
-from node.app_data.failover.messages import read_inventory, read_offer
+from node.app_data.history.rpc import HistoryReply, Query
+from node.app_data.replication.messages import read_inventory, read_offer
 from node.cluster.pki.messages import decode_message as decode_trust
 from node.cluster.replication.legacy_image_sharing import read_found
 from node.cluster.replication.quorum_recovery import read_log_status

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.app_data.failover.copy_store import directory_of, read_record
-from node.app_data.failover.set_aside import SetAsideArea, entry_name
+from node.app_data.pool.member_store import directory_of, read_record
+from node.app_data.pool.set_aside import SetAsideArea, entry_name
 from orca.model.failover import SnapshotId
 from tests.recorded.pool_images import NODES
 from tests.recorded.recordings import POOLS, covers, meaning

@@ -15,17 +15,17 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import Deletion, FailoverGroup, FailoverPhase
-from node.app_data.failover import btrfs
-from node.app_data.failover.copy_record import CopyRecord
-from node.app_data.failover.copy_store import RECORD, CopyStore
-from node.app_data.failover.history_keeper import HistoryKeeper
-from node.app_data.failover.messages import Inventory, read_offer
-from node.app_data.failover.mount_table import read_mounts, unbind
-from node.app_data.failover.pool import PoolLocation
-from node.app_data.failover.pool_space import MIB
-from node.app_data.failover.receiver import Receiver
-from node.app_data.failover.sender import Sender
-from node.app_data.failover.set_aside import SetAsideArea
+from node.app_data.history.keeper import HistoryKeeper
+from node.app_data.pool import btrfs
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_store import RECORD, CopyStore
+from node.app_data.pool.mount_table import read_mounts, unbind
+from node.app_data.pool.set_aside import SetAsideArea
+from node.app_data.pool.space import MIB
+from node.app_data.replication.messages import Inventory, read_offer
+from node.app_data.replication.receiver import Receiver
+from node.app_data.replication.sender import Sender
 from node.app_data.volumes.transfer.rsync import copy_locally
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.core.wakeup import Wakeup

@@ -19,12 +19,12 @@ from node.app_data.backups.reader_factory import PreparedVolume, ReaderFactory
 from node.app_data.backups.snapshots import driver
 from node.app_data.backups.snapshots.driver import Containers, Snapshots, Source
 from node.app_data.backups.snapshots.pool_copy import PoolCopy
-from node.app_data.failover.backup_snapshots import DIRECTORY, BackupSnapshots
-from node.app_data.failover.copy_record import CopyRecord
-from node.app_data.failover.copy_store import CopyStore
-from node.app_data.failover.mount_table import bind
-from node.app_data.failover.pool import PoolLocation
-from node.app_data.failover.set_aside import SetAsideArea
+from node.app_data.pool.backup_snapshots import DIRECTORY, BackupSnapshots
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.mount_table import bind
+from node.app_data.pool.set_aside import SetAsideArea
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.runtime.volume_place import VolumePlace
 from orca.errors import ConflictError, NotAvailableError

@@ -9,10 +9,10 @@ import threading
 import pytest
 import trio
 
-from node.app_data.failover import subvolumes
-from node.app_data.failover.pool import PoolLocation
-from node.app_data.failover.pool_space import MIB
-from node.app_data.failover.volume_mounts import clone, snapshot_volume
+from node.app_data.pool import subvolumes
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool.space import MIB
+from node.app_data.pool.volume_mounts import clone, snapshot_volume
 from orca import safe_paths
 from tests.support.file_operations import describe, opened, toggle_flag
 from tests.support.mariadb import ENVIRONMENT, running_mariadb

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.app_data.failover import btrfs
-from node.app_data.failover.pool import PoolLocation
+from node.app_data.pool import btrfs
+from node.app_data.pool.file_system import PoolLocation
 from orca.errors import ConflictError
 from tests.system.test_failover_pool import SMALL, device, directory, run
 

@@ -12,13 +12,13 @@ from consensus.state.cluster import ClusterState
 from consensus.state.copy_records import ProjectCopy
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import VolumeRef
-from node.app_data.failover import preview_budgets
-from node.app_data.failover.copy_record import CopyRecord
-from node.app_data.failover.copy_store import CopyStore
-from node.app_data.failover.pool import PoolLocation
-from node.app_data.failover.pool_space import MIB
-from node.app_data.failover.preview_budgets import PreviewBudgets
-from node.app_data.failover.set_aside import SetAsideArea
+from node.app_data.pool import preview_budgets
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.preview_budgets import PreviewBudgets
+from node.app_data.pool.set_aside import SetAsideArea
+from node.app_data.pool.space import MIB
 from node.app_data.space_usage import largest_volumes
 from node.core.clock_and_ids import SystemIds
 from orca.model.failover import NO_SNAPSHOT, FailoverSpec

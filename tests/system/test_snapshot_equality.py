@@ -8,13 +8,13 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from node.app_data.failover import btrfs, subvolumes
-from node.app_data.failover.mount_table import read_mounts, unbind
-from node.app_data.failover.pool import PoolLocation
-from node.app_data.failover.pool_space import MIB
-from node.app_data.failover.send_stream.commands import MAGIC, Attribute, Kind, encode_command
-from node.app_data.failover.send_stream.reader import send_extended_stream, send_kernel_stream
-from node.app_data.failover.send_stream.writer import SnapshotWriter
+from node.app_data.pool import btrfs, subvolumes
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool.mount_table import read_mounts, unbind
+from node.app_data.pool.space import MIB
+from node.app_data.replication.send_stream.commands import MAGIC, Attribute, Kind, encode_command
+from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
+from node.app_data.replication.send_stream.writer import SnapshotWriter
 from orca.errors import ConflictError
 from tests.support.file_operations import RandomOperations, describe, everything_in, flags_of, toggle_flag
 

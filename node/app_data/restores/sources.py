@@ -14,7 +14,7 @@ from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import slots_of
 from node.app_data.backups.coverage import holders, specs_in_use
 from node.app_data.backups.repository.stored_volumes import WantedVolume
-from node.app_data.failover.history_rpc import FindSnapshot, FoundSnapshot, HistoryRpc, PinForRelease
+from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryRpc, PinForRelease
 from node.app_data.restores.repository_sources import RepositorySources
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, OrcaError

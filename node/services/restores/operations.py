@@ -14,7 +14,7 @@ from consensus.state.releases import services_of
 from consensus.state.restore_records import ServiceGoal
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.undone_releases import UndoneReleases
-from node.app_data.failover.history_rpc import ListSnapshots
+from node.app_data.history.rpc import ListSnapshots
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.core.proposer import Proposer

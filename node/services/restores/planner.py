@@ -19,7 +19,7 @@ from consensus.state.restore_records import ReplacedData
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import slots_of
 from node.app_data.backups.repository.stored_volumes import WantedVolume
-from node.app_data.failover.history_rpc import FindSnapshot
+from node.app_data.history.rpc import FindSnapshot
 from node.app_data.restores.backup_choice import sources_in_backup, time_of_backup
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore, volumes_written_by
 from node.services.restores.missing_data import protection_advice

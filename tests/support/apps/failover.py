@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 
-from node.app_data.failover import content_digest
+from node.app_data.pool import content_digest
 from tests.support.hosts.cluster import wait_for
 from tests.support.waiting import pause
 

@@ -9,7 +9,7 @@ from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.commands.volume_transfers import RemoveVolume, ReportCleanup
 from node.app_data.backups.repository.catalog import Manifest, Part
-from node.app_data.failover.history_rpc import FoundSnapshot, HistoryReply, pin_last_data
+from node.app_data.history.rpc import FoundSnapshot, HistoryReply, pin_last_data
 from node.app_data.restores.sources import SourceFinder
 from node.services.restores.operations import RestoreOperations
 from node.services.restores.prerequisites import Prerequisites

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from node.app_data.failover import btrfs, subvolumes
-from node.app_data.failover.copy_store import RECORD, CopyStore, read_record
-from node.app_data.failover.history_rpc import FindSnapshot
-from node.app_data.failover.pool import PoolLocation, missing_prerequisite
-from node.app_data.failover.set_aside import SetAsideArea
+from node.app_data.history.rpc import FindSnapshot
+from node.app_data.pool import btrfs, subvolumes
+from node.app_data.pool.file_system import PoolLocation, missing_prerequisite
+from node.app_data.pool.member_store import RECORD, CopyStore, read_record
+from node.app_data.pool.set_aside import SetAsideArea
 from node.core.clock_and_ids import SystemIds
 from orca.model.failover import SnapshotId
 from tests.recorded.pool_images import NODES, POOL_BYTES, STEP_MS, describe_files, shipping, unmount, write_version

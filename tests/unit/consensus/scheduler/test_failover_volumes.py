@@ -11,7 +11,7 @@ from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.failover_records import EMPTIED, UNATTACHED
 from consensus.state.transfer_records import Cleanup, LeftoverRecord, VolumeRef
 from node.app_data.backups.restore_target import check_pooled_target
-from node.app_data.failover.volume_changes import check_separate
+from node.app_data.pool.volume_changes import check_separate
 from orca.errors import ConflictError
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.spec import MountKind, MountSpec, PlacementSpec

@@ -10,7 +10,7 @@ from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.handlers.restores import abandon_restores
 from consensus.state.repository_records import RepositorySettings
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from node.app_data.failover.snapshot_restore import pool_work
+from node.app_data.history.snapshot_restore import pool_work
 from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import next_work
 from orca.cli.restore_output import failure_of

@@ -1,0 +1,223 @@
+"""One group's directory in the pool: its record, its snapshots and the owner's live data. Raises ConflictError."""
+
+import sys
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import trio
+
+from consensus.state.commands.failover import LostSpan
+from consensus.state.failover_records import FailoverGroup
+from node.app_data.pool import btrfs, content_digest, subvolumes
+from node.app_data.pool.file_system import Pool
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.mount_table import bind_mounts_from, unbind
+from node.app_data.pool.set_aside import SetAsideArea
+from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.runtime.volume_directory import write_durably
+from orca import safe_paths
+from orca.errors import ConflictError
+from orca.model.failover import NO_SNAPSHOT, SnapshotId
+
+RECORD: Final = "copy.json"
+
+
+class UnreadableCopyError(ConflictError):
+    """The disk returned an error for some of a snapshot's data."""
+
+
+def directory_of(pool: Pool, group: FailoverGroup) -> Path:
+    """Return where the copy of a group is."""
+    return pool.root / f"{group.project}-{group.id}"
+
+
+def read_record(directory: Path) -> CopyRecord | None:
+    """Return the record in a group's directory, if there is one. Blocks."""
+    try:
+        return msgspec.json.decode((directory / RECORD).read_bytes(), type=CopyRecord)
+    except FileNotFoundError:
+        return None
+    except msgspec.DecodeError as error:
+        raise ConflictError(f"cannot read {directory / RECORD}: {error}") from error
+
+
+class CopyStore:
+    """`record` is what is on disk. A snapshot that it does not list is incomplete or no longer needed."""
+
+    def __init__(self, pool: Pool, aside: SetAsideArea, record: CopyRecord) -> None:
+        self.pool, self.aside, self.record = pool, aside, record
+        self.directory = directory_of(pool, record.group)
+        self.live = self.directory / "live"
+        self.replacement = self.directory / "replacement"
+        self.snapshots = self.directory / "snapshots"
+        self._lock = trio.Lock()
+        self._claimed: set[Path] = set()
+
+    def path_of(self, snapshot: SnapshotId) -> Path:
+        """Return where a snapshot is."""
+        return self.snapshots / f"{snapshot.epoch}-{snapshot.number}"
+
+    async def create(self) -> None:
+        """Create the directory and store the first record."""
+        await on_disk(self.snapshots.mkdir, 0o700, parents=True, exist_ok=True)
+
+        # If an earlier record was lost, nothing says that its snapshots are duplicates, and they would be collected.
+        if (orphan := await on_disk(self._newest_on_disk)) is not None:
+            await self.set_snapshot_aside(orphan, "lost the record of its snapshots on this node; the newest of them")
+
+        await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(self.record))
+        await self.sync()
+
+    def _newest_on_disk(self) -> SnapshotId | None:
+        """Return the newest snapshot that was completed, whatever the record says. Blocks."""
+        complete = []
+        for path in self.snapshots.iterdir():
+            epoch, _, number = path.name.partition("-")
+            if epoch.isdecimal() and number.isdecimal() and subvolumes.describe(path).is_read_only:
+                complete.append(SnapshotId(int(epoch), int(number)))
+        return max(complete, default=None)
+
+    async def update(self, change: Callable[[CopyRecord], CopyRecord]) -> None:
+        """Store the result of `change`, which may raise to keep the record."""
+        async with self._lock:
+            if (changed := change(self.record)) != self.record:
+                with self.pool.writing():
+                    await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(changed))
+                self.record = changed
+
+    async def sync(self) -> None:
+        """Write everything in the pool to disk."""
+
+        def sync() -> None:
+            with subvolumes.opened(self.pool.root) as descriptor:
+                btrfs.sync(descriptor)
+
+        with self.pool.writing():
+            await on_disk(sync)
+
+    @asynccontextmanager
+    async def creating(self, snapshot: SnapshotId) -> AsyncGenerator[Path, None]:
+        """Yield the free path of a new snapshot, which must be in the record by the end of the block."""
+        path = self.path_of(snapshot)
+        while path in self._claimed:  # noqa: ASYNC110 - only while the rest of an earlier attempt is deleted
+            await trio.sleep(0.05)
+        if snapshot in self.record.snapshots:
+            raise ConflictError(f"snapshot {path.name} exists already")
+        self._claimed.add(path)
+        try:
+            if await on_disk(path.exists):
+                await btrfs.run("btrfs", "subvolume", "delete", path)
+            yield path
+        finally:
+            self._claimed.discard(path)
+
+    async def collect_garbage(self) -> None:
+        """Delete the snapshots that the record does not list, all at once."""
+        present = await on_disk(lambda: set(self.snapshots.iterdir()))
+        garbage = present - self._claimed - set(map(self.path_of, self.record.snapshots))
+        self._claimed |= garbage
+        try:
+            if garbage:
+                await btrfs.run("btrfs", "subvolume", "delete", *sorted(garbage))
+        finally:
+            self._claimed -= garbage
+
+    async def has_changed(self, *, is_exact: bool) -> bool:
+        """Return whether the live data differs from the newest snapshot.
+
+        Unless `is_exact`, this misses pages that were written while that was taken, and are still only in memory.
+        """
+        if (newest := self.record.newest) is None:
+            return True
+
+        def has_changed() -> bool:
+            live, snapshot = subvolumes.describe(self.live), subvolumes.describe(self.path_of(newest))
+            # After a crash, btrfs replays the writes that were synced since its last transaction, and does not count
+            # them in `changed_in`. They would be neither sent to a standby nor set aside.
+            last_write = max(live.changed_in, live.written_in)
+            return last_write > snapshot.created_in or snapshot.parent != live.id
+
+        if await on_disk(has_changed):
+            return True
+        if is_exact:
+            await self.sync()
+        return is_exact and await on_disk(has_changed)
+
+    def find_tampering(self) -> str:
+        """Return what has happened to the newest snapshot since it was stored; empty if nothing has. Blocks."""
+        record = self.record
+        if record.newest is None or record.damage:
+            return ""
+        try:
+            found = subvolumes.describe(self.path_of(record.newest))
+        except FileNotFoundError:
+            return "its newest snapshot has been deleted" if record is self.record else ""
+        is_intact = found.is_read_only and (not record.seal or (found.is_received and found.changed_in == record.seal))
+        return "" if is_intact else "its newest snapshot has been modified"
+
+    async def digest(self, snapshot: SnapshotId) -> bytes:
+        """Read a whole snapshot and return its digest. Raises UnreadableCopyError."""
+        command = [sys.executable, "-I", "-S", content_digest.__file__, str(self.path_of(snapshot))]
+        try:
+            done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
+        except OSError as error:
+            raise ConflictError(f"cannot compare the copies: {error.strerror}") from error
+        if done.returncode == content_digest.UNREADABLE:
+            raise UnreadableCopyError("some of its files cannot be read from its disk; `dmesg` names them")
+        if done.returncode:
+            raise btrfs.failure("the comparison", done.stderr)
+        return done.stdout
+
+    async def make_live(self, source: SnapshotId) -> None:
+        """Create the live data."""
+        with self.pool.writing():
+            if source == NO_SNAPSHOT:
+                await btrfs.run("btrfs", "subvolume", "create", self.live)
+            else:
+                await btrfs.run("btrfs", "subvolume", "snapshot", self.path_of(source), self.live)
+        await self.sync()
+
+    async def delete_replacement(self) -> None:
+        """Delete what a restore was preparing, or the live data that it has replaced."""
+        if await on_disk(self.replacement.exists):
+            await btrfs.run("btrfs", "subvolume", "delete", self.replacement)
+
+    async def unmount(self, entry: str = "") -> None:
+        """Take one volume of the live data, or all, out of their places."""
+
+        def unmount() -> None:
+            for source, point in reversed(bind_mounts_from(self.live)):
+                if entry in {"", source.parts[0]}:
+                    unbind(point)
+
+        await on_disk(unmount)
+
+    async def set_live_aside(self, reason: str, lost_span: LostSpan | None = None) -> None:
+        """Set the live data aside. Containers that still run write to it there."""
+        await self.unmount()
+        group = self.record.group
+        volumes = (*group.volumes, *(() if group.change is None else group.change.volumes))
+        target = await on_disk(self.aside.announce, tuple(dict.fromkeys(volumes)), reason, lost_span)
+        await on_disk(self.live.rename, target)
+        await self.sync()
+
+    async def delete_live(self) -> None:
+        """Delete live data of which a snapshot has everything."""
+        await self.unmount()
+        await btrfs.run("btrfs", "subvolume", "delete", self.live)
+
+    async def set_snapshot_aside(self, snapshot: SnapshotId, reason: str) -> None:
+        """Keep a writable copy of a snapshot, unless it is gone."""
+        if await on_disk(self.path_of(snapshot).exists):
+            target = await on_disk(self.aside.announce, self.record.group.volumes, reason)
+            await btrfs.run("btrfs", "subvolume", "snapshot", self.path_of(snapshot), target)
+
+    async def delete(self) -> None:
+        """Delete the snapshots and the record. There must be no live data."""
+        await self.update(lambda record: msgspec.structs.replace(record, snapshots=(), has_live=False))
+        await self.collect_garbage()
+        await self.delete_replacement()
+        await on_disk(safe_paths.remove, self.directory)

@@ -1,0 +1,250 @@
+"""Take the owner's snapshots and send them to its standbys, as `shipping` decides.
+
+A snapshot has one reader at a time. `btrfs send` drops what it has sent from the page cache, and on kernels with large
+folios it zeroes those pages first. A second sender then sends the zeros as data, and neither program reports an error.
+"""
+
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from consensus.state.failover_records import FailoverGroup
+from node.app_data.pool import btrfs, subvolumes
+from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_store import CopyStore, UnreadableCopyError
+from node.app_data.replication.messages import Inventory, Offer, read_inventory
+from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
+from node.app_data.replication.shipping import Lane, Round, Shipping
+from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.core.stoppable_task import StoppableTask
+from node.core.wakeup import Wakeup
+from node.mesh.chunk_stream import ChunkStream
+from node.mesh.driver import Mesh
+from node.mesh.stream_purpose import Purpose
+from orca.clock_rng_ids import Clock
+from orca.errors import ConflictError, NodeUnreachableError, OrcaError
+from orca.model.failover import SnapshotId
+from orca.model.ids import NodeId
+from orca.model.units import WallMs
+
+RESPONSE_TIMEOUT_S: Final = 10.0
+STALL_TIMEOUT_S: Final = 600.0
+"""A standby may have gigabytes to sync. One that is dead or hung is noticed by the mesh, or by its own node."""
+RETRY_S: Final = 1.0
+TURN_S: Final = 1.0
+"""How long a standby waits for a snapshot that is being read, before it gets a new one instead."""
+COMPARISON_RETRY_S: Final = 60.0
+WHOLE_AFTER_FAILURES: Final = 3
+"""After so many increments that a standby could not apply, it gets the whole snapshot."""
+NESTED: Final = "a volume contains a btrfs subvolume, which snapshots leave out; replace it with a plain directory"
+
+
+class Sender:
+    """Runs while this node may send. `progress` is notified whenever `shipping` has changed."""
+
+    def __init__(self, store: CopyStore, mesh: Mesh, clock: Clock, progress: Wakeup) -> None:
+        self._store, self._mesh, self._clock, self._progress = store, mesh, clock, progress
+        self.shipping = Shipping(store.record, trio.current_time())
+        self.failure = ""
+        """Why no snapshot can be taken."""
+        self.has_nested_subvolumes = False
+        self._is_settled = False
+        self._lanes: dict[NodeId, StoppableTask] = {}
+        self._rejections: dict[NodeId, int] = {}
+        self._being_read: set[SnapshotId] = set()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._take_snapshots)
+            while True:
+                heard = self._progress.count
+                for node, lane in self.shipping.lanes.items():
+                    if node not in self._lanes:
+                        self._lanes[node] = StoppableTask(nursery, partial(self._serve_standby, node, lane))
+                await self._progress.wait(heard)
+
+    async def adopt(self, group: FailoverGroup) -> None:
+        """Follow a version of the group that has been stored."""
+        while leaving := [task for node, task in self._lanes.items() if node not in group.standbys and task.is_running]:
+            await leaving[0].stop()
+        self._lanes = {node: task for node, task in self._lanes.items() if node in group.standbys}
+        self.shipping.adopt(group)
+        self._progress.notify()
+
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Wait for something that follows from `shipping`."""
+        self._progress.notify()
+        while not condition():
+            await self._progress.wait(self._progress.count)
+
+    async def take_snapshot(self) -> None:
+        """Wait until the newest snapshot has all that was written so far. It may not have reached a standby."""
+        shipping, record = self.shipping, self._store.record
+        if record.newest is not None and record.history.entry_of(record.newest) is None:
+            shipping.supersede(record.newest)
+        ticket = shipping.take_ticket(trio.current_time())
+        await self.wait_until(lambda: shipping.latest is not None and shipping.latest.tickets >= ticket)
+
+    async def _sleep_until(self, due_at: Callable[[float], float]) -> None:
+        while (wait_s := due_at(now := trio.current_time()) - now) > 0:
+            await self._progress.wait(self._progress.count, wait_s)
+
+    async def _take_snapshots(self) -> None:
+        while True:
+            await self._sleep_until(self.shipping.next_round_at)
+            before = (self.failure, self.shipping.latest and self.shipping.latest[:2])
+            try:
+                await self._run_round()
+                self.failure = ""
+            except OrcaError as error:
+                self.failure = f"cannot take a snapshot: {error.message}"
+            if before != (self.failure, self.shipping.latest and self.shipping.latest[:2]):
+                self._progress.notify()
+            if self.failure or self.has_nested_subvolumes:
+                await trio.sleep(RETRY_S)
+
+    async def _run_round(self) -> None:
+        shipping, store = self.shipping, self._store
+        is_exact = shipping.has_new_tickets or not self._is_settled
+        tickets, at_ms = shipping.begin_round(trio.current_time()), self._clock.wall()
+        self._is_settled = not (shipping.needs_snapshot or await store.has_changed(is_exact=is_exact))
+        if not self._is_settled:
+            snapshot = store.record.next_snapshot()
+            async with store.creating(snapshot) as path:
+                with store.pool.writing():
+                    await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
+                await store.update(partial(self._with_taken, snapshot, at_ms, self._clock.wall()))
+        if is_exact or not self._is_settled:
+            self.has_nested_subvolumes = await on_disk(subvolumes.has_nested_subvolumes, store.live)
+        if self.has_nested_subvolumes:
+            tickets = 0 if shipping.latest is None else shipping.latest.tickets
+        assert store.record.newest is not None, "without a snapshot, the data counts as changed"
+        shipping.end_round(Round(tickets, store.record.newest, at_ms))
+
+    def _with_taken(self, snapshot: SnapshotId, began_ms: WallMs, ended_ms: WallMs, record: CopyRecord) -> CopyRecord:
+        shipping = self.shipping
+        holdings = shipping.holdings(only_following=self._store.pool.space.is_full)
+        taken_at_ms = WallMs(ended_ms + 1) if record.group.volumes or record.group.closed_ids else None
+        return self.with_current(record).with_taken(snapshot, began_ms, holdings, shipping.in_use(), taken_at_ms)
+
+    def with_current(self, record: CopyRecord) -> CopyRecord:
+        """Return `record` with the last time at which its newest snapshot was found to have everything."""
+        latest = self.shipping.latest
+        return record if latest is None else record.with_current(latest.snapshot, latest.data_at_ms)
+
+    async def _serve_standby(self, node: NodeId, lane: Lane) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._compare_regularly, node, lane)
+            while True:
+                await self._sleep_until(lambda _now: self.shipping.next_offer_at(node))
+                try:
+                    await self._offer(node, lane, self.shipping.begin_offer(node, self._store.record))
+                except OrcaError as error:
+                    self.shipping.on_failure(node, error.message, trio.current_time())
+                self._progress.notify()
+
+    async def _offer(self, node: NodeId, lane: Lane, offer: Offer) -> None:
+        with trio.move_on_after(RESPONSE_TIMEOUT_S) as first_response:
+            async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
+                stream = ChunkStream(frames, node, STALL_TIMEOUT_S)
+                await stream.send(msgspec.msgpack.encode(offer))
+                inventory = read_inventory(await stream.receive(), node)
+                if not self._wants_data(node, inventory):
+                    return
+                first_response.deadline = float("inf")
+                if not await self._wait_for_turn(offer.snapshot):
+                    return
+                is_incremental = self._rejections.get(node, 0) < WHOLE_AFTER_FAILURES
+                parent = self._store.record.parent_for(lane.holdings) if is_incremental else None
+                try:
+                    with self._reading(offer.snapshot):
+                        await self._send(stream, lane, offer.snapshot, parent, is_extended=inventory.reads_extensions)
+                    if self._wants_data(node, read_inventory(await stream.receive(), node)):
+                        raise ConflictError("it did not store the snapshot")
+                except ConflictError:
+                    self._rejections[node] = self._rejections.get(node, 0) + 1 if is_incremental else 0
+                    raise
+                self._rejections.pop(node, None)
+                return
+        raise NodeUnreachableError("it does not respond")
+
+    async def _wait_for_turn(self, snapshot: SnapshotId) -> bool:
+        """Return true once nothing reads `snapshot`, or false once there is a later one to offer instead."""
+
+        def is_free() -> bool:
+            return snapshot not in self._being_read
+
+        if not is_free():
+            with trio.move_on_after(TURN_S):
+                await self.wait_until(is_free)
+        if not is_free():
+            self.shipping.supersede(snapshot)
+            await self.wait_until(lambda: is_free() or not self.shipping.is_latest(snapshot))
+        return is_free()
+
+    @contextmanager
+    def _reading(self, snapshot: SnapshotId) -> Generator[None, None, None]:
+        assert snapshot not in self._being_read, "a second reader may get zeros instead of the data"
+        self._being_read.add(snapshot)
+        try:
+            yield
+        finally:
+            self._being_read.remove(snapshot)
+            self._progress.notify()
+
+    def _wants_data(self, node: NodeId, inventory: Inventory) -> bool:
+        return self.shipping.on_inventory(node, inventory, trio.current_time())
+
+    async def _send(
+        self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None, *, is_extended: bool
+    ) -> None:
+        async def send(chunk: bytes) -> None:
+            await stream.send(chunk)
+            lane.heard_at = trio.current_time()
+
+        store = self._store
+        parent_path = None if parent is None else store.path_of(parent)
+        if is_extended:
+            await send_extended_stream(store.path_of(snapshot), parent_path, store.live, send)
+        else:
+            await send_kernel_stream(store.path_of(snapshot), parent_path, send)
+        await stream.send(b"")
+
+    async def _compare_regularly(self, node: NodeId, lane: Lane) -> None:
+        while True:
+            every_s = self.shipping.group.settings.verify_every_s
+            await trio.sleep(min(every_s / 2, COMPARISON_RETRY_S))
+            is_due = lane.verified_at_ms is not None and self._clock.wall() - lane.verified_at_ms >= every_s * 1000
+            if not is_due or lane.acknowledged is None or lane.failures:
+                continue
+            lane.comparing = lane.acknowledged.snapshot
+            offer = self.shipping.offer_of(lane.acknowledged, self._store.record)
+            with suppress(OrcaError):  # it is tried again
+                await self._compare(node, lane, replace(offer, is_comparison=True, data_at_ms=self._clock.wall()))
+            lane.comparing = None
+            self._progress.notify()
+
+    async def _compare(self, node: NodeId, lane: Lane, offer: Offer) -> None:
+        async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
+            await frames.send((msgspec.msgpack.encode(offer),))
+            await self.wait_until(lambda: offer.snapshot not in self._being_read)
+            try:
+                with self._reading(offer.snapshot):
+                    digest = await self._store.digest(offer.snapshot)
+            except UnreadableCopyError as error:
+                damage = error.message
+                await self._store.update(lambda record: replace(record, damage=damage))
+                raise
+            await self._store.update(lambda record: replace(record, damage=""))
+            with suppress(OrcaError):  # a standby that could not read its own has responded already
+                await frames.send((digest,))
+            inventory = read_inventory(await frames.receive(), node)
+        lane.verified_at_ms = inventory.verified_at_ms
+        if not inventory.snapshots:
+            lane.heard_at = -float("inf")  # the next offer replaces its copy

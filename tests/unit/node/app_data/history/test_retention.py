@@ -1,0 +1,119 @@
+"""Which snapshots a member keeps, and which one has the data of a given time."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from consensus.state.failover_records import FailoverGroup
+from node.app_data.history.retention import RELEASE_PINS_MAX, History, Pin, exceeds_budget
+from node.app_data.pool.member_record import CopyRecord, Restored
+from node.app_data.replication.messages import Offer
+from orca.model.failover import FailoverSpec, SnapshotId
+
+MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
+GROUP = FailoverGroup(id="g", project="shop", settings=FailoverSpec(), members=("a", "b"), owner="a")
+
+
+def snapshot(number):
+    return SnapshotId(1, number)
+
+
+def history_of(times, keep_s=86_400, history=None):
+    history = history or History()
+    for at_ms in times:
+        history = history.with_entry(snapshot(at_ms), at_ms).thinned(at_ms, keep_s)
+    return history
+
+
+@pytest.fixture(scope="module")
+def two_busy_days():
+    return history_of([*range(1, 2 * DAY - HOUR, 2 * MINUTE), *range(2 * DAY - HOUR, 2 * DAY, 2_000)])
+
+
+@pytest.mark.parametrize(
+    ("age_ms", "gap_ms"), [(MINUTE, 12_000), (20 * MINUTE, MINUTE), (3 * HOUR, 10 * MINUTE), (DAY - 5_000, HOUR)]
+)
+def test_gaps_grow_with_age(two_busy_days, age_ms, gap_ms):
+    wanted = 2 * DAY - age_ms
+    assert 0 <= wanted - two_busy_days.at(wanted).at_ms <= gap_ms
+
+
+def test_a_busy_project_keeps_about_a_hundred_snapshots_of_one_day(two_busy_days):
+    assert 80 < len(two_busy_days.entries) < 110
+    assert two_busy_days.at(DAY - 3 * HOUR) is None
+
+
+def test_data_that_was_idle_for_long_outlives_the_mistake_by_a_day():
+    history = history_of([1, 30 * DAY])
+    assert history.thinned(31 * DAY - 1, 86_400).snapshots == [snapshot(1), snapshot(30 * DAY)]
+    assert history.thinned(31 * DAY, 86_400).snapshots == [snapshot(30 * DAY)]
+
+
+@given(st.lists(st.integers(0, 3 * DAY), min_size=1, max_size=40), st.integers(0, 3 * DAY))
+def test_no_choice_has_data_from_after_the_time_even_if_the_clock_is_set_back(times, wanted):
+    history = History()
+    for number, at_ms in enumerate(times):
+        history = history.with_entry(snapshot(number), at_ms).thinned(at_ms, 86_400)
+    if (entry := history.at(wanted)) is not None:
+        assert max(times[: entry.snapshot.number + 1]) <= entry.instant(wanted) <= wanted
+
+
+def test_an_idle_snapshot_has_the_data_of_later_times():
+    entry = history_of([1_000]).with_current(snapshot(1_000), 9_000).entries[-1]
+    assert [entry.instant(wanted) for wanted in (5_000, 20_000)] == [5_000, 9_000]
+
+
+def test_a_pin_outlasts_thinning_until_it_expires():
+    pinned = history_of([1]).with_pins([Pin(snapshot(1), 7 * DAY, 4)])
+    history = history_of([2, 3, 3 * DAY], history=pinned)
+    assert history.before_release(4).snapshot == snapshot(1)
+    assert history.thinned(7 * DAY, 86_400).snapshots == [snapshot(3 * DAY)]
+
+
+def test_without_history_only_pins_and_the_newest_stay():
+    history = history_of([MINUTE, HOUR], keep_s=0, history=history_of([1]).with_pins([Pin(snapshot(1), DAY)]))
+    assert history.snapshots == [snapshot(1), snapshot(HOUR)]
+
+
+def test_a_later_pin_for_a_release_replaces_that_of_a_deploy_that_changed_nothing():
+    history = history_of([1, MINUTE]).with_pins([Pin(snapshot(1), DAY, 2), Pin(snapshot(MINUTE), DAY + MINUTE, 2)])
+    assert history.with_pins([Pin(snapshot(1), DAY, 2)]).before_release(2).snapshot == snapshot(MINUTE)
+
+
+def test_only_the_last_releases_stay_pinned():
+    history = history_of([1]).with_pins(Pin(snapshot(1), DAY + release, release) for release in range(1, 30))
+    assert sorted(pin.release for pin in history.pins) == list(range(30 - RELEASE_PINS_MAX, 30))
+
+
+def test_a_standby_that_skipped_the_pinned_snapshot_pins_an_earlier_one_and_never_a_later_one():
+    standby = CopyRecord(node="b", group=GROUP)
+    for number, pins in ((1, ()), (3, (Pin(snapshot(2), DAY, 5),)), (4, ())):
+        offer = Offer(project="shop", group="g", epoch=1, snapshot=snapshot(number), data_at_ms=number, pins=pins)
+        standby = standby.with_received(replace(offer, taken_at_ms=number), seal=1)
+    assert standby.history.before_release(5).snapshot == snapshot(1)
+    assert standby.snapshots == (snapshot(1), snapshot(4))
+
+
+def test_a_takeover_drops_the_history_that_the_new_owner_does_not_descend_from():
+    history = history_of([1, MINUTE, HOUR])
+    record = CopyRecord(node="a", group=GROUP, snapshots=tuple(history.snapshots), history=history)
+    after = record.adopted(GROUP.revised(owner="b", epoch=2, ancestors=(snapshot(MINUTE),)))
+    assert after.history.snapshots == list(after.snapshots) == [snapshot(1), snapshot(MINUTE)]
+
+
+def test_pinned_snapshots_give_way_last_and_needed_ones_never():
+    history = history_of([1, MINUTE, 2 * MINUTE, 3 * MINUTE]).with_pins([Pin(snapshot(1), DAY, 2)])
+    assert history.expendable({snapshot(MINUTE)}) == [snapshot(2 * MINUTE), snapshot(1)]
+
+
+def test_the_snapshot_from_before_everything_was_deleted_does_not_count_against_the_budget():
+    assert not exceeds_budget([10, 5_000, 10], 100)
+    assert exceeds_budget([60, 5_000, 60], 100)
+
+
+def test_after_a_restore_its_source_is_the_parent_only_until_the_standby_has_a_later_snapshot():
+    held = tuple(map(snapshot, (1, 5, 6)))
+    record = CopyRecord(node="a", group=GROUP, snapshots=held, restored=Restored(snapshot(1), snapshot(5)))
+    parents = [record.parent_for(holdings) for holdings in (held[:2], held[1:2], held)]
+    assert parents == [snapshot(1), snapshot(5), snapshot(6)]

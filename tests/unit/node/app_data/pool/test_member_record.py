@@ -1,0 +1,123 @@
+"""What a member stores about its copy: which snapshots it keeps, whose offers it takes, and what it reports."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.state.failover_records import FailoverPhase
+from node.app_data.pool.member_record import CopyRecord, common_parent
+from node.app_data.replication.messages import Offer
+from orca.model.failover import NO_SNAPSHOT, CopyFault, SnapshotId
+from tests.unit.consensus.failover.groups import EPOCH, MOUNT, VERSION, group, snapshots
+
+ELECTING = group(phase=FailoverPhase.ELECTING)
+BASE = SnapshotId(1, 7)
+
+
+def record(node="b", **fields):
+    return CopyRecord(**{"node": node, "group": group(), **fields})
+
+
+def offer(number, **fields):
+    first = Offer(project="shop", group="g1", epoch=EPOCH, snapshot=SnapshotId(EPOCH, number), data_at_ms=1000)
+    return replace(first, **fields)
+
+
+@pytest.mark.parametrize(
+    ("copy", "sender", "offered", "refusal"),
+    [
+        (record(), "a", offer(1), ""),
+        (record(group=group(phase=FailoverPhase.STEPPING_DOWN)), "a", offer(1), ""),
+        (record(group=ELECTING), "a", offer(1), "it is electing an owner"),
+        (record(), "c", offer(1), "it follows another owner"),
+        (record(), "a", offer(1, epoch=EPOCH - 1), "it follows another owner"),
+        (record(), "a", offer(1, epoch=EPOCH + 1), "it follows another owner"),
+        (record(), "a", offer(1, group="g2"), "it follows another owner"),
+        (record("a"), "a", offer(1), "it follows another owner"),
+    ],
+)
+def test_standby_accepts_only_the_owner_of_its_epoch_outside_an_election(copy, sender, offered, refusal):
+    assert copy.refusal(sender, offered) == refusal
+
+
+@pytest.mark.parametrize("version", [VERSION - 1, VERSION])
+def test_replayed_version_is_not_adopted(version):
+    copy = record(group=ELECTING)
+    assert copy.adopted(group(version=version)) is copy
+
+
+def test_former_owner_keeps_only_what_the_new_data_descends_from():
+    taken_over = group(version=12, epoch=12, owner="b", ancestors=(BASE, *snapshots(2)))
+    after = record("a", snapshots=(BASE, *snapshots(1, 2, 3)), has_live=True).adopted(taken_over)
+    assert (after.snapshots, after.has_live) == ((BASE, *snapshots(1, 2)), False)
+
+
+@pytest.mark.parametrize(
+    ("copy", "mount", "source"),
+    [
+        (record("a", snapshots=(BASE,)), MOUNT, BASE),
+        (record("a", snapshots=(BASE,)), "rebooted", None),
+        (record("a", snapshots=(SnapshotId(1, 6),)), MOUNT, None),
+        (record("a", snapshots=(BASE,), damage="unreadable"), MOUNT, None),
+        (record("a", snapshots=(BASE,), has_live=True), MOUNT, None),
+        (record("b", snapshots=(BASE,)), MOUNT, None),
+        (record("a", group=group(ancestors=())), MOUNT, None),
+        (record("a", group=group(ancestors=(), volumes=(), mount="")), MOUNT, NO_SNAPSHOT),
+    ],
+)
+def test_live_data_is_made_only_from_the_snapshot_that_won_the_election(copy, mount, source):
+    assert copy.live_source(mount) == source
+
+
+@pytest.mark.parametrize(
+    ("current", "mount", "may_serve", "may_send"),
+    [(group(), MOUNT, True, True), (ELECTING, MOUNT, True, False), (group(), "rebooted", False, False)],
+)
+def test_owner_works_only_under_the_mount_of_its_epoch(current, mount, may_serve, may_send):
+    copy = record("a", group=current, has_live=True)
+    assert (copy.may_serve(mount), copy.may_send(mount)) == (may_serve, may_send)
+
+
+@pytest.mark.parametrize(("held", "number"), [((), 1), ((BASE,), 1), (snapshots(3), 4)])
+def test_snapshot_numbers_start_again_in_each_epoch(held, number):
+    assert record("a", snapshots=held).next_snapshot() == SnapshotId(EPOCH, number)
+
+
+@pytest.mark.parametrize(
+    ("copy", "fault", "final"),
+    [
+        (record(snapshots=(BASE,)), CopyFault.NONE, None),
+        (record(group=ELECTING, snapshots=(BASE,)), CopyFault.NONE, BASE),
+        (record(group=ELECTING), CopyFault.NONE, None),
+        (record(group=ELECTING, snapshots=(BASE,), damage="unreadable"), CopyFault.DAMAGED, None),
+        (record("a", group=ELECTING, has_live=True), CopyFault.NONE, NO_SNAPSHOT),
+        (record("a", group=ELECTING), CopyFault.MISSING, None),
+    ],
+)
+def test_only_an_intact_copy_in_an_election_reports_a_final_snapshot(copy, fault, final):
+    report = copy.report(MOUNT)
+    assert (report.fault, report.final) == (fault, final)
+
+
+def test_owner_keeps_its_newest_those_in_use_and_two_parents_for_each_member():
+    holdings = {"b": snapshots(1, 2, 3), "c": snapshots(5), "dropped": snapshots(1)}
+    before = record("a", snapshots=snapshots(1, 2, 3, 4, 5, 6))
+    assert before.with_taken(*snapshots(7), 1000, holdings, snapshots(4)).snapshots == snapshots(2, 3, 4, 5, 7)
+
+
+def test_whole_snapshot_replaces_a_damaged_copy():
+    damaged = record(snapshots=snapshots(1), damage="unreadable")
+    assert damaged.inventory().snapshots == ()
+    after = damaged.with_received(offer(2, holdings={"a": snapshots(1, 2)}), seal=3)
+    assert (after.snapshots, after.damage) == (snapshots(2), "")
+
+
+def test_owner_and_standby_still_have_a_parent_after_a_lost_response():
+    known = {"b": snapshots(1)}
+    standby = record(snapshots=snapshots(1)).with_received(offer(2, holdings={"a": snapshots(1, 2), **known}), seal=3)
+    owner = record("a", snapshots=snapshots(1, 2)).with_taken(*snapshots(3), 1000, known, ())
+    assert common_parent(owner.snapshots, standby.snapshots) == SnapshotId(EPOCH, 1)
+
+
+def test_standby_deletes_what_the_owner_no_longer_has():
+    after = record(snapshots=snapshots(1, 2)).with_received(offer(3, holdings={"a": snapshots(2, 3)}), seal=3)
+    assert after.snapshots == snapshots(2, 3)
