@@ -1,10 +1,11 @@
 """Keep the data of applications.
 
 - `volumes` records where each volume is, checks it before a start, moves it and keeps its file standbys.
-- `failover` keeps all volumes of a project on several nodes, one of which can take over at any time.
+- `pool` is the btrfs file system that has all volumes of a project with history or failover. `history` keeps their
+  earlier snapshots, `replication` sends them to the nodes that can take over, and `pool_members` runs these three.
 - `postgres` runs the members of replicated databases.
 - `backups` copies the cluster's state and the volumes to a destination, and restores them.
-- `replication_monitor` records the events of `failover` and `postgres`; `conditions` decides when a problem has lasted.
+- `replication_monitor` records the events of failover and Postgres; `conditions` decides when a problem has lasted.
 
 `node.workloads` starts and stops the containers, and asks this package whether their data is ready.
 """

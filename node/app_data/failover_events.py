@@ -40,34 +40,52 @@ class FailoverEvents:
         """Return the events to record."""
         changes = list(self._changes_of_owner(state, views))
         failing_over = (view for view in views if not view.is_history_only)
-        running = {service: view for view in failing_over if (service := _running_service(state, view)) is not None}
+        running: dict[ServiceId, FailoverView] = {}
+        for view in failing_over:
+            service = _running_service(state, view)
+            if service is not None:
+                running[service] = view
+
         found: dict[Key, str] = {}
         for service, view in running.items():
             if not view.can_confirm:
                 found[service, DOWN] = view.problem or view.change or f"the owner {view.owner_name} is not ready"
             elif view.concerns:
                 found[service, DEGRADED] = "; ".join(view.concerns)
-        return (changes if is_leader else []) + self._conditions.step(found, running, now, is_leader=is_leader)
+
+        problems = self._conditions.step(found, running, now, is_leader=is_leader)
+        return changes + problems if is_leader else problems
 
     def _changes_of_owner(self, state: ClusterState, views: Sequence[FailoverView]) -> Iterator[EventDraft]:
-        before, self._takeovers = self._takeovers, {view.project: view.takeover for view in views}
+        """Yield an event for each takeover since the last step. That of a project not seen before is not new."""
+        before = self._takeovers
+        self._takeovers = {view.project: view.takeover for view in views}
         for view in views:
-            last, service = view.takeover, _running_service(state, view) or next(iter(view.services), None)
-            if last is None or last == before.get(view.project, last) or service is None:
+            takeover = view.takeover
+            if takeover is None or view.project not in before or takeover == before[view.project]:
                 continue
-            route = f"from {last.source} to {view.owner_name}: {describe_window(last)}"
-            if last.is_planned:
+            service = _running_service(state, view) or next(iter(view.services), None)
+            if service is None:
+                continue
+
+            route = f"from {takeover.source} to {view.owner_name}: {describe_window(takeover)}"
+            if takeover.is_planned:
                 message = f"{_title(service)} switched over {route}"
                 yield EventDraft(kind=EventKind.FAILOVER_SWITCHED_OVER, message=message, service=service)
             else:
-                kind, message = EventKind.FAILOVER_TOOK_OVER, f"{_title(service)} failed over {route}"
-                yield EventDraft(kind=kind, message=message, severity=Severity.WARNING, service=service)
+                message = f"{_title(service)} failed over {route}"
+                yield EventDraft(
+                    kind=EventKind.FAILOVER_TOOK_OVER, message=message, severity=Severity.WARNING, service=service
+                )
 
 
 def _running_service(state: ClusterState, view: FailoverView) -> ServiceId | None:
     """Return the first service that is not stopped, preferring one that is not a job."""
-    records = (state.services[service] for service in view.services if service in state.services)
-    return min(((one.spec.is_job, one.id) for one in records if not one.is_stopped), default=(False, None))[1]
+    records = [state.services[service] for service in view.services if service in state.services]
+    running = [record for record in records if not record.is_stopped]
+    if not running:
+        return None
+    return min(running, key=lambda record: (record.spec.is_job, record.id)).id
 
 
 def _title(service: ServiceId) -> str:

@@ -1,12 +1,12 @@
-"""Assemble the components that keep this node's copies of the projects that fail over."""
+"""Assemble the components that run this node's pool, with its history and its replication."""
 
 from collections.abc import Awaitable, Callable
 
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.history.rpc import history_rpc
-from node.app_data.pool.context import FailoverContext
+from node.app_data.pool.context import PoolContext
 from node.app_data.pool.file_system import PoolLocation
-from node.app_data.pool_members.driver import FailoverDriver
+from node.app_data.pool_members.driver import PoolDriver
 from node.app_data.pool_members.start_gate import StartGate
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.space_usage import largest_volumes
@@ -20,7 +20,10 @@ from orca.model.failover import WriteHold
 
 
 class Failover:
-    """`gate_changed` is called after a change to `gate`. The ingress calls `confirm` before it releases a response."""
+    """The pool's services for the rest of the node.
+
+    `gate_changed` is called after a change to `gate`. The ingress calls `confirm` before it releases a response.
+    """
 
     def __init__(
         self,
@@ -33,10 +36,12 @@ class Failover:
         gate: StartGate,
         gate_changed: Callable[[], None],
     ) -> None:
-        settings, changed = node.config.failover, Wakeup()
+        settings = node.config.failover
+        changed = Wakeup()
         cluster.changes.on_state.subscribe(changed.notify)
         cluster.removal.evicted.subscribe(changed.notify)
-        shared = FailoverContext(
+
+        shared = PoolContext(
             transfers=transfers,
             restores=restores,
             ownership=ownership,
@@ -44,7 +49,7 @@ class Failover:
             is_removed=lambda: cluster.removal.record is not None,
             quorum_silence_s=cluster.feed.age_s,
         )
-        self.driver = FailoverDriver(
+        self.driver = PoolDriver(
             shared,
             PoolLocation(node.data_path / "pool", settings.pool, settings.file_bytes_max, settings.free_bytes_min),
             gate,
@@ -53,14 +58,14 @@ class Failover:
         )
         self._confirmations = Confirmations(cluster.mesh, lambda: transfers.state, changed, self.driver.confirm)
         self._shared = shared
-        self._replica, self._ownership = cluster.replica, ownership
+        self._replica = cluster.replica
         self.history = history_rpc(cluster.mesh, self.driver.query_history)
         self.confirm: Callable[[WriteHold], Awaitable[None]] = self._confirmations.confirm
 
     async def fence(self) -> None:
         """Bring the state up to date, and keep replicas from starting under an earlier one after a restart."""
         await self._replica.read_barrier()
-        await self._ownership.record_copy()
+        await self._shared.ownership.record_copy()
 
     async def largest_volumes(self, only_pooled: bool) -> str:
         """Describe the volumes that take the most space on this node, or only in its pool."""

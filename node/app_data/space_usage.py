@@ -6,7 +6,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
-from node.app_data.pool.context import FailoverContext
+from node.app_data.pool.context import PoolContext
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.local_volumes import disk_usage
 from node.app_data.volumes.volume_inventory import SIZES_S, InventoryRequest, list_local_volumes
@@ -16,7 +16,7 @@ from orca.model.units import format_bytes
 NAMED_MAX: Final = 3
 
 
-async def largest_volumes(shared: FailoverContext, *, only_pooled: bool) -> str:
+async def largest_volumes(shared: PoolContext, *, only_pooled: bool) -> str:
     """Measure this node's volumes and its standby copies, and describe the largest. This takes a limited time."""
     sizes: dict[str, int | None] = {}
     if not only_pooled:

@@ -10,7 +10,7 @@ from node.app_data.backups.volumes import VolumeData
 from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
 from node.app_data.history.rpc import HistoryRpc, pin_last_data
-from node.app_data.pool_members.driver import FailoverDriver
+from node.app_data.pool_members.driver import PoolDriver
 from node.app_data.pool_members.preparation import fetch_for_takeover, gather_volumes
 from node.app_data.replication_monitor import monitor_databases, monitor_projects
 from node.app_data.volumes.standby_reconciler import StandbyReconciler
@@ -72,7 +72,7 @@ def volume_feature(  # noqa: PLR0913 - a composition root
     docker: "DockerRuntime | None",
     ownership: OwnershipCheck,
     restores: RestoreLocks,
-    pool: FailoverDriver,
+    pool: PoolDriver,
     history: HistoryRpc,
 ) -> Feature:
     """Return the routes, mesh handlers and tasks."""

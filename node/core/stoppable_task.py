@@ -9,7 +9,8 @@ class StoppableTask:
     """Runs `run` in `nursery`."""
 
     def __init__(self, nursery: trio.Nursery, run: Callable[[], Awaitable[None]]) -> None:
-        self._scope, self._ended = trio.CancelScope(), trio.Event()
+        self._scope = trio.CancelScope()
+        self._ended = trio.Event()
         nursery.start_soon(self._run, run)
 
     @property

@@ -1,4 +1,4 @@
-"""A project whose volume fails over: the real state machine, scheduler, `CopyRecord`, `Shipping` and `StartGate`.
+"""A project whose volume fails over: the real state machine, scheduler, `MemberRecord`, `Shipping` and `StartGate`.
 
 `member`, `sender` and `ownership` call them in the order in which the drivers of the same names do. btrfs (`pool`), the
 containers (`containers`) and the network (`machine`) are models. A host reads the log in order, but late, and from an

@@ -103,6 +103,6 @@ class Clients:
                     asked, waiting = member, member.confirm(hold)
                 if next(waiting, _DONE) is _DONE:
                     self.successes += 1
-                    self._ledger.on_confirmed(write, group.owner, member.copy.record.group)
+                    self._ledger.on_confirmed(write, group.owner, member.directory.record.group)
                     return
             yield

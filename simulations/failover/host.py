@@ -1,4 +1,4 @@
-"""A host's daemon: it applies the log, runs a member for each copy, keeps the start gate, and reports to the leader."""
+"""A host's daemon: it applies the log, runs a member for each group, keeps the start gate, and reports."""
 
 import math
 from collections import deque
@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.allocation import AllocationStatus
@@ -17,7 +17,7 @@ from simulations.failover.containers import Containers
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import PROJECT, Machine
 from simulations.failover.member import Member
-from simulations.failover.pool import Copy
+from simulations.failover.pool import MemberDirectory
 from simulations.failover.sender import Peers
 
 REPLAYED_MAX: Final = 6
@@ -51,7 +51,7 @@ class Host:
         machine = self.machine
         for allocation in list(self.containers.running):
             self.containers.kill(allocation)
-        for volume in (machine.plain, *(copy.live for copy in machine.copies.values())):
+        for volume in (machine.plain, *(directory.live for directory in machine.directories.values())):
             if volume is not None:
                 volume.lose_power()
         machine.mount, machine.bound = machine.plane.fresh(), None
@@ -77,13 +77,15 @@ class Host:
     def _run_members(self) -> None:
         machine = self.machine
         group = machine.state.failover.get(PROJECT) if machine.is_current else None
-        if group is not None and machine.node in group.members and group.id not in machine.copies:
-            machine.copies[group.id] = Copy(CopyRecord(node=machine.node, group=group))
-        for name, copy in list(machine.copies.items()):
+        if group is not None and machine.node in group.members and group.id not in machine.directories:
+            machine.directories[group.id] = MemberDirectory(MemberRecord(node=machine.node, group=group))
+        for name, directory in list(machine.directories.items()):
             if name not in self.members:
-                self.members[name] = Member(machine, copy, self._peers, self._ledger, self.containers.is_volume_in_use)
+                self.members[name] = Member(
+                    machine, directory, self._peers, self._ledger, self.containers.is_volume_in_use
+                )
             elif self.members[name].tick():
-                del self.members[name], machine.copies[name]
+                del self.members[name], machine.directories[name]
 
     def _update_gate(self) -> None:
         gate, now = self._gate, self.machine.plane.world.now
@@ -92,14 +94,14 @@ class Host:
             if member.ownership is not None and member.ownership.mounted is not None:
                 gate.mounted[PROJECT] = member.ownership.mounted
             silence_s = math.inf if member.sender is None else member.sender.shipping.silence_s(now)
-            group = member.copy.record.group
+            group = member.directory.record.group
             if member.ownership is not None and must_stop_writers(group, silence_s, now - self._quorum_at):
                 gate.isolated.add(PROJECT)
 
     def _publish(self, *, is_hung: bool) -> None:
-        group, copies = self.machine.state.failover.get(PROJECT), {}
+        group, reports = self.machine.state.failover.get(PROJECT), {}
         for name, member in self.members.items():
             if group is None or group.id == name:
-                copies[PROJECT] = CopyReport(group=name, fault=CopyFault.UNAVAILABLE) if is_hung else member.report()
-        facts = replace(self._facts, pool=PoolReport(room_bytes=2**34, copies=copies))
+                reports[PROJECT] = CopyReport(group=name, fault=CopyFault.UNAVAILABLE) if is_hung else member.report()
+        facts = replace(self._facts, pool=PoolReport(room_bytes=2**34, copies=reports))
         self.outbox.append((facts, tuple(self.containers.statuses.values())))

@@ -8,7 +8,7 @@ from consensus.state.failover_records import FailoverGroup
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from simulations.failover.machine import PROJECT, VOLUME, Machine
-from simulations.failover.pool import PRESENT, Copy, Volume, Writes
+from simulations.failover.pool import PRESENT, MemberDirectory, Volume, Writes
 
 SNAPSHOTS_PER_MEMBER_MAX: Final = 3
 
@@ -50,9 +50,11 @@ class Ledger:
         """Check the data on which a database starts, against what its host knows."""
         group = machine.state.failover.get(PROJECT)
         if group is not None and group.volumes:
-            copy = machine.copies.get(group.id)
-            is_mounted = copy is not None and copy.live is volume and copy.record.group.mount == machine.mount
-            if copy is None or not is_mounted or copy.record.group.epoch != group.epoch:
+            directory = machine.directories.get(group.id)
+            is_mounted = (
+                directory is not None and directory.live is volume and directory.record.group.mount == machine.mount
+            )
+            if directory is None or not is_mounted or directory.record.group.epoch != group.epoch:
                 self._fail("start", f"a replica starts on {machine.node} without the data of epoch {group.epoch}")
 
     def on_whole_copy(self, node: NodeId) -> None:
@@ -63,13 +65,13 @@ class Ledger:
         """Check an entry that makes another copy of the volume the current one."""
         if before is None or after is None:
             return
-        source, copy = self._machines[before.owner], self._copy(before.owner, before)
-        live = None if copy is None else copy.live
+        source, directory = self._machines[before.owner], self._directory(before.owner, before)
+        live = None if directory is None else directory.live
         if before.epoch != after.epoch:
             base = after.ancestors[-1]
             self._excuse(before, after)
             if before.is_switching_over and before.owner != after.owner and not self.weakened:
-                target = self._copy(after.owner, after)
+                target = self._directory(after.owner, after)
                 self._hand_over(live, 0 if target is None else target.snapshots.get(base, 0), "a switchover")
         elif after.volumes and not before.volumes and live is not None and not self.weakened:
             self._hand_over(source.plain, live.synced, "turning failover on")
@@ -87,21 +89,29 @@ class Ledger:
                 held |= self._stored(node, group)
             self._require(self.acknowledged & ~self.weakened, held, f"every witness of version {group.version}")
         for machine in self._machines.values():
-            for copy in machine.copies.values():
-                self._historic.update(copy.record.history.snapshots[:-1])
-                others = len(copy.snapshots.keys() - self._historic)
+            for directory in machine.directories.values():
+                self._historic.update(directory.record.history.snapshots[:-1])
+                others = len(directory.snapshots.keys() - self._historic)
                 if others > SNAPSHOTS_PER_MEMBER_MAX * len(self._machines):
                     self._fail("space", f"{machine.node} keeps {others} snapshots that are in no history")
-                if not copy.snapshots.keys() >= {*copy.record.history.snapshots} <= {*copy.record.snapshots}:
+                if (
+                    not directory.snapshots.keys()
+                    >= {*directory.record.history.snapshots}
+                    <= {*directory.record.snapshots}
+                ):
                     self._fail("history", f"{machine.node} has deleted a snapshot of its history")
 
     def _current_data(self, state: ClusterState, group: FailoverGroup | None) -> Volume | None:
         if group is None or not group.volumes:
             homes = state.volumes[VOLUME].homes if VOLUME in state.volumes else ()
             return self._machines[homes[0].node].plain if homes else None
-        copy = self._copy(group.owner, group)
-        is_served = copy is not None and copy.record.may_serve(self._machines[group.owner].mount)
-        return copy.live if copy is not None and is_served and copy.record.group.epoch == group.epoch else None
+        directory = self._directory(group.owner, group)
+        is_served = directory is not None and directory.record.may_serve(self._machines[group.owner].mount)
+        return (
+            directory.live
+            if directory is not None and is_served and directory.record.group.epoch == group.epoch
+            else None
+        )
 
     def _excuse(self, before: FailoverGroup, after: FailoverGroup) -> None:
         """Give up the writes that this election is allowed to lose."""
@@ -123,9 +133,9 @@ class Ledger:
         if lost := wanted & ~found:
             self._fail("durability", f"{lost.bit_count()} acknowledged writes are missing from {where}")
 
-    def _copy(self, node: NodeId, group: FailoverGroup) -> Copy | None:
-        return self._machines[node].copies.get(group.id)
+    def _directory(self, node: NodeId, group: FailoverGroup) -> MemberDirectory | None:
+        return self._machines[node].directories.get(group.id)
 
     def _stored(self, node: NodeId, group: FailoverGroup) -> Writes:
-        copy = self._copy(node, group)
-        return 0 if copy is None else copy.newest
+        directory = self._directory(node, group)
+        return 0 if directory is None else directory.newest

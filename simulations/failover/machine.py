@@ -6,7 +6,7 @@ from typing import Final
 from consensus.state.cluster import ClusterState
 from orca.model.ids import NodeId, ProjectName, ServiceId, StateRevision
 from simulations.control_plane import ControlPlane
-from simulations.failover.pool import Copy, Volume
+from simulations.failover.pool import MemberDirectory, Volume
 
 PROJECT: Final = ProjectName("shop")
 DATABASE: Final = ServiceId("shop/db")
@@ -27,7 +27,7 @@ class Machine:
         self.faults: dict[str, None] = {}
         self.unreachable: list[NodeId] = []
         self.mount = plane.fresh()
-        self.copies: dict[str, Copy] = {}
+        self.directories: dict[str, MemberDirectory] = {}
         self.plain: Volume | None = None
         self.bound: Volume | None = None
         self.applied = 0

@@ -1,4 +1,4 @@
-"""Make a host's copy of one group follow the group's record."""
+"""Make a host's data of one group follow the group's record."""
 
 from collections.abc import Callable
 from functools import partial
@@ -11,7 +11,7 @@ from orca.model.ids import NodeId
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import PROJECT, Machine
 from simulations.failover.ownership import Ownership, Steps
-from simulations.failover.pool import Copy, Volume
+from simulations.failover.pool import MemberDirectory, Volume
 from simulations.failover.sender import Peers, Receiver, Sender
 
 
@@ -24,17 +24,17 @@ class Member:
     """Lasts as long as the daemon. `is_in_use` returns whether a replica on the host may still write to the volume."""
 
     def __init__(
-        self, machine: Machine, copy: Copy, peers: Peers, ledger: Ledger, is_in_use: Callable[[], bool]
+        self, machine: Machine, directory: MemberDirectory, peers: Peers, ledger: Ledger, is_in_use: Callable[[], bool]
     ) -> None:
-        self._machine, self.copy, self._peers, self._ledger = machine, copy, peers, ledger
+        self._machine, self.directory, self._peers, self._ledger = machine, directory, peers, ledger
         self._is_in_use = is_in_use
-        self.receiver = Receiver(copy)
+        self.receiver = Receiver(directory)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
 
     def report(self) -> CopyReport:
         """Return what it tells the leader."""
-        own = self.copy.record.report(self._machine.mount)
+        own = self.directory.record.report(self._machine.mount)
         own = own if self.ownership is None else self.ownership.report(own)
         return own if self.sender is None else self.sender.shipping.report(own, self._machine.plane.wall())
 
@@ -42,7 +42,7 @@ class Member:
         """Wait until `standby`, or else any that counts, has all that was written so far. This may never end."""
         sender, ticket = None, 0
         while True:
-            if self.sender is not None and self.sender is not sender and may_confirm(self.copy.record.group, hold):
+            if self.sender is not None and self.sender is not sender and may_confirm(self.directory.record.group, hold):
                 sender, ticket = self.sender, self.sender.shipping.take_ticket(self._machine.plane.world.now)
             if sender is not None and sender is self.sender:
                 shipping = sender.shipping
@@ -51,21 +51,21 @@ class Member:
             yield
 
     def tick(self) -> bool:
-        """Take one step; return whether the copy is gone."""
-        machine, copy = self._machine, self.copy
+        """Take one step; return whether it has left the group."""
+        machine, directory = self._machine, self.directory
         group = machine.state.failover.get(PROJECT)
-        if group is not None and group.id != copy.record.group.id:
+        if group is not None and group.id != directory.record.group.id:
             group = None
-        if group is not None and group.version > copy.record.group.version:
+        if group is not None and group.version > directory.record.group.version:
             self._adopt(group)
-        if (group is None and machine.is_current) or machine.node not in copy.record.group.members:
+        if (group is None and machine.is_current) or machine.node not in directory.record.group.members:
             self.stop_tasks(may_serve=False)
             self._drop_live()
             return True
-        if (source := copy.record.live_source(machine.mount)) is not None:
-            writes = 0 if source == NO_SNAPSHOT else copy.snapshots[source]
-            copy.live = Volume(writes, writes)
-            copy.store(replace(copy.record, has_live=True, seal=0))
+        if (source := directory.record.live_source(machine.mount)) is not None:
+            writes = 0 if source == NO_SNAPSHOT else directory.snapshots[source]
+            directory.live = Volume(writes, writes)
+            directory.store(replace(directory.record, has_live=True, seal=0))
         self._start_tasks()
         for task in (self.ownership, self.sender):
             if task is not None:
@@ -80,29 +80,29 @@ class Member:
         self.ownership = self.ownership if may_serve else None
 
     def _adopt(self, group: FailoverGroup) -> None:
-        copy, mount = self.copy, self._machine.mount
-        after, is_same_epoch = copy.record.adopted(group), group.epoch == copy.record.group.epoch
+        directory, mount = self.directory, self._machine.mount
+        after, is_same_epoch = directory.record.adopted(group), group.epoch == directory.record.group.epoch
         if not (is_same_epoch and after.may_send(mount)):
             self.stop_tasks(may_serve=is_same_epoch and after.may_serve(mount))
         if not is_same_epoch or group.phase is FailoverPhase.ELECTING:
             self.receiver.interrupt()
         if not after.has_live:
             self._drop_live()
-        copy.store(after)
+        directory.store(after)
         self._machine.plane.world.note(f"{self._machine.node} adopts {group.version} with {after.snapshots}")
         if self.sender is not None:
             self.sender.shipping.adopt(group)
 
     def _drop_live(self) -> None:
         """Containers that still run go on writing to the data where it is set aside."""
-        if self._machine.bound is self.copy.live:
+        if self._machine.bound is self.directory.live:
             self._machine.bound = None
-        self.copy.live = None
+        self.directory.live = None
 
     def _start_tasks(self) -> None:
-        machine, record = self._machine, self.copy.record
+        machine, record = self._machine, self.directory.record
         if self.sender is None and record.may_send(machine.mount):
-            self.sender = Sender(machine, self.copy, self._peers, self._ledger)
+            self.sender = Sender(machine, self.directory, self._peers, self._ledger)
         if self.ownership is None and record.may_serve(machine.mount):
             hold = WriteHold(project=PROJECT, group=record.group.id, epoch=record.group.epoch, timeout_s=0.0)
-            self.ownership = Ownership(machine, self.copy, partial(self.confirm, hold), self._is_in_use)
+            self.ownership = Ownership(machine, self.directory, partial(self.confirm, hold), self._is_in_use)

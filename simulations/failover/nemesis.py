@@ -13,7 +13,7 @@ from orca.model.ids import NodeId
 from orca.model.postgres import Priority
 from simulations.failover.cluster import Cluster
 from simulations.failover.machine import PROJECT
-from simulations.failover.pool import Copy
+from simulations.failover.pool import MemberDirectory
 
 HOST_FAULTS: Final = (
     "power",
@@ -40,7 +40,7 @@ class Nemesis:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._rng = cluster.world.random_stream("nemesis")
-        self._images: dict[NodeId, dict[str, Copy]] = {}
+        self._images: dict[NodeId, dict[str, MemberDirectory]] = {}
         self.settings = self._draw_settings()
 
     def begin(self, event: str, node: NodeId) -> Undo:
@@ -68,21 +68,21 @@ class Nemesis:
     def take_images(self) -> None:
         """Save an image of every pool."""
         for node, machine in self._cluster.machines.items():
-            self._images[node] = {name: copy.image() for name, copy in machine.copies.items()}
+            self._images[node] = {name: directory.image() for name, directory in machine.directories.items()}
 
     def destroy(self, event: str, node: NodeId) -> None:
         """Cause one of `DESTRUCTIONS` on a node."""
         cluster, host = self._cluster, self._cluster.hosts[node]
         machine = host.machine
         cluster.world.note(f"{event} {node}")
-        if machine.copies:
+        if machine.directories:
             cluster.felt(event)
         if event == "damage":
-            for copy in machine.copies.values():
-                copy.record = replace(copy.record, damage="some of its files cannot be read")
+            for directory in machine.directories.values():
+                directory.record = replace(directory.record, damage="some of its files cannot be read")
             return
         host.reboot()
-        machine.copies = self._images.pop(node) if event == "restore" else {}
+        machine.directories = self._images.pop(node) if event == "restore" else {}
         if event == "remove":
             machine.faults["removed"] = None
             cluster.observed.drop_node(node)

@@ -10,7 +10,7 @@ from node.app_data.pool_members.start_gate import MountedVolumes
 from orca.model.failover import ChangeReport, CopyReport
 from orca.model.ids import NodeId
 from simulations.failover.machine import PROJECT, VOLUME, Machine
-from simulations.failover.pool import PRESENT, Copy, Volume
+from simulations.failover.pool import PRESENT, MemberDirectory, Volume
 
 Steps = Iterator[None]
 """A task that yields whenever it waits, and is cancelled by dropping it."""
@@ -20,10 +20,14 @@ class Ownership:
     """Lasts while its host may serve one epoch. `confirm` waits for the given standby, or else any that counts."""
 
     def __init__(
-        self, machine: Machine, copy: Copy, confirm: Callable[[NodeId | None], Steps], is_in_use: Callable[[], bool]
+        self,
+        machine: Machine,
+        directory: MemberDirectory,
+        confirm: Callable[[NodeId | None], Steps],
+        is_in_use: Callable[[], bool],
     ) -> None:
-        assert copy.live is not None, "an owner has live data"
-        self._machine, self._copy, self._live = machine, copy, copy.live
+        assert directory.live is not None, "an owner has live data"
+        self._machine, self._directory, self._live = machine, directory, directory.live
         self._confirm, self._is_in_use = confirm, is_in_use
         self.mounted: MountedVolumes | None = None
         self._change: ChangeReport | None = None
@@ -37,7 +41,7 @@ class Ownership:
 
     def tick(self) -> None:
         """Keep the volume mounted, and go on with what the group orders."""
-        group = self._copy.record.group
+        group = self._directory.record.group
         self._mount(group)
         order = group.version if group.phase is FailoverPhase.STEPPING_DOWN else group.change
         if order != self._order:
@@ -75,8 +79,8 @@ class Ownership:
             yield from self._perform_change(group.change)
 
     def _perform_change(self, change: VolumeChange) -> Steps:
-        machine, copy, live = self._machine, self._copy, self._live
-        if change.is_switching and copy.record.switched_change != change.id:
+        machine, directory, live = self._machine, self._directory, self._live
+        if change.is_switching and directory.record.switched_change != change.id:
             if change.is_removal:
                 machine.plain, machine.bound = Volume(live.writes, live.writes), None
             else:
@@ -84,7 +88,7 @@ class Ownership:
                 live.is_retired = False
             yield
             live.sync()
-            copy.store(replace(copy.record, switched_change=change.id))
+            directory.store(replace(directory.record, switched_change=change.id))
         if not change.is_removal:
             yield from self._confirm(None)
         self._change = ChangeReport(change=change.id, is_switched=change.is_switching)

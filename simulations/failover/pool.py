@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeAlias
 
-from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_record import MemberRecord
 from orca.model.failover import SnapshotId
 
 Writes: TypeAlias = int
@@ -29,10 +29,10 @@ class Volume:
 
 
 @dataclass
-class Copy:
+class MemberDirectory:
     """One group's directory in a pool. Its record and its snapshots are always on disk."""
 
-    record: CopyRecord
+    record: MemberRecord
     snapshots: dict[SnapshotId, Writes] = field(default_factory=dict)
     live: Volume | None = None
 
@@ -41,12 +41,12 @@ class Copy:
         """The contents of the newest snapshot."""
         return 0 if self.record.newest is None else self.snapshots[self.record.newest]
 
-    def store(self, record: CopyRecord) -> None:
+    def store(self, record: MemberRecord) -> None:
         """Store the record, and delete the snapshots that it does not list."""
         self.record = record
         self.snapshots = {snapshot: self.snapshots[snapshot] for snapshot in record.snapshots}
 
-    def image(self) -> "Copy":
+    def image(self) -> "MemberDirectory":
         """Return what an image of the disk would have."""
         live = None if self.live is None else Volume(self.live.synced, self.live.synced)
         return replace(self, snapshots=dict(self.snapshots), live=live)

@@ -5,23 +5,24 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from node.app_data.replication import record_changes
 from node.app_data.replication.messages import Inventory, Offer
 from node.app_data.replication.shipping import Lane, Round, Shipping
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import Machine
-from simulations.failover.pool import Copy, Writes
+from simulations.failover.pool import MemberDirectory, Writes
 
 RESPONSE_TIMEOUT_S: Final = 10.0
-_NO_COPY: Final = "it has no copy of the project"
+_NO_MEMBER: Final = "it has no copy of the project"
 
 
 class Receiver:
-    """Stores the snapshots that arrive for `copy`. Only the latest offer may be followed by its data."""
+    """Stores the snapshots that arrive for `directory`. Only the latest offer may be followed by its data."""
 
-    def __init__(self, copy: Copy) -> None:
-        self._copy = copy
+    def __init__(self, directory: MemberDirectory) -> None:
+        self._directory = directory
         self._current: Offer | None = None
 
     def interrupt(self) -> None:
@@ -30,21 +31,21 @@ class Receiver:
 
     def on_offer(self, sender: NodeId, offer: Offer) -> Inventory | str:
         """Return the response to an offer."""
-        if refusal := self._copy.record.refusal(sender, offer):
-            return refusal
+        if rejection := record_changes.rejection_of(self._directory.record, sender, offer):
+            return rejection
         self._current = offer
-        return self._copy.record.inventory()
+        return record_changes.inventory_of(self._directory.record)
 
     def on_data(self, sender: NodeId, offer: Offer, parent: SnapshotId | None, changed: Writes) -> Inventory | str:
         """Store the snapshot that differs from `parent` in `changed`, and return the response."""
-        copy = self._copy
-        if offer is not self._current or (parent is not None and parent not in copy.snapshots):
+        directory = self._directory
+        if offer is not self._current or (parent is not None and parent not in directory.snapshots):
             return "the stream was interrupted"
-        if refusal := copy.record.refusal(sender, offer):
-            return refusal
-        copy.snapshots[offer.snapshot] = changed ^ (0 if parent is None else copy.snapshots[parent])
-        copy.store(copy.record.with_received(offer, seal=1))
-        return copy.record.inventory()
+        if rejection := record_changes.rejection_of(directory.record, sender, offer):
+            return rejection
+        directory.snapshots[offer.snapshot] = changed ^ (0 if parent is None else directory.snapshots[parent])
+        directory.store(record_changes.with_received(directory.record, offer, seal=1))
+        return record_changes.inventory_of(directory.record)
 
 
 @dataclass(frozen=True)
@@ -66,10 +67,10 @@ class _Attempt:
 class Sender:
     """Runs while its host may send. `close` it when that ends."""
 
-    def __init__(self, machine: Machine, copy: Copy, peers: Peers, ledger: Ledger) -> None:
-        self._machine, self._copy, self._peers, self._ledger = machine, copy, peers, ledger
+    def __init__(self, machine: Machine, directory: MemberDirectory, peers: Peers, ledger: Ledger) -> None:
+        self._machine, self._directory, self._peers, self._ledger = machine, directory, peers, ledger
         self._world = machine.plane.world
-        self.shipping = Shipping(copy.record, self._world.now)
+        self.shipping = Shipping(directory.record, self._world.now)
         self._round: Round | None = None
         self._attempts: dict[NodeId, _Attempt] = {}
 
@@ -91,21 +92,25 @@ class Sender:
                 if now >= attempt.deadline:
                     self._on_response(attempt, "it does not respond")
             elif shipping.next_offer_at(node) <= now:
-                offer = shipping.begin_offer(node, self._copy.record)
+                offer = shipping.begin_offer(node, self._directory.record)
                 attempt = self._attempts[node] = _Attempt(node, lane, offer, now + RESPONSE_TIMEOUT_S)
                 self._call(attempt, partial(Receiver.on_offer, sender=self._machine.node, offer=offer))
 
     def _begin_round(self) -> Round:
-        shipping, copy = self.shipping, self._copy
+        shipping, directory = self.shipping, self._directory
         tickets, at_ms = shipping.begin_round(self._world.now), self._machine.plane.wall()
-        assert copy.live is not None, "only an owner sends"
-        copy.live.sync()
-        if shipping.needs_snapshot or copy.live.writes != copy.newest:
-            snapshot = copy.record.next_snapshot()
-            copy.snapshots[snapshot] = copy.live.writes
-            copy.store(copy.record.with_taken(snapshot, at_ms, shipping.holdings(), shipping.in_use(), at_ms))
-        assert copy.record.newest is not None, "without a snapshot, the data counts as changed"
-        return Round(tickets, copy.record.newest, at_ms)
+        assert directory.live is not None, "only an owner sends"
+        directory.live.sync()
+        if shipping.needs_snapshot or directory.live.writes != directory.newest:
+            snapshot = directory.record.next_snapshot()
+            directory.snapshots[snapshot] = directory.live.writes
+            directory.store(
+                record_changes.with_taken(
+                    directory.record, snapshot, at_ms, shipping.holdings(), shipping.in_use(), at_ms
+                )
+            )
+        assert directory.record.newest is not None, "without a snapshot, the data counts as changed"
+        return Round(tickets, directory.record.newest, at_ms)
 
     def _call(self, attempt: _Attempt, handle: Callable[[Receiver], Inventory | str]) -> None:
         standby = self._peers.machines[attempt.node]
@@ -113,7 +118,7 @@ class Sender:
         def serve() -> None:
             if not standby.suffers("hung_disk"):
                 receiver = self._peers.receiver_of(attempt.node, attempt.offer.group)
-                response = _NO_COPY if receiver is None else handle(receiver)
+                response = _NO_MEMBER if receiver is None else handle(receiver)
                 standby.send(self._machine, partial(self._on_response, attempt, response))
 
         self._machine.send(standby, serve)
@@ -130,9 +135,9 @@ class Sender:
         del self._attempts[node]
 
     def _send(self, attempt: _Attempt) -> None:
-        copy, offer = self._copy, attempt.offer
-        parent = copy.record.parent_for(attempt.lane.holdings)
-        changed = copy.snapshots[offer.snapshot] ^ (0 if parent is None else copy.snapshots[parent])
+        directory, offer = self._directory, attempt.offer
+        parent = record_changes.parent_for(directory.record, attempt.lane.holdings)
+        changed = directory.snapshots[offer.snapshot] ^ (0 if parent is None else directory.snapshots[parent])
         self._world.note(f"{self._machine.node} sends {offer.snapshot} to {attempt.node} from {parent}")
         if parent is None:
             self._ledger.on_whole_copy(attempt.node)

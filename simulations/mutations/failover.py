@@ -13,8 +13,9 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover_controller import _stops
 from consensus.scheduler.failover_volumes import FailoverProject
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate
+from node.app_data.replication import record_changes
 from node.app_data.replication.messages import Offer
 from node.app_data.replication.shipping import Round, Shipping
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
@@ -25,8 +26,8 @@ from simulations.mutations.nodes import NodeBug
 from simulations.mutations.postgres import ElectsTheFirstToReport, IgnoresPositions
 
 _end_round: Final = Shipping.end_round
-_refusal: Final = CopyRecord.refusal
-_with_received: Final = CopyRecord.with_received
+_rejection_of: Final = record_changes.rejection_of
+_with_received: Final = record_changes.with_received
 
 
 class ElectsWithoutAllWitnesses(ElectsTheFirstToReport):
@@ -41,9 +42,9 @@ class ReceivesWhileElecting:
     """Accepts snapshots after it has reported its newest in an election."""
 
     @staticmethod
-    def put(record: CopyRecord, sender: NodeId, offer: Offer) -> str:
+    def put(record: MemberRecord, sender: NodeId, offer: Offer) -> str:
         """Ignore the phase."""
-        return _refusal(replace(record, group=replace(record.group, phase=FailoverPhase.SERVING)), sender, offer)
+        return _rejection_of(replace(record, group=replace(record.group, phase=FailoverPhase.SERVING)), sender, offer)
 
 
 class ConfirmsInALaterEpoch:
@@ -146,7 +147,7 @@ class DropsTheParent:
     """Keeps only the newest snapshot on a standby, so that it has no parent in common with the others."""
 
     @staticmethod
-    def put(record: CopyRecord, offer: Offer, seal: int) -> CopyRecord:
+    def put(record: MemberRecord, offer: Offer, seal: int) -> MemberRecord:
         """Drop the earlier ones."""
         return replace(_with_received(record, offer, seal), snapshots=(offer.snapshot,))
 
@@ -155,7 +156,7 @@ class KeepsEverySnapshot:
     """Never deletes a snapshot."""
 
     @staticmethod
-    def put(record: CopyRecord, *_arguments: object) -> CopyRecord:
+    def put(record: MemberRecord, *_arguments: object) -> MemberRecord:
         """Leave the record as it is."""
         return record
 
@@ -163,7 +164,7 @@ class KeepsEverySnapshot:
 BUGS: Final = (
     NodeBug(part=ElectsWithoutAllWitnesses, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
     NodeBug(part=ElectsAnOlderSnapshot, place=owner_election, name="_most_current", put=IgnoresPositions.put),
-    NodeBug(part=ReceivesWhileElecting, place=CopyRecord, name="refusal", put=ReceivesWhileElecting.put),
+    NodeBug(part=ReceivesWhileElecting, place=record_changes, name="rejection_of", put=ReceivesWhileElecting.put),
     NodeBug(part=ConfirmsInALaterEpoch, place=member, name="may_confirm", put=ConfirmsInALaterEpoch.put),
     NodeBug(part=ResumesAfterReboot, place=ownership, name="_check_owner", put=ResumesAfterReboot.put),
     NodeBug(part=CountsAnEarlierRound, place=Shipping, name="end_round", put=CountsAnEarlierRound.put),
@@ -174,6 +175,6 @@ BUGS: Final = (
     NodeBug(part=StartsBeforeTheMount, place=StartGate, name="_reason", put=StartsBeforeTheMount.put),
     NodeBug(part=StartsInAReplayedState, place=OwnershipFence, name="_reasons", put=StartsInAReplayedState.put),
     NodeBug(part=TakesOverAtOnce, place=failover_controller, name="TAKEOVER_AFTER_MS", put=0),
-    NodeBug(part=DropsTheParent, place=CopyRecord, name="with_received", put=DropsTheParent.put),
-    NodeBug(part=KeepsEverySnapshot, place=CopyRecord, name="thinned", put=KeepsEverySnapshot.put),
+    NodeBug(part=DropsTheParent, place=record_changes, name="with_received", put=DropsTheParent.put),
+    NodeBug(part=KeepsEverySnapshot, place=MemberRecord, name="thinned", put=KeepsEverySnapshot.put),
 )

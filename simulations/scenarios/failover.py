@@ -93,8 +93,8 @@ class Failover:
             return
         is_pooled = bool(group.volumes) and group.change is None
         if node != group.owner or (is_pooled and group.is_protected) or not (group.volumes or event == "remove"):
-            for copy in cluster.machines[node].copies.values():
-                cluster.ledger.weakened |= copy.newest | (0 if copy.live is None else copy.live.writes)
+            for directory in cluster.machines[node].directories.values():
+                cluster.ledger.weakened |= directory.newest | (0 if directory.live is None else directory.live.writes)
             self._nemesis.destroy(event, node)
 
     def _single_faults(self) -> list[Callable[[], bool]]:
@@ -202,7 +202,7 @@ class Failover:
         cluster.order(RemoveServices, project=PROJECT)
         self.world.run(self.world.now + SETTLED_WITHIN_S, lambda: not cluster.state.allocations)
         self._pass(3.0)
-        newest = cluster.machines[group.owner].copies[group.id].record.newest
+        newest = cluster.machines[group.owner].directories[group.id].record.newest
         self._given_up = cluster.ledger.acknowledged.bit_count()
         cluster.ledger.acknowledged = 0  # the operator gives these writes up
         if not cluster.order(RemoveVolume, volume=VOLUME, removal="removal"):
@@ -210,13 +210,15 @@ class Failover:
 
         self._suffer("power", group.owner, self._rng.pick((2.0, TAKEOVER_WITHIN_S)))
         self._pass(10.0)
-        copy = None if cluster.group is None else cluster.machines[self._group.owner].copies.get(group.id)
-        if copy is None or not any(newest and snapshot <= newest for snapshot in copy.record.history.snapshots):
+        directory = None if cluster.group is None else cluster.machines[self._group.owner].directories.get(group.id)
+        if directory is None or not any(
+            newest and snapshot <= newest for snapshot in directory.record.history.snapshots
+        ):
             self._checks.report("history", "the history has not outlasted the removal of its volume")
 
         cluster.order(ForgetReplacedData, project=PROJECT, with_history=True)
         self._pass(5.0)
-        if keepers := [node for node in cluster.state.nodes if group.id in cluster.machines[node].copies]:
+        if keepers := [node for node in cluster.state.nodes if group.id in cluster.machines[node].directories]:
             self._checks.report("space", f"{keepers[0]} still has a copy after the history was erased")
         return not self._checks.violations
 

@@ -12,8 +12,8 @@ import msgspec
 from node.app_data.backups.repository import peer_rpc
 from node.app_data.backups.repository.catalog import Part
 from node.app_data.backups.repository.wal_positions import Mark, Replay
-from node.app_data.history.retention import Entry, History, Pin
 from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryReply, ListSnapshots, PinForRelease
+from node.app_data.pool.history_record import Entry, History, Pin
 from node.app_data.replication.messages import Inventory, Offer
 from orca.model._restore import RestorePhase
 from orca.model.failover import ChangeReport, CopyFault, CopyReport, PoolReport, SnapshotId, WriteHold

@@ -26,8 +26,8 @@ from consensus.state.transfer_records import VolumeRef
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.history.rpc import FindSnapshot, PinForRelease
 from node.app_data.pool.file_system import PoolLocation
-from node.app_data.pool.member_record import CopyRecord
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.member_record import MemberRecord
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.set_aside import SetAsideArea, entry_name
 from node.app_data.replication.messages import read_offer
 from node.app_data.replication.receiver import Receiver
@@ -145,7 +145,7 @@ async def create_stores(directory):
     stores = []
     for node, pool in zip(NODES, pools, strict=True):
         aside = SetAsideArea(pool.root, SimpleNamespace(fresh=lambda: "aside1"))
-        store = CopyStore(pool, aside, CopyRecord(node=node, group=group, has_live=node == "owner"))
+        store = MemberStore(pool, aside, MemberRecord(node=node, group=group, has_live=node == "owner"))
         await store.create()
         stores.append(store)
     return stores

@@ -10,8 +10,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.app_data.history.retention import thinned
 from node.app_data.pool.member_store import directory_of, read_record
 from node.app_data.pool.set_aside import SetAsideArea, entry_name
+from node.app_data.replication.record_changes import inventory_of, parent_for
 from orca.model.failover import SnapshotId
 from tests.recorded.pool_images import NODES
 from tests.recorded.recordings import POOLS, covers, meaning
@@ -57,8 +59,8 @@ def test_pins_keep_their_snapshots_until_they_expire(recording, node):
 
     # The first snapshot is pinned for an hour, the second for a week, and the newest always stays.
     for age_ms, kept in ((0, [1, 2, 4]), (DAY_MS, [2, 4]), (8 * DAY_MS, [4])):
-        thinned = history.thinned(last_ms + age_ms, keep_s=0)
-        assert [snapshot.number for snapshot in thinned.snapshots] == kept
+        remaining = thinned(history, last_ms + age_ms, keep_s=0)
+        assert [snapshot.number for snapshot in remaining.snapshots] == kept
 
 
 def test_owner_goes_on_with_an_increment_to_the_newest_snapshot(recording):
@@ -66,7 +68,7 @@ def test_owner_goes_on_with_an_increment_to_the_newest_snapshot(recording):
     standby = record_of(recording, "standby")
     assert owner.may_send(owner.group.mount)
     assert owner.next_snapshot() == SnapshotId(1, 5)
-    assert owner.parent_for(standby.inventory().snapshots) == SnapshotId(1, 4)
+    assert parent_for(owner, inventory_of(standby).snapshots) == SnapshotId(1, 4)
 
 
 def test_data_that_was_set_aside_is_still_reported(recording, tmp_path):

@@ -18,13 +18,14 @@ from consensus.state.failover_records import Deletion, FailoverGroup, FailoverPh
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import btrfs
 from node.app_data.pool.file_system import PoolLocation
-from node.app_data.pool.member_record import CopyRecord
-from node.app_data.pool.member_store import RECORD, CopyStore
+from node.app_data.pool.member_record import MemberRecord
+from node.app_data.pool.member_store import RECORD, MemberStore
 from node.app_data.pool.mount_table import read_mounts, unbind
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.pool.space import MIB
 from node.app_data.replication.messages import Inventory, read_offer
 from node.app_data.replication.receiver import Receiver
+from node.app_data.replication.record_changes import with_taken
 from node.app_data.replication.sender import Sender
 from node.app_data.volumes.transfer.rsync import copy_locally
 from node.core.clock_and_ids import SystemClock, SystemIds
@@ -118,8 +119,8 @@ async def shipping_pair(directory, setting="", verify_every_s=3600, others=(), *
     stores = []
     for node, where in (("owner", owner_setting), ("standby", setting), *((node, "") for node in others)):
         pool = await PoolLocation(directory / node, where, file_bytes).open()
-        record = CopyRecord(node=node, group=group, has_live=node == "owner")
-        stores.append(CopyStore(pool, SetAsideArea(pool.root, SystemIds()), record))
+        record = MemberRecord(node=node, group=group, has_live=node == "owner")
+        stores.append(MemberStore(pool, SetAsideArea(pool.root, SystemIds()), record))
         await stores[-1].create()
     await stores[0].make_live(NO_SNAPSHOT)
     with trio.fail_after(WAIT_S):
@@ -274,7 +275,7 @@ async def test_write_that_only_the_log_had_at_a_crash_counts_as_a_change(directo
     run("umount", pair.owner.pool.root)
 
     pool = await PoolLocation(image.parent, "", SMALL).open()
-    store = CopyStore(pool, SetAsideArea(pool.root, SystemIds()), pair.owner.record)
+    store = MemberStore(pool, SetAsideArea(pool.root, SystemIds()), pair.owner.record)
 
     assert any(b"b" in path.read_bytes() for path in store.live.iterdir()) == (write is not None)
     assert await store.has_changed(is_exact=True) == (write is not None)
@@ -288,7 +289,7 @@ async def test_snapshots_without_a_record_are_not_taken_for_garbage(directory):
     run("btrfs", "subvolume", "create", old.snapshots / "9-9")  # one that was still arriving
     (old.directory / RECORD).unlink()
 
-    store = CopyStore(old.pool, old.aside, CopyRecord(node="standby", group=old.record.group))
+    store = MemberStore(old.pool, old.aside, MemberRecord(node="standby", group=old.record.group))
     await store.create()
     await store.collect_garbage()
 
@@ -432,14 +433,16 @@ async def test_history_gives_way_oldest_first_but_not_what_a_restore_needs(
     settings = FailoverSpec(history=HistorySpec(bytes_max=15 * MIB))
     group = FailoverGroup(id="g", project="shop", settings=settings, members=("owner",), owner="owner")
     pool = await PoolLocation(directory / "owner", "", SMALL).open()
-    store = CopyStore(pool, SetAsideArea(pool.root, SystemIds()), CopyRecord(node="owner", group=group, has_live=True))
+    store = MemberStore(
+        pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="owner", group=group, has_live=True)
+    )
     await store.create()
     await store.make_live(NO_SNAPSHOT)
     (store.live / "unchanged").write_bytes(os.urandom(20 * MIB))
     for number in range(1, 7):
         (store.live / "a table").write_bytes(os.urandom(table_mib * MIB))
         run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
-        await store.update(lambda record: record.with_taken(snapshot, 0, {}, (), number * 10_000))  # noqa: B023
+        await store.update(lambda record: with_taken(record, snapshot, 0, {}, (), number * 10_000))  # noqa: B023
     await pool.maintain()
     pool.space = pool.space if free_mib is None else pool.space._replace(free=free_mib * MIB)
     kept = [VolumeSource(volume="", origin="", kind="", at_ms=0, group="g", snapshot=SnapshotId(1, n)) for n in needed]
@@ -458,7 +461,9 @@ async def test_history_gives_way_oldest_first_but_not_what_a_restore_needs(
 async def test_clock_that_jumps_ahead_expires_no_history(directory):
     group = FailoverGroup(id="g", project="shop", settings=FailoverSpec(), members=("owner",), owner="owner")
     pool = await PoolLocation(directory / "owner", "", SMALL).open()
-    store = CopyStore(pool, SetAsideArea(pool.root, SystemIds()), CopyRecord(node="owner", group=group, has_live=True))
+    store = MemberStore(
+        pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="owner", group=group, has_live=True)
+    )
     await store.create()
     clock = SimpleNamespace()
     keeper = HistoryKeeper(SimpleNamespace(clock=clock, state=SimpleNamespace(restores={})), store, tuple, lambda: None)
@@ -466,7 +471,7 @@ async def test_clock_that_jumps_ahead_expires_no_history(directory):
 
     for number, now_ms in enumerate((10_000, 20_000, 30_000, year_ms, year_ms + 10_000), start=1):
         clock.wall = lambda: now_ms  # noqa: B023
-        await store.update(lambda record: record.with_taken(SnapshotId(1, number), 0, {}, (), now_ms))  # noqa: B023
+        await store.update(lambda record: with_taken(record, SnapshotId(1, number), 0, {}, (), now_ms))  # noqa: B023
         await keeper.maintain()
 
     assert [snapshot.number for snapshot in store.record.history.snapshots] == [1, 2, 3, 4, 5]
@@ -480,12 +485,14 @@ async def test_history_keeps_the_last_snapshot_of_a_removed_volume_until_it_expi
         id="g", project="shop", settings=FailoverSpec(), members=("owner",), owner="owner", deletion=deletion
     )
     pool = await PoolLocation(directory / "owner", "", SMALL).open()
-    store = CopyStore(pool, SetAsideArea(pool.root, SystemIds()), CopyRecord(node="owner", group=group, has_live=True))
+    store = MemberStore(
+        pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="owner", group=group, has_live=True)
+    )
     await store.create()
     await store.make_live(NO_SNAPSHOT)
     for number in (1, 2, 3):
         run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
-        await store.update(lambda record: record.with_taken(snapshot, 0, {}, (), number * 10_000))  # noqa: B023
+        await store.update(lambda record: with_taken(record, snapshot, 0, {}, (), number * 10_000))  # noqa: B023
     await pool.maintain()
 
     for now_ms, expected in ((23 * hour_ms, ["1-1", "1-2", "1-3"]), (25 * hour_ms, ["1-3"])):

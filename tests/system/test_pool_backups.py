@@ -21,8 +21,8 @@ from node.app_data.backups.snapshots.driver import Containers, Snapshots, Source
 from node.app_data.backups.snapshots.pool_copy import PoolCopy
 from node.app_data.pool.backup_snapshots import DIRECTORY, BackupSnapshots
 from node.app_data.pool.file_system import PoolLocation
-from node.app_data.pool.member_record import CopyRecord
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.member_record import MemberRecord
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.mount_table import bind
 from node.app_data.pool.set_aside import SetAsideArea
 from node.core.clock_and_ids import SystemClock, SystemIds
@@ -93,7 +93,7 @@ async def owner_in(root):
         volumes=volumes,
         mount=pool.mount,
     )
-    store = CopyStore(pool, SetAsideArea(pool.root, SystemIds()), CopyRecord(node="a", group=group, has_live=True))
+    store = MemberStore(pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="a", group=group, has_live=True))
     await store.create()
     await store.make_live(NO_SNAPSHOT)
     for name in ("db", "files"):

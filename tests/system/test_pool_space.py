@@ -14,8 +14,8 @@ from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import VolumeRef
 from node.app_data.pool import preview_budgets
 from node.app_data.pool.file_system import PoolLocation
-from node.app_data.pool.member_record import CopyRecord
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.member_record import MemberRecord
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.preview_budgets import PreviewBudgets
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.pool.space import MIB
@@ -97,8 +97,8 @@ class Host:
         group = FailoverGroup(
             id=project, project=project, settings=FailoverSpec(), members=("a",), owner="a", volumes=volumes
         )
-        record = CopyRecord(node="a", group=group, has_live=True)
-        store = CopyStore(self.pool, SetAsideArea(self.pool.root, SystemIds()), record)
+        record = MemberRecord(node="a", group=group, has_live=True)
+        store = MemberStore(self.pool, SetAsideArea(self.pool.root, SystemIds()), record)
         await store.create()
         return store
 

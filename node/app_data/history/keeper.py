@@ -1,16 +1,16 @@
-"""Keep a member's history within its time and space, and respond to queries about it. `history` has the rules."""
+"""Keep a member's history within its time and space, and respond to queries about it. `retention` has the rules."""
 
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from itertools import pairwise
-from typing import Final, assert_never
+from typing import Final, Protocol, assert_never
 
 import structlog
 import trio
 from msgspec.structs import replace
 
 from consensus.state.backup_queries import needed_sources
-from node.app_data.history.retention import RELEASE_PIN_MS, Entry, History, Pin, exceeds_budget
+from node.app_data.history.retention import RELEASE_PIN_MS, exceeds_budget, expendable, thinned
 from node.app_data.history.rpc import (
     FindSnapshot,
     FoundSnapshot,
@@ -20,8 +20,9 @@ from node.app_data.history.rpc import (
     Query,
 )
 from node.app_data.pool import btrfs
-from node.app_data.pool.member_store import CopyStore
-from node.app_data.replication.sender import Sender
+from node.app_data.pool.history_record import Entry, History, Pin
+from node.app_data.pool.member_record import MemberRecord
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.clock_jumps import ClockJumps
@@ -35,25 +36,50 @@ CHECK_S: Final = 30.0
 """btrfs takes about this long to free the space of a deleted snapshot."""
 FOUND_PIN_MS: Final = 3_600_000
 """Time for a user to read a plan, and for the restore to reach this snapshot."""
+BRIEF_PIN_MS: Final = 60_000
+"""Time to find out which release a snapshot is for."""
 RELEASE_SKEW_MS: Final = 600_000
 """A pin that is further from its release was made for a deploy that changed nothing, or for a project since removed."""
 SNAPSHOT_BYTES: Final = 2**20
 """About the metadata that any snapshot keeps."""
 SNAPSHOT_TIMEOUT_S: Final = 120.0
 STANDBYS_TIMEOUT_S: Final = 5.0
+QUORUM_TIMEOUT_S: Final = 5.0
+
+
+class SnapshotTaker(Protocol):
+    """The part of an owner that takes its snapshots."""
+
+    failure: str
+    """Why no snapshot can be taken."""
+
+    async def take_snapshot(self) -> None:
+        """Wait until the newest snapshot has all that was written so far."""
+
+    async def wait_for_standbys(self) -> None:
+        """Wait until each standby has all that was written so far, or is failing."""
+
+    def with_current(self, record: MemberRecord) -> MemberRecord:
+        """Return `record` with the last time at which its newest snapshot was found to have everything."""
 
 
 class HistoryKeeper:
-    """`in_use` returns the snapshots that must stay for other reasons. `dropped` is called when some can be deleted."""
+    """Thins and pins the history of one member.
+
+    `in_use` returns the snapshots that must stay for other reasons. `dropped` is called when some can be deleted.
+    """
 
     def __init__(
         self,
         context: TransferContext,
-        store: CopyStore,
+        store: MemberStore,
         in_use: Callable[[], Collection[SnapshotId]],
         dropped: Callable[[], None],
     ) -> None:
-        self._context, self._store, self._in_use, self._dropped = context, store, in_use, dropped
+        self._context = context
+        self._store = store
+        self._in_use = in_use
+        self._dropped = dropped
         self._sizes: dict[tuple[SnapshotId, SnapshotId], int] = {}
         self._jumps = ClockJumps()
 
@@ -67,112 +93,139 @@ class HistoryKeeper:
 
     async def maintain(self) -> None:
         """Drop what is too old, and the oldest of the rest while it takes too much space. Raises OrcaError."""
-        settings, space = self._store.record.group.settings.history, self._store.pool.space
-        now_ms = self._context.clock.wall()
-        renewed = [Pin(snapshot, WallMs(now_ms + FOUND_PIN_MS)) for snapshot in self._needed()]
-        deletion = self._store.record.group.recent_deletion(now_ms)
-        if deletion is not None and (last := self._store.record.history.at(deletion.at_ms)) is not None:
-            # Thinning keeps only the last snapshot of a period, which is the one without the removed volumes.
-            renewed.append(Pin(last.snapshot, deletion.until_ms))
-        if not self._jumps.has_jumped_ahead(now_ms, trio.current_time()):
-            await self._change(lambda history: history.with_pins(renewed).thinned(now_ms, settings.keep_s))
+        settings = self._store.record.group.settings.history
+        space = self._store.pool.space
+        await self._drop_expired(settings.keep_s)
 
-        if space.is_low and sum(await self._measure()) > space.negligible_bytes:
-            expendable = await self._expendable()
-            await self._drop(expendable if space.is_full else expendable[: (len(expendable) + 1) // 2], "pool space")
-            return
-        budget_bytes = settings.bytes_max or space.history_bytes
-        while space.size - space.free > budget_bytes and exceeds_budget(await self._measure(), budget_bytes):
-            if not (expendable := await self._expendable()):
+        if space.is_low:
+            sizes = await self._measure()
+            if sum(sizes) > space.negligible_bytes:
+                snapshots = await self._expendable()
+                first_half = snapshots[: (len(snapshots) + 1) // 2]
+                await self._drop(snapshots if space.is_full else first_half, "pool space")
                 return
-            await self._drop(expendable[:1], "budget")
 
-    async def respond(self, query: Query, sender: Sender) -> HistoryReply:
+        budget_bytes = settings.bytes_max or space.history_bytes
+        if space.used <= budget_bytes:  # the history cannot take more than the whole pool does
+            return
+        while True:
+            sizes = await self._measure()
+            if not exceeds_budget(sizes, budget_bytes):
+                return
+            snapshots = await self._expendable()
+            if not snapshots:
+                return
+            await self._drop(snapshots[:1], "budget")
+
+    async def respond(self, query: Query, taker: SnapshotTaker) -> HistoryReply:
         """Respond as the owner. Raises OrcaError."""
         match query:
             case ListSnapshots():
                 return HistoryReply(history=self._store.record.history)
             case PinForRelease():
-                await self._pin_for_release(sender)
+                await self._pin_for_release(taker)
                 return HistoryReply()
             case FindSnapshot():
-                return HistoryReply(found=await self._find(query, sender))
+                return HistoryReply(found=await self._find(query, taker))
             case _:
                 assert_never(query)
 
-    async def keep_for_undo(self, sender: Sender) -> SnapshotId:
+    async def keep_for_undo(self, taker: SnapshotTaker) -> SnapshotId:
         """Pin the present data, which must not be changing, and give each standby a moment to get it."""
-        snapshot = (await self._pin_present(sender, UNDO_MS)).snapshot
-        shipping = sender.shipping
-        ticket = shipping.take_ticket(trio.current_time())
+        entry = await self._pin_present(taker, UNDO_MS)
         with trio.move_on_after(STANDBYS_TIMEOUT_S):
-            await sender.wait_until(
-                lambda: all(lane.failures or shipping.has_reached(ticket, at) for at, lane in shipping.lanes.items())
-            )
-        return snapshot
+            await taker.wait_for_standbys()
+        return entry.snapshot
 
-    async def _pin_for_release(self, sender: Sender) -> None:
-        """The number is read afterwards. A snapshot that may have a release's migration is never pinned for it."""
-        entry, project = await self._pin_present(sender, FOUND_PIN_MS // 60), self._store.record.group.project
+    async def _drop_expired(self, keep_s: float) -> None:
+        """Renew the pins that are still needed, and drop what is too old."""
+        record = self._store.record
+        now_ms = self._context.clock.wall()
+        renewed = [Pin(snapshot, WallMs(now_ms + FOUND_PIN_MS)) for snapshot in self._needed_by_restores()]
+
+        # Thinning keeps only the last snapshot of a period, which after a removal is one without the removed volumes.
+        deletion = record.group.recent_deletion(now_ms)
+        if deletion is not None:
+            before_deletion = record.history.at(deletion.at_ms)
+            if before_deletion is not None:
+                renewed.append(Pin(before_deletion.snapshot, deletion.until_ms))
+
+        # A clock that is wrongly set ahead would make the whole history expire at once.
+        if not self._jumps.has_jumped_ahead(now_ms, trio.current_time()):
+            await self._change(lambda history: thinned(history.with_pins(renewed), now_ms, keep_s))
+
+    async def _pin_for_release(self, taker: SnapshotTaker) -> None:
+        entry = await self._pin_present(taker, BRIEF_PIN_MS)
+
+        # The number is read after the snapshot. Otherwise that could already have the migration of its release.
         await self._context.replica.read_barrier()
-        last = self._context.state.releases.get(project)
-        await self._pin(
-            lambda history: history.entry_of(entry.snapshot), RELEASE_PIN_MS, last.number + 1 if last else 1
-        )
+        last = self._context.state.releases.get(self._store.record.group.project)
+        release = last.number + 1 if last else 1
+        await self._pin(lambda history: history.entry_of(entry.snapshot), RELEASE_PIN_MS, release)
 
-    async def _find(self, query: FindSnapshot, sender: Sender) -> FoundSnapshot | None:
+    async def _find(self, query: FindSnapshot, taker: SnapshotTaker) -> FoundSnapshot | None:
         if query.snapshot is None and query.at_ms is None:
-            present = await self._pin_present(sender, FOUND_PIN_MS)
+            present = await self._pin_present(taker, FOUND_PIN_MS)
             query = replace(query, snapshot=present.snapshot, at_ms=self._context.clock.wall())
-        await self._store.update(sender.with_current)
-        if (entry := await self._pin(lambda history: _choose(history, query), FOUND_PIN_MS)) is None:
+        await self._store.update(taker.with_current)
+        entry = await self._pin(lambda history: _choose(history, query), FOUND_PIN_MS)
+        if entry is None:
             return None
+
         path = self._store.path_of(entry.snapshot)
         names = await on_disk(lambda: sorted(child.name for child in path.iterdir()))
         at_ms = entry.at_ms if query.at_ms is None else entry.instant(query.at_ms)
         return FoundSnapshot(snapshot=entry.snapshot, at_ms=at_ms, entries=tuple(names))
 
-    async def _pin_present(self, sender: Sender, duration_ms: int) -> Entry:
+    async def _pin_present(self, taker: SnapshotTaker, duration_ms: int) -> Entry:
         with trio.move_on_after(SNAPSHOT_TIMEOUT_S) as waiting:
-            await sender.take_snapshot()
+            await taker.take_snapshot()
         if waiting.cancelled_caught:
-            raise NotAvailableError(sender.failure or "no snapshot could be taken; see `orca status`")
+            raise NotAvailableError(taker.failure or "no snapshot could be taken; see `orca status`")
+
         newest = await self._pin(lambda history: history.entry_of(self._store.record.newest), duration_ms)
         if newest is None:
             raise ConflictError("the newest snapshot is not in the history yet; try again")
         return newest
 
     async def _pin(self, choose: Callable[[History], Entry | None], duration_ms: int, release: int = 0) -> Entry | None:
-        """Choosing and pinning are one step, because a new snapshot can thin the history at any time."""
+        """Choose an entry and pin it. That is one step, because a new snapshot can thin the history at any time."""
         chosen: Entry | None = None
 
         def with_pin(history: History) -> History:
             nonlocal chosen
-            if (chosen := choose(history)) is None:
+            chosen = choose(history)
+            if chosen is None:
                 return history
-            return history.with_pins([Pin(chosen.snapshot, WallMs(self._context.clock.wall() + duration_ms), release)])
+            until_ms = WallMs(self._context.clock.wall() + duration_ms)
+            return history.with_pins([Pin(chosen.snapshot, until_ms, release)])
 
         await self._store.update(lambda record: replace(record, history=with_pin(record.history)))
         return chosen
 
     async def _expendable(self) -> list[SnapshotId]:
-        """Without a current state, any pin that is not for a release may be for a restore."""
+        """Return the snapshots that may give way, in order. One that a restore needs never does."""
+        # Without a current state, any pin that is not for a release may be for a restore.
         needed = [pin.snapshot for pin in self._store.record.history.pins if not pin.release]
-        with trio.move_on_after(STANDBYS_TIMEOUT_S), suppress(OrcaError):
+        with trio.move_on_after(QUORUM_TIMEOUT_S), suppress(OrcaError):
             await self._context.replica.read_barrier()
-            needed = self._needed()
-        return self._store.record.history.expendable(needed)
+            needed = self._needed_by_restores()
+        return expendable(self._store.record.history, needed)
 
-    def _needed(self) -> list[SnapshotId]:
-        sources, group = needed_sources(self._context.state, self._context.clock.wall()), self._store.record.group
+    def _needed_by_restores(self) -> list[SnapshotId]:
+        sources = needed_sources(self._context.state, self._context.clock.wall())
+        group = self._store.record.group
         return [source.snapshot for source in sources if source.snapshot and source.group == group.id]
 
     async def _measure(self) -> list[int]:
-        """Return what each snapshot has that the next one lacks."""
+        """Return for each snapshot the bytes that it has and the next one lacks."""
         sizes = {}
         for pair in pairwise(self._store.record.history.snapshots):
-            if (size := self._sizes.get(pair)) is None:
-                size = self._sizes[pair] = await on_disk(btrfs.bytes_only_in, *map(self._store.path_of, pair))
+            size = self._sizes.get(pair)
+            if size is None:
+                earlier, later = map(self._store.path_of, pair)
+                size = await on_disk(btrfs.bytes_only_in, earlier, later)
+                self._sizes[pair] = size
             sizes[pair] = size
         self._sizes = sizes
         return [size + SNAPSHOT_BYTES for size in sizes.values()]
@@ -191,6 +244,7 @@ class HistoryKeeper:
 
 
 def _choose(history: History, query: FindSnapshot) -> Entry | None:
+    """Return the entry that a query asks for."""
     if query.snapshot is not None or query.at_ms is None:
         return history.entry_of(query.snapshot)
     pinned = history.before_release(query.release) if query.release else None

@@ -8,7 +8,7 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.lookup import failover_group_of
 from consensus.state.returning_volumes import outlasts_volumes
-from node.app_data.history.retention import History
+from node.app_data.pool.history_record import History
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc
@@ -80,7 +80,7 @@ async def pin_last_data(history: HistoryRpc, state: ClusterState, volume: str) -
     if group is None or not outlasts_volumes(state, group):
         return None
     try:
-        found = (await history.call(group.owner, FindSnapshot(group=group.id))).found
+        reply = await history.call(group.owner, FindSnapshot(group=group.id))
     except OrcaError:  # a full pool must not prevent the removal, and the earlier snapshots stay all the same
         return None
-    return None if found is None else found.at_ms
+    return None if reply.found is None else reply.found.at_ms

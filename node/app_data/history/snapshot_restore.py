@@ -15,9 +15,9 @@ from consensus.state.commands.restores import ReportRestore
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.volume_groups import outermost
 from node.app_data.pool import btrfs
-from node.app_data.pool.context import FailoverContext
-from node.app_data.pool.member_record import Restored
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.context import PoolContext
+from node.app_data.pool.member_record import Restored, is_current_epoch
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.pool.volume_changes import wait_until_unused
 from node.app_data.pool.volume_mounts import VolumeMounts, clone
@@ -33,7 +33,7 @@ _RENAMED: Final = ".renamed"
 
 
 class PoolWork(NamedTuple):
-    """What one `phase` of a `restore` asks of the pool. The volumes in `replaced` get their data in some way."""
+    """The pool's work in one `phase` of a `restore`. `replaced` are all volumes that the restore gives other data."""
 
     restore: str
     phase: RestorePhase
@@ -43,27 +43,39 @@ class PoolWork(NamedTuple):
 
 def pool_work(state: ClusterState, group: FailoverGroup) -> PoolWork | None:
     """Return what is to be done now. A pooled volume is kept in a snapshot, wherever its earlier data comes from."""
-    if (restore := running_restore(state, group.project)) is None or group.change is not None:
+    restore = running_restore(state, group.project)
+    if restore is None or group.change is not None or group.phase is not FailoverPhase.SERVING:
         return None
+
     if restore.phase is RestorePhase.KEEPING:
-        # A volume that has yet to return to the pool is waited for.
-        sources = tuple(one for one in restore.pending if one.volume in group.volume_ids or one.group == group.id)
+        sources = [
+            source for source in restore.pending if source.volume in group.volume_ids or source.group == group.id
+        ]
     else:
-        sources = tuple(source for source in restore.pending if source.kind is SourceKind.SNAPSHOT)
-    is_ready = group.phase is FailoverPhase.SERVING and all(source.volume in group.volume_ids for source in sources)
+        sources = [source for source in restore.pending if source.kind is SourceKind.SNAPSHOT]
+
+    # A volume that has yet to return to the pool is waited for.
+    if not sources or any(source.volume not in group.volume_ids for source in sources):
+        return None
     replaced = frozenset(source.volume for source in restore.work)
-    return PoolWork(restore.id, restore.phase, sources, replaced) if sources and is_ready else None
+    return PoolWork(restore.id, restore.phase, tuple(sources), replaced)
+
+
+class _Outcome(NamedTuple):
+    kept: tuple[VolumeSource, ...] = ()
+    failure: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SnapshotRestore:
-    """`keep` pins the present data, and `confirm` waits until it is as safe as the group promises.
+    """Does the pool's work of each restore on the owner.
 
+    `keep` pins the present data, and `confirm` waits until it is as safe as the group promises.
     `mounting` is held by whatever mounts the volumes.
     """
 
-    shared: FailoverContext
-    store: CopyStore
+    shared: PoolContext
+    store: MemberStore
     mounts: VolumeMounts
     mounting: trio.Lock
     keep: Callable[[], Awaitable[SnapshotId]]
@@ -72,36 +84,40 @@ class SnapshotRestore:
     def work(self, group: FailoverGroup) -> PoolWork | None:
         """Return the work of the owner of `group`, unless the state knows of a later ownership."""
         state = self.shared.transfers.state
-        current = state.failover.get(group.project)
-        is_current = current is not None and (current.id, current.epoch) == (group.id, group.epoch)
-        return pool_work(state, group) if is_current and group.mount == self.store.pool.mount else None
+        if not is_current_epoch(state, group) or group.mount != self.store.pool.mount:
+            return None
+        return pool_work(state, group)
 
     async def perform(self, group: FailoverGroup) -> None:
         """Do the work and report it, until that has been recorded. The caller cancels this when the work changes."""
-        context, work = self.shared.transfers, self.work(group)
-        while work is not None:
+        work = self.work(group)
+        if work is None:
+            return
+        while True:
             with suppress(OrcaError):
-                await context.replica.read_barrier()  # a state that is being replayed may show a restore of long ago
+                # A state that is being replayed may show a restore of long ago, which would overwrite all data since.
+                await self.shared.transfers.replica.read_barrier()
                 await self.shared.ownership.record_copy()
                 if self.work(group) == work:
-                    await self._report(group, work, await self._attempt(group, work))
+                    outcome = await self._attempt(group, work)
+                    await self._report(group, work, outcome)
             await trio.sleep(RETRY_S)
 
-    async def _attempt(self, group: FailoverGroup, work: PoolWork) -> tuple[VolumeSource, ...] | str:
-        """Return what was kept, or why the work has failed."""
+    async def _attempt(self, group: FailoverGroup, work: PoolWork) -> _Outcome:
         try:
             await wait_until_unused(self.shared, group.volumes)
             if work.phase is RestorePhase.KEEPING:
-                return await self._keep(group, work)
+                return _Outcome(kept=await self._keep(group, work))
             await self._replace(group, work)
             await self.confirm()
         except OrcaError as error:
-            return f"on {self.shared.transfers.name}: {failure_text(error)}"
+            return _Outcome(failure=f"on {self.shared.transfers.name}: {failure_text(error)}")
+
         with suppress(OrcaError):  # it only takes space, until the next restore or takeover
             await self.store.delete_replacement()
-        return ()
+        return _Outcome()
 
-    async def _report(self, group: FailoverGroup, work: PoolWork, result: tuple[VolumeSource, ...] | str) -> None:
+    async def _report(self, group: FailoverGroup, work: PoolWork, outcome: _Outcome) -> None:
         context = self.shared.transfers
         report = ReportRestore(
             at_ms=context.clock.wall(),
@@ -109,18 +125,20 @@ class SnapshotRestore:
             restore=work.restore,
             phase=work.phase,
             finished=tuple(source.key for source in work.sources),
-            kept=() if isinstance(result, str) else result,
+            kept=outcome.kept,
             epoch=group.epoch,
-            failure=result if isinstance(result, str) else "",
+            failure=outcome.failure,
         )
         await context.replica.propose(report)
 
     async def _keep(self, group: FailoverGroup, work: PoolWork) -> tuple[VolumeSource, ...]:
+        """Keep the present data in a snapshot, and return the sources from which an undo restores it."""
         snapshot = await self.keep()
         with trio.move_on_after(group.settings.hold_timeout_s) as waiting:
             await self.confirm()
         if waiting.cancelled_caught:
             raise NotAvailableError("no standby has confirmed the present data")
+
         at_ms = self.shared.transfers.clock.wall()
         return tuple(
             VolumeSource(
@@ -136,21 +154,29 @@ class SnapshotRestore:
         )
 
     async def _replace(self, group: FailoverGroup, work: PoolWork) -> None:
-        store, first = self.store, work.sources[0]
-        origin = self.shared.stores.get(first.group)
-        if origin is None or first.snapshot is None or first.snapshot not in origin.record.inventory().snapshots:
+        """Prepare the restored data beside the live data and then swap them, so that a crash leaves either whole."""
+        store = self.store
+        snapshot = work.sources[0].snapshot
+        origin = self.shared.stores.get(work.sources[0].group)  # a preview starts from another project's snapshot
+        if origin is None or snapshot is None or snapshot not in origin.record.intact_snapshots:
             raise ConflictError("the snapshot is no longer in its pool")
         await store.delete_replacement()
         with store.pool.writing():
-            await btrfs.run("btrfs", "subvolume", "snapshot", origin.path_of(first.snapshot), store.replacement)
-        others = [entry_name(volume) for volume in outermost(group.volumes) if volume.id not in work.replaced]
-        later = [entry_name(volume) for volume in outermost(group.volumes) if volume.id in work.replaced]
-        await on_disk(_arrange, store.replacement, work.sources, later if origin is store else ())
-        for name in (*others, *later):
-            if not await on_disk((store.replacement / name).exists):
+            await btrfs.run("btrfs", "subvolume", "snapshot", origin.path_of(snapshot), store.replacement)
+
+        # The volumes that the snapshot does not restore keep their present data.
+        volumes = outermost(group.volumes)
+        untouched = [entry_name(volume) for volume in volumes if volume.id not in work.replaced]
+        replaced = [entry_name(volume) for volume in volumes if volume.id in work.replaced]
+        await on_disk(_arrange, store.replacement, work.sources, replaced if origin is store else ())
+        for name in (*untouched, *replaced):
+            is_present = await on_disk((store.replacement / name).exists)
+            if not is_present:
                 await clone(store.live / name, store.replacement / name)
-        if origin is store and (newest := store.record.newest) is not None:
-            restored = Restored(first.snapshot, newest)
+
+        newest = store.record.newest
+        if origin is store and newest is not None:
+            restored = Restored(snapshot, newest)
             await store.update(lambda record: replace(record, restored=restored))
         async with self.mounting:
             await self.mounts.switch_to_replacement()
@@ -161,10 +187,14 @@ def _arrange(directory: Path, sources: Sequence[VolumeSource], spared: Sequence[
     renamed = directory / _RENAMED
     renamed.mkdir(0o700)
     for source in sources:
-        (directory / source.origin.partition("/")[2]).rename(renamed / source.volume.partition("/")[2])
+        old_name = source.origin.partition("/")[2]
+        new_name = source.volume.partition("/")[2]
+        (directory / old_name).rename(renamed / new_name)
+
     for path in list(directory.iterdir()):
         if path != renamed and path.name not in spared:
             safe_paths.remove(path)
+
     for path in list(renamed.iterdir()):
         path.rename(directory / path.name)
     renamed.rmdir()

@@ -1,0 +1,20 @@
+"""The pool: the btrfs file system in which a node keeps the volumes of projects with history or failover.
+
+Each such project has a *group* in the cluster's state. The nodes of the group are its *members*: one *owner*, whose
+*live data* the replicas use, and any number of *standbys*, which only have snapshots of it.
+
+    <pool>/<project>-<group>/live/<volume>        the owner's data, mounted over the volume's usual place
+    <pool>/<project>-<group>/snapshots/<epoch>-<number>
+    <pool>/<project>-<group>/copy.json            the member's record: the group's version and the complete snapshots
+    <pool>/backups/<name>/<volume>                a snapshot while a backup reads it
+    <pool>/set-aside/<name>/<volume>              data that is no longer current, until a user deletes it
+
+- `file_system` creates, mounts and resizes the pool, as `space` decides, on a host that has the `prerequisites`.
+- `member_store` is a member's directory. It stores the `member_record`, which includes the `history_record`.
+- `volume_changes` copies volumes into the pool and out of it, and `volume_mounts` puts them in their places.
+- `set_aside` keeps data that would otherwise be lost. It lists every case in which that happens.
+- `backup_snapshots` serves backups, and `preview_budgets` limits the space of previews with `quotas`.
+- `btrfs`, `subvolumes`, `mount_table` and `content_digest` are the calls to the kernel and to other programs.
+
+`history` and `replication` build on this package, and `pool_members` runs all three. It imports none of them.
+"""

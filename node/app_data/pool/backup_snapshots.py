@@ -18,7 +18,7 @@ from consensus.state.volume_groups import is_inside, outermost
 from node.app_data.backups.snapshots.pool_copy import Paused, PoolSnapshot
 from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.file_system import Pool
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.mount_table import read_mounts
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.local_volumes import on_disk
@@ -32,15 +32,17 @@ RETRY_S: Final = 60.0
 
 
 class BackupSnapshots:
-    """Implements `PooledVolumes`. `catch_up` returns once `state` has all that the quorum has committed."""
+    """Gives backups the pooled volumes. `catch_up` returns once `state` has all that the quorum has committed."""
 
     def __init__(
         self,
-        stores: Mapping[str, CopyStore],
+        stores: Mapping[str, MemberStore],
         state: Callable[[], ClusterState],
         catch_up: Callable[[], Awaitable[object]],
     ) -> None:
-        self._stores, self._state, self._catch_up = stores, state, catch_up
+        self._stores = stores
+        self._state = state
+        self._catch_up = catch_up
         self._in_use: set[Path] = set()
         self._released = Wakeup()
 
@@ -50,31 +52,39 @@ class BackupSnapshots:
             heard = self._released.count
             with suppress(OrcaError):  # it is tried again
                 present = await on_disk(lambda: set((pool.root / DIRECTORY).glob("*")))
-                if garbage := present - self._in_use:
+                garbage = present - self._in_use
+                if garbage:
                     await btrfs.run("btrfs", "subvolume", "delete", *sorted(garbage))
             await self._released.wait(heard, RETRY_S)
 
     async def check_current(self, volume: str) -> None:
         """Raise OrcaError if the volume is in a pool, unless this node has its data. With standbys, ask the quorum."""
-        if (group := self._group_of(volume)) is None:
+        group = self._group_of(volume)
+        if group is None:
             return
+
+        # An owner that was replaced while it was cut off would store its outdated data as the latest backup.
         if group.standbys and not await self._has_caught_up():
             raise NotAvailableError(
                 f"cannot back up volume {volume} without a quorum, because another node may have taken it over",
                 hint="see `orca quorum`",
             )
-        if (group := self._group_of(volume)) is not None and self._owned(group) is None:
+        group = self._group_of(volume)
+        if group is not None and self._owned_store(group) is None:
             raise ConflictError(f"volume {volume} has another owner now, or is getting one")
 
     async def take(self, places: Mapping[str, Path], paused: Paused) -> PoolSnapshot | None:
         """Return one snapshot of the volumes at `places`; None if it would lack any of their files."""
         group = self._group_of(next(iter(places)))
-        store = None if group is None else self._owned(group)
-        if group is None or store is None or not group.volume_ids >= places.keys():
+        if group is None:
+            return None
+        store = self._owned_store(group)
+        if store is None or not group.volume_ids.issuperset(places):
             return None
         entries = {volume: _entry(group, volume) for volume in places}
         if not await on_disk(_has_all_files, store.live, entries, places):
             return None
+
         path = store.pool.root / DIRECTORY / secrets.token_hex(8)
         self._in_use.add(path)
         try:
@@ -83,8 +93,11 @@ class BackupSnapshots:
             async with paused():
                 with store.pool.writing():
                     await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
+
+            # The app could have made a link since the check above, and the backup would then read the host's files.
             directories = {volume: path / entry for volume, entry in entries.items()}
-            if await on_disk(lambda: any(one.resolve() != one for one in directories.values())):
+            has_link = await on_disk(lambda: any(place.resolve() != place for place in directories.values()))
+            if has_link:
                 raise ConflictError("the directory of a volume was replaced with a symbolic link")
         except BaseException:
             self._release(path)
@@ -105,8 +118,8 @@ class BackupSnapshots:
         group = self._state().failover.get(ProjectName(volume.partition("/")[0]))
         return group if group is not None and volume in group.volume_ids else None
 
-    def _owned(self, group: FailoverGroup) -> CopyStore | None:
-        """Return this node's copy if it has the live data of the group's present epoch."""
+    def _owned_store(self, group: FailoverGroup) -> MemberStore | None:
+        """Return this node's store if it has the live data of the group's present epoch."""
         store = self._stores.get(group.id)
         if store is None or store.record.group.epoch != group.epoch:
             return None
@@ -115,16 +128,22 @@ class BackupSnapshots:
 
 def _entry(group: FailoverGroup, volume: str) -> Path:
     """Return where a volume is in the live data. A bind may lie inside another."""
-    inner = next(one for one in group.volumes if one.id == volume)
-    outer = next((one for one in outermost(group.volumes) if is_inside(inner.path, one.path)), inner)
+    inner = next(pooled for pooled in group.volumes if pooled.id == volume)
+    outer = next((pooled for pooled in outermost(group.volumes) if is_inside(inner.path, pooled.path)), inner)
     return Path(entry_name(outer), Path(inner.path).relative_to(outer.path))
 
 
 def _has_all_files(live: Path, entries: Mapping[str, Path], places: Mapping[str, Path]) -> bool:
-    """A snapshot has neither nested subvolumes nor what is mounted inside a volume. Blocks."""
-    mounted_in = {parent for mount in read_mounts() for parent in mount.point.parents}
-    sources = {live / entries[volume]: place for volume, place in places.items()}
-    return not subvolumes.has_nested_subvolumes(live) and all(
-        source.is_dir() and source.resolve() == source and source.samefile(place) and place not in mounted_in
-        for source, place in sources.items()
-    )
+    """Return whether a snapshot would have all files at `places`. It lacks nested subvolumes and mounts. Blocks."""
+    with_mounts_inside: set[Path] = set()
+    for mount in read_mounts():
+        with_mounts_inside.update(mount.point.parents)
+    if subvolumes.has_nested_subvolumes(live):
+        return False
+
+    for volume, place in places.items():
+        source = live / entries[volume]
+        is_mounted_there = source.is_dir() and source.resolve() == source and source.samefile(place)
+        if not is_mounted_there or place in with_mounts_inside:
+            return False
+    return True

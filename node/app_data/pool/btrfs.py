@@ -53,13 +53,18 @@ def exchange(first: Path, second: Path) -> None:
 
 def bytes_only_in(snapshot: Path, other: Path) -> int:
     """Estimate the data that `snapshot` has and `other` lacks. This reads no data, and skips what they share."""
-    pipe, quiet = subprocess.PIPE, subprocess.DEVNULL
-    send, dump = ["btrfs", "send", "--no-data", "-p", str(other), str(snapshot)], ["btrfs", "receive", "--dump"]
+    pipe = subprocess.PIPE
+    quiet = subprocess.DEVNULL
+    send = ["btrfs", "send", "--no-data", "-p", str(other), str(snapshot)]
+    dump = ["btrfs", "receive", "--dump"]
     with (
         subprocess.Popen(send, stdout=pipe, stderr=quiet, env=ENVIRONMENT) as sender,  # noqa: S603 - our own paths
         subprocess.Popen(dump, stdin=sender.stdout, stdout=pipe, stderr=quiet, env=ENVIRONMENT) as reader,  # noqa: S603
     ):
-        total = sum(int(found[1]) if (found := _EXTENT.match(line)) else _CHANGE_BYTES for line in reader.stdout or ())
+        total = 0
+        for line in reader.stdout or ():
+            extent = _EXTENT.match(line)
+            total += int(extent[1]) if extent else _CHANGE_BYTES
         for _ in sender.stdout or ():  # the reader exits before the last bytes, and closing the pipe would kill `send`
             pass
     if sender.returncode or reader.returncode:

@@ -16,6 +16,7 @@ UNREADABLE = 3
 
 
 def _facts(root: Path) -> Iterator[object]:
+    """Yield what the digest covers. Any change to this makes equal data differ between nodes of two releases."""
     pending = [root]
     while pending:
         path = pending.pop()
@@ -24,6 +25,7 @@ def _facts(root: Path) -> Iterator[object]:
         for name in sorted(os.listxattr(path, follow_symlinks=False)):
             if name.startswith(("user.", "trusted.", "system.posix_acl", "security.capability")):
                 yield name, os.getxattr(path, name, follow_symlinks=False)
+
         if stat.S_ISDIR(status.st_mode):
             pending += sorted(path.iterdir())
         elif stat.S_ISLNK(status.st_mode):

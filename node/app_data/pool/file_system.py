@@ -1,13 +1,9 @@
-"""Provide the btrfs file system for this node's copies: the host's own, a device, or a file that grows."""
+"""Create, mount and resize this node's pool: on the host's own btrfs, on a device, or in a file that grows."""
 
 import fcntl
 import hashlib
 import os
-import platform
-import re
 import shutil
-import subprocess
-import sys
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -17,6 +13,7 @@ import trio
 
 from node.app_data.pool import btrfs
 from node.app_data.pool.mount_table import mount_of, read_mounts
+from node.app_data.pool.prerequisites import checksums_are_safe, missing_prerequisite
 from node.app_data.pool.quotas import SimpleQuotas
 from node.app_data.pool.space import (
     FIRST_BYTES,
@@ -30,7 +27,6 @@ from node.app_data.pool.space import (
 )
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.runtime.volume_directory import sync_file_system
-from orca._btrfs_advice import kernel_advice, programs_advice
 from orca.errors import ConflictError
 from orca.model.units import Bytes, format_bytes
 
@@ -38,72 +34,14 @@ LABEL: Final = "orca-pool"
 HUNG_S: Final = 15.0
 SHRINK_RETRY_S: Final = 60.0
 _FILE: Final = "pool.img"
-_OLDEST_KERNEL: Final = (5, 8)
-"""Before that, `syncfs` returns success after a failed write."""
-_PACKAGES: Final = {"rsync": "rsync", "losetup": "util-linux"}
-_FILE_SYSTEMS: Final = Path("/proc/filesystems")
 _FLUSH_OPTION: Final = "flushoncommit"
 """Without it, a snapshot can have a rename or a new file size but lack the data that was written before that."""
 _NO_CHECKSUMS_OPTION: Final = "nodatasum"
 """New files get no checksums of their data, and are still copied on write. See `checksums_are_safe`."""
 
 
-def missing_prerequisite() -> str:
-    """Return why this host can have no pool; empty if nothing says so."""
-    if sys.platform != "linux" or os.geteuid() != 0:
-        return "the node does not run as root on Linux"
-    if _version_of(release := os.uname().release) < _OLDEST_KERNEL:
-        return f"its kernel is Linux {release}, but only 5.8 or later reports that a snapshot could not be written"
-
-    if not _kernel_has_btrfs():
-        return f"its kernel has no btrfs; {kernel_advice(_system())}"
-    if not (_is_installed("btrfs") and _is_installed("mkfs.btrfs")):
-        return f"the btrfs programs are missing; {programs_advice(_system())}"
-    missing = (package for name, package in _PACKAGES.items() if not _is_installed(name))
-    return next((f"{package} is not installed" for package in missing), "")
-
-
-def checksums_are_safe(release: str) -> bool:
-    """Return whether btrfs in this release of Linux stores the right checksum for every `O_DIRECT` write.
-
-    Earlier ones compute it from the app's own buffer. If the app changes that during the write, as QEMU does, the block
-    can never be read again, and no later snapshot can be sent. Linux 6.15 fixed that, and 6.12.77 got the fix too.
-    """
-    version = _version_of(release)
-    return version >= (6, 15) or (6, 12, 77) <= version < (6, 13)
-
-
-def _version_of(release: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"\d+", release.partition("-")[0])[:3]))
-
-
-def _is_installed(program: str) -> bool:
-    return shutil.which(program, path=btrfs.PROGRAM_PATH) is not None
-
-
-def _kernel_has_btrfs() -> bool:
-    """Return whether btrfs is built in, loaded, or a module that the first mount will load."""
-    if "btrfs" in _FILE_SYSTEMS.read_text().split():
-        return True
-    try:
-        command = ["modprobe", "--dry-run", "btrfs"]
-        done = subprocess.run(command, capture_output=True, check=False, env=btrfs.ENVIRONMENT)  # noqa: S603
-    except OSError:
-        return False
-    return done.returncode == 0
-
-
-def _system() -> str:
-    """Return the distribution's ID and version; empty if they are unknown."""
-    try:
-        release = platform.freedesktop_os_release()
-    except OSError:
-        return ""
-    return f"{release['ID']} {release.get('VERSION_ID', '')}"
-
-
 class PoolLocation:
-    """Where the pool is or will be. `setting` is a directory or a block device; empty means `default`."""
+    """The place where the pool is or will be. `setting` is a directory or a block device; empty means `default`."""
 
     def __init__(self, default: Path, setting: str, file_bytes_max: int, free_bytes_min: int = 0) -> None:
         self._given = Path(setting) if setting else None
@@ -121,7 +59,8 @@ class PoolLocation:
         if self._given is not None and self._given.is_block_device():
             with self._given.open("rb") as device:
                 return device.seek(0, os.SEEK_END)
-        return spare_bytes(0, shutil.disk_usage(self._given or self._default.parent).free, self.file_bytes_max)
+        host_free_bytes = shutil.disk_usage(self._given or self._default.parent).free
+        return spare_bytes(0, host_free_bytes, self.file_bytes_max)
 
     def free_bytes(self) -> int:
         """Return about how much a new pool would have free before it has to grow. Blocks."""
@@ -133,29 +72,43 @@ class PoolLocation:
 
     async def open(self) -> "Pool":
         """Mount the pool, after creating it if needed. Raises ConflictError."""
-        if missing := await on_disk(missing_prerequisite):
+        missing = await on_disk(missing_prerequisite)
+        if missing:
             raise ConflictError(missing)
         await on_disk(self._default.mkdir, 0o700, exist_ok=True)
-        if self._given is not None and not await on_disk(self._given.exists):
-            raise ConflictError(f"failover.pool is {self._given}, which does not exist; create or mount it")
-        device = self._given if self._given is not None and await on_disk(self._given.is_block_device) else None
-        directory = await on_disk((self._default if device else self._given or self._default).resolve)
+        device, directory = await self._find_place()
         await on_disk(self._claim, device or directory / "lock")
-        root, file = directory / "mnt", directory / _FILE
+
+        root = directory / "mnt"
+        file = directory / _FILE
         await on_disk(root.mkdir, 0o700, exist_ok=True)
-        has_file = device is None and await on_disk(file.exists)
-        if not await on_disk(root.is_mount) and (device or has_file or not await on_disk(btrfs.sysfs_directory, root)):
-            await (_prepare_device(device) if device else self._prepare_file(file))
-            options = f"noatime,nodiscard,{_FLUSH_OPTION}" + ("" if device else ",loop")
+        if await _needs_mount(root, device, file):
+            options = f"noatime,nodiscard,{_FLUSH_OPTION}"
+            if device:
+                await _prepare_device(device)
+            else:
+                await self._prepare_file(file)
+                options += ",loop"
             await btrfs.run("mount", "-t", "btrfs", "-o", options, device or file, root)
         await on_disk(root.chmod, 0o700)
-        backing = file if await on_disk(file.exists) else None
-        pool = await on_disk(Pool, root, backing, self.file_bytes_max, self._free_bytes_min)
+
+        has_file = await on_disk(file.exists)
+        pool = await on_disk(Pool, root, file if has_file else None, self.file_bytes_max, self._free_bytes_min)
         await pool.prepare()
         return pool
 
+    async def _find_place(self) -> tuple[Path | None, Path]:
+        """Return the pool's block device, if it has one, and the directory for its mount point and its file."""
+        if self._given is None:
+            return None, await on_disk(self._default.resolve)
+        if not await on_disk(self._given.exists):
+            raise ConflictError(f"failover.pool is {self._given}, which does not exist; create or mount it")
+        if await on_disk(self._given.is_block_device):
+            return self._given, await on_disk(self._default.resolve)
+        return None, await on_disk(self._given.resolve)
+
     def _claim(self, path: Path) -> None:
-        """Two nodes in one pool would each take the other's copies for leftovers."""
+        """Lock the pool for this process. Two nodes in one pool would each take the other's data for leftovers."""
         if self._lock is None:
             descriptor = os.open(path, os.O_RDONLY | os.O_CREAT, 0o600)
             try:
@@ -166,10 +119,12 @@ class PoolLocation:
             self._lock = descriptor
 
     async def _prepare_file(self, file: Path) -> None:
+        """Create the pool's file unless it exists. It gets its name last, so a crash leaves no half-formatted pool."""
         if await on_disk(file.exists):
             return
         draft = file.with_suffix(".new")
         await on_disk(draft.unlink, missing_ok=True)
+
         free = (await on_disk(shutil.disk_usage, file.parent)).free
         size = min(FIRST_BYTES, spare_bytes(0, free, self.file_bytes_max))
         if size < SMALLEST_BYTES:
@@ -177,6 +132,7 @@ class PoolLocation:
                 f"a pool needs {format_bytes(Bytes(SMALLEST_BYTES + HOST_RESERVE_BYTES))} free in {file.parent}, and "
                 f"a failover.file_bytes_max of at least {format_bytes(Bytes(SMALLEST_BYTES))}"
             )
+
         await on_disk(_allocate, draft, size)
         await _format(draft)
         await on_disk(sync_file_system, draft)
@@ -184,7 +140,18 @@ class PoolLocation:
         await on_disk(sync_file_system, file)
 
 
+async def _needs_mount(root: Path, device: Path | None, file: Path) -> bool:
+    """Return whether the pool has yet to be mounted. A directory on the host's own btrfs is used as it is."""
+    has_file = device is None and await on_disk(file.exists)
+    if await on_disk(root.is_mount):
+        return False
+    if device or has_file:
+        return True
+    return await on_disk(btrfs.sysfs_directory, root) is None
+
+
 async def _prepare_device(device: Path) -> None:
+    """Format an empty device. One that has anything but a pool is never overwritten."""
     found = (await btrfs.run("wipefs", "--noheadings", "--output", "TYPE,LABEL", device)).split()
     if not found:
         await _format(device)
@@ -193,7 +160,7 @@ async def _prepare_device(device: Path) -> None:
 
 
 async def _format(device: Path) -> None:
-    """The standbys are the redundancy. A second copy of the metadata would double the writes of each snapshot."""
+    # The standbys are the redundancy. Duplicate metadata would double the writes of each snapshot.
     await btrfs.run("mkfs.btrfs", "--nodiscard", "--metadata", "single", "--label", LABEL, device)
 
 
@@ -209,7 +176,8 @@ def _allocate(file: Path, size: int) -> None:
 def _host_disk(path: Path) -> HostDisk:
     """Describe the file system of `path`, which has no links. On other kinds, an allocation takes memory or time."""
     usage = shutil.disk_usage(path)
-    return HostDisk(usage.total, usage.free, allocates_cheaply=mount_of(path, read_mounts()).kind in {"ext4", "xfs"})
+    kind = mount_of(path, read_mounts()).kind
+    return HostDisk(usage.total, usage.free, allocates_cheaply=kind in {"ext4", "xfs"})
 
 
 class Pool:
@@ -221,7 +189,8 @@ class Pool:
 
     def __init__(self, root: Path, file: Path | None, file_bytes_max: int, free_bytes_min: int = 0) -> None:
         self.root = root
-        self._file, self._file_bytes_max = file, file_bytes_max
+        self._file = file
+        self._file_bytes_max = file_bytes_max
         self._free_bytes_min = free_bytes_min
         self._sysfs, self.mount = _identify(root)
         self._is_own = (self._sysfs / "label").read_text().strip() == LABEL
@@ -230,8 +199,9 @@ class Pool:
         self.space = self.measure()
         self.warning = ""
         self._shrink_at = 0.0
-        self._pending = 0
-        self._progress, self._progress_at = "", 0.0
+        self._pending_writes = 0
+        self._progress = ""
+        self._progress_at = 0.0
 
     async def prepare(self) -> None:
         """Set the options of the mount and of its loop device, and finish an interrupted growth."""
@@ -273,21 +243,24 @@ class Pool:
     @contextmanager
     def writing(self) -> Generator[None, None, None]:
         """Mark an operation that waits for the disk."""
-        self._pending += 1
+        self._pending_writes += 1
         try:
             yield
         finally:
-            self._pending -= 1
+            self._pending_writes -= 1
 
     def is_hung(self, now: float) -> bool:
         """Return whether operations wait while the disk completes nothing. Call it regularly; it never blocks."""
         progress = ""
-        with suppress(OSError):
-            for device in (self._sysfs / "devices").iterdir() if self._pending else ():
-                counters = (device / "stat").read_text().split()
-                progress += f"{counters[0]} {counters[4]} "  # the completed reads and writes
+        if self._pending_writes:
+            with suppress(OSError):
+                for device in (self._sysfs / "devices").iterdir():
+                    counters = (device / "stat").read_text().split()
+                    progress += f"{counters[0]} {counters[4]} "  # the completed reads and writes
+
         if not progress or progress != self._progress:
-            self._progress, self._progress_at = progress, now
+            self._progress = progress
+            self._progress_at = now
         return now - self._progress_at >= HUNG_S
 
     async def _keep_options(self) -> None:
@@ -326,30 +299,37 @@ class Pool:
         await btrfs.run("btrfs", "filesystem", "sync", self.root)
 
         # Cutting off blocks that btrfs still counts as its own would destroy the pool.
-        if (await on_disk(self.measure)).size > size:
+        space = await on_disk(self.measure)
+        if space.size > size:
             raise ConflictError(f"the pool at {self.root} did not shrink")
         await on_disk(os.truncate, file, size)
         await btrfs.run("losetup", "--set-capacity", self._device)
 
     def measure(self) -> PoolSpace:
         """Return the present space. Blocks, and raises ConflictError if the pool can no longer be used."""
-        if _identify(self.root)[1] != self.mount:
+        _, mount = _identify(self.root)
+        if mount != self.mount:
             raise ConflictError(f"the pool at {self.root} was mounted again")
         usage = os.statvfs(self.root)
         if usage.f_flag & os.ST_RDONLY:
             raise ConflictError(f"the pool at {self.root} is read-only after an error; see `dmesg`, then reboot")
-        size, free = usage.f_blocks * usage.f_frsize, usage.f_bavail * usage.f_frsize
+
+        size = usage.f_blocks * usage.f_frsize
+        free = usage.f_bavail * usage.f_frsize
         if self._file is None:
             return PoolSpace(size, free, unassigned=free, spare=0)
-        assigned = sum(
-            int((self._sysfs / f"allocation/{kind}/disk_total").read_text()) for kind in ("data", "metadata")
-        )
+
+        assigned = 0
+        for kind in ("data", "metadata"):
+            assigned += int((self._sysfs / f"allocation/{kind}/disk_total").read_text())
         spare = spare_bytes(self._file.stat().st_size, shutil.disk_usage(self._file).free, self._file_bytes_max)
         return PoolSpace(size, free, size - assigned, spare)
 
 
 def _identify(root: Path) -> tuple[Path, str]:
-    if (sysfs := btrfs.sysfs_directory(root)) is None:
+    """Return the file system's directory in sysfs, and a name that changes whenever it is mounted again."""
+    sysfs = btrfs.sysfs_directory(root)
+    if sysfs is None:
         raise ConflictError(f"no btrfs file system is mounted at {root}")
     boot = Path("/proc/sys/kernel/random/boot_id").read_text()
     return sysfs, hashlib.sha256(f"{boot} {sysfs.name} {sysfs.stat().st_ino}".encode()).hexdigest()[:16]

@@ -1,4 +1,4 @@
-"""One group's directory in the pool: its record, its snapshots and the owner's live data. Raises ConflictError."""
+"""A member's directory in the pool: its record, its snapshots and the owner's live data. Raises ConflictError."""
 
 import sys
 from collections.abc import AsyncGenerator, Callable
@@ -13,7 +13,7 @@ from consensus.state.commands.failover import LostSpan
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.pool import btrfs, content_digest, subvolumes
 from node.app_data.pool.file_system import Pool
-from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.mount_table import bind_mounts_from, unbind
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.volumes.transfer.local_volumes import on_disk
@@ -25,36 +25,42 @@ from orca.model.failover import NO_SNAPSHOT, SnapshotId
 RECORD: Final = "copy.json"
 
 
-class UnreadableCopyError(ConflictError):
+class UnreadableSnapshotError(ConflictError):
     """The disk returned an error for some of a snapshot's data."""
 
 
 def directory_of(pool: Pool, group: FailoverGroup) -> Path:
-    """Return where the copy of a group is."""
+    """Return the directory of this node's member of a group."""
     return pool.root / f"{group.project}-{group.id}"
 
 
-def read_record(directory: Path) -> CopyRecord | None:
+def read_record(directory: Path) -> MemberRecord | None:
     """Return the record in a group's directory, if there is one. Blocks."""
     try:
-        return msgspec.json.decode((directory / RECORD).read_bytes(), type=CopyRecord)
+        return msgspec.json.decode((directory / RECORD).read_bytes(), type=MemberRecord)
     except FileNotFoundError:
         return None
     except msgspec.DecodeError as error:
         raise ConflictError(f"cannot read {directory / RECORD}: {error}") from error
 
 
-class CopyStore:
-    """`record` is what is on disk. A snapshot that it does not list is incomplete or no longer needed."""
+class MemberStore:
+    """Changes a member's directory.
 
-    def __init__(self, pool: Pool, aside: SetAsideArea, record: CopyRecord) -> None:
-        self.pool, self.aside, self.record = pool, aside, record
+    `record` is always what is on disk. A snapshot that it does not list is incomplete or no longer needed.
+    """
+
+    def __init__(self, pool: Pool, aside: SetAsideArea, record: MemberRecord) -> None:
+        self.pool = pool
+        self.aside = aside
+        self.record = record
         self.directory = directory_of(pool, record.group)
         self.live = self.directory / "live"
         self.replacement = self.directory / "replacement"
         self.snapshots = self.directory / "snapshots"
         self._lock = trio.Lock()
         self._claimed: set[Path] = set()
+        """The snapshots that are being created or deleted."""
 
     def path_of(self, snapshot: SnapshotId) -> Path:
         """Return where a snapshot is."""
@@ -65,7 +71,8 @@ class CopyStore:
         await on_disk(self.snapshots.mkdir, 0o700, parents=True, exist_ok=True)
 
         # If an earlier record was lost, nothing says that its snapshots are duplicates, and they would be collected.
-        if (orphan := await on_disk(self._newest_on_disk)) is not None:
+        orphan = await on_disk(self._newest_on_disk)
+        if orphan is not None:
             await self.set_snapshot_aside(orphan, "lost the record of its snapshots on this node; the newest of them")
 
         await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(self.record))
@@ -80,10 +87,11 @@ class CopyStore:
                 complete.append(SnapshotId(int(epoch), int(number)))
         return max(complete, default=None)
 
-    async def update(self, change: Callable[[CopyRecord], CopyRecord]) -> None:
+    async def update(self, change: Callable[[MemberRecord], MemberRecord]) -> None:
         """Store the result of `change`, which may raise to keep the record."""
         async with self._lock:
-            if (changed := change(self.record)) != self.record:
+            changed = change(self.record)
+            if changed != self.record:
                 with self.pool.writing():
                     await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(changed))
                 self.record = changed
@@ -106,6 +114,7 @@ class CopyStore:
             await trio.sleep(0.05)
         if snapshot in self.record.snapshots:
             raise ConflictError(f"snapshot {path.name} exists already")
+
         self._claimed.add(path)
         try:
             if await on_disk(path.exists):
@@ -130,11 +139,13 @@ class CopyStore:
 
         Unless `is_exact`, this misses pages that were written while that was taken, and are still only in memory.
         """
-        if (newest := self.record.newest) is None:
+        newest = self.record.newest
+        if newest is None:
             return True
 
         def has_changed() -> bool:
-            live, snapshot = subvolumes.describe(self.live), subvolumes.describe(self.path_of(newest))
+            live = subvolumes.describe(self.live)
+            snapshot = subvolumes.describe(self.path_of(newest))
             # After a crash, btrfs replays the writes that were synced since its last transaction, and does not count
             # them in `changed_in`. They would be neither sent to a standby nor set aside.
             last_write = max(live.changed_in, live.written_in)
@@ -142,9 +153,10 @@ class CopyStore:
 
         if await on_disk(has_changed):
             return True
-        if is_exact:
-            await self.sync()
-        return is_exact and await on_disk(has_changed)
+        if not is_exact:
+            return False
+        await self.sync()
+        return await on_disk(has_changed)
 
     def find_tampering(self) -> str:
         """Return what has happened to the newest snapshot since it was stored; empty if nothing has. Blocks."""
@@ -154,25 +166,30 @@ class CopyStore:
         try:
             found = subvolumes.describe(self.path_of(record.newest))
         except FileNotFoundError:
+            # If the record has changed in the meantime, the snapshot may have been collected as garbage.
             return "its newest snapshot has been deleted" if record is self.record else ""
-        is_intact = found.is_read_only and (not record.seal or (found.is_received and found.changed_in == record.seal))
-        return "" if is_intact else "its newest snapshot has been modified"
+
+        is_sealed = not record.seal or (found.is_received and found.changed_in == record.seal)
+        return "" if found.is_read_only and is_sealed else "its newest snapshot has been modified"
 
     async def digest(self, snapshot: SnapshotId) -> bytes:
-        """Read a whole snapshot and return its digest. Raises UnreadableCopyError."""
+        """Read a whole snapshot and return its digest.
+
+        Raises UnreadableSnapshotError only if the disk fails. Any other error says nothing about the data.
+        """
         command = [sys.executable, "-I", "-S", content_digest.__file__, str(self.path_of(snapshot))]
         try:
             done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
         except OSError as error:
             raise ConflictError(f"cannot compare the copies: {error.strerror}") from error
         if done.returncode == content_digest.UNREADABLE:
-            raise UnreadableCopyError("some of its files cannot be read from its disk; `dmesg` names them")
+            raise UnreadableSnapshotError("some of its files cannot be read from its disk; `dmesg` names them")
         if done.returncode:
             raise btrfs.failure("the comparison", done.stderr)
         return done.stdout
 
     async def make_live(self, source: SnapshotId) -> None:
-        """Create the live data."""
+        """Create the live data from a snapshot, or empty from `NO_SNAPSHOT`."""
         with self.pool.writing():
             if source == NO_SNAPSHOT:
                 await btrfs.run("btrfs", "subvolume", "create", self.live)
@@ -199,7 +216,9 @@ class CopyStore:
         """Set the live data aside. Containers that still run write to it there."""
         await self.unmount()
         group = self.record.group
-        volumes = (*group.volumes, *(() if group.change is None else group.change.volumes))
+        volumes = group.volumes
+        if group.change is not None:
+            volumes += group.change.volumes
         target = await on_disk(self.aside.announce, tuple(dict.fromkeys(volumes)), reason, lost_span)
         await on_disk(self.live.rename, target)
         await self.sync()
@@ -210,7 +229,7 @@ class CopyStore:
         await btrfs.run("btrfs", "subvolume", "delete", self.live)
 
     async def set_snapshot_aside(self, snapshot: SnapshotId, reason: str) -> None:
-        """Keep a writable copy of a snapshot, unless it is gone."""
+        """Set the data of a snapshot aside as a writable subvolume, unless the snapshot is gone."""
         if await on_disk(self.path_of(snapshot).exists):
             target = await on_disk(self.aside.announce, self.record.group.volumes, reason)
             await btrfs.run("btrfs", "subvolume", "snapshot", self.path_of(snapshot), target)

@@ -52,9 +52,9 @@ def _text(field: bytes) -> str:
 
 def mount_of(path: Path, mounts: Sequence[Mount]) -> Mount:
     """Return the mount that has `path`, which has no links."""
-    return max(
-        (one for one in reversed(mounts) if path.is_relative_to(one.point)), key=lambda one: len(one.point.parts)
-    )
+    # Of several at the same point, the latest hides the others.
+    containing = (mount for mount in reversed(mounts) if path.is_relative_to(mount.point))
+    return max(containing, key=lambda mount: len(mount.point.parts))
 
 
 def bind_mounts_from(directory: Path) -> tuple[tuple[Path, Path], ...]:
@@ -67,21 +67,29 @@ def _bind_mounts_in(mounts: tuple[Mount, ...], directory: Path) -> tuple[tuple[P
     own = mount_of(directory, mounts)
     root = own.root / directory.relative_to(own.point)
     return tuple(
-        (one.root.relative_to(root), one.point)
-        for one in mounts
-        if one.device == own.device and one.root != root and one.root.is_relative_to(root)
+        (mount.root.relative_to(root), mount.point)
+        for mount in mounts
+        if mount.device == own.device and mount.root != root and mount.root.is_relative_to(root)
     )
 
 
 def bind(source: Path, target: Path) -> None:
-    """Mount a directory or file at `target`, which has no links. One of the other type must have no data."""
+    """Mount a directory or file at `target`, which has no links.
+
+    This deletes a file that is in the way of a directory, or the reverse, so the caller must set its data aside first.
+    """
     with Directory(target.parent, create=0o755) as parent:
         place = parent.pinned / target.name
         if place.exists() and place.is_dir() != source.is_dir():
             safe_paths.remove(target)
         if not os.path.lexists(place):
-            place.mkdir(0o755) if source.is_dir() else place.touch(exist_ok=False)
+            if source.is_dir():
+                place.mkdir(0o755)
+            else:
+                place.touch(exist_ok=False)
         descriptor = os.open(place, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+
+    # Mounting on the descriptor keeps a link that appears in the meantime from leading the mount elsewhere.
     try:
         _check(_libc.mount(bytes(source), f"/proc/self/fd/{descriptor}".encode(), None, _MS_BIND, None), target)
     finally:

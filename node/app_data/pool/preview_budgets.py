@@ -1,6 +1,6 @@
 """Keep each preview in a pool within its budget, so that it runs out of space before the other projects do.
 
-A preview is a copy of a project. Its budget is how much its volumes may grow beyond the data that it started with.
+A preview's budget is how much its volumes may grow beyond the data that it started with.
 Measuring that walks all its files, so between two measurements a cheap counter bounds what it can have written.
 
 With quotas, the counter is the preview's own, and the kernel rejects a write that exceeds what is left. Without them,
@@ -19,7 +19,7 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from node.app_data.pool import subvolumes
 from node.app_data.pool.file_system import Pool
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.space import MIB, PoolSpace
 from node.app_data.volumes.transfer.local_volumes import disk_usage, on_disk
 from node.core.wakeup import Wakeup
@@ -42,7 +42,7 @@ _FIRST_SIZE: Final = "first-size"
 
 @dataclass(kw_only=True)
 class _Account:
-    """The space of one live subvolume. `grown_bytes` is None until it has been measured."""
+    """The space of one live subvolume, and what follows from it. No I/O. `grown_bytes` is None until it is measured."""
 
     subvolume: bytes
     has_quota: bool
@@ -72,9 +72,28 @@ class _Account:
             return True
         return changed_in != self.measured_in and now >= self.measure_at
 
+    def shortage(self, space: PoolSpace, share_bytes: int) -> str:
+        """Return why the preview is out of space; empty if it is not. `share_bytes` is its part of the pool's room."""
+        grown_bytes = self.grown_bytes or 0
+        if self.has_quota:  # the kernel rejects writes before the budget is quite reached
+            is_over_budget = grown_bytes >= self.budget_bytes * 0.9
+            is_pool_short = share_bytes < 16 * MIB
+        else:
+            is_over_budget = grown_bytes > self.budget_bytes
+            is_pool_short = space.is_low and grown_bytes > space.negligible_bytes
+
+        if is_over_budget:
+            return (
+                f"the copy has grown by {format_bytes(grown_bytes)}, and its budget is "
+                f"{format_bytes(self.budget_bytes)}; to raise that, deploy it with `--budget SIZE`"
+            )
+        if is_pool_short:
+            return "the copy has no room, because the rest of the pool is kept for other projects; free some space"
+        return ""
+
 
 class PreviewBudgets:
-    """`stores` are the open copies of `pool`. `writers` returns the replicas that run on a project's volumes.
+    """Measures and limits the previews among `stores`. `writers` returns the replicas that run on a project's volumes.
 
     `warnings` describes the previews that are out of space. Those in `stopped` must not run.
     """
@@ -82,7 +101,7 @@ class PreviewBudgets:
     def __init__(
         self,
         pool: Pool,
-        stores: Mapping[str, CopyStore],
+        stores: Mapping[str, MemberStore],
         state: Callable[[], ClusterState],
         writers: Callable[[ProjectName], Collection[AllocationId]],
     ) -> None:
@@ -135,14 +154,15 @@ class PreviewBudgets:
             except OrcaError as error:
                 self.warnings[project] = f"its space budget cannot be checked: {error.message}"
 
-    def _previews(self) -> dict[ProjectName, CopyStore]:
-        copies = self._state().project_copies
+    def _previews(self) -> dict[ProjectName, MemberStore]:
+        previews = self._state().project_copies
         live = {store.record.group.project: store for store in self._stores.values() if store.record.has_live}
-        return {project: store for project, store in live.items() if project in copies}
+        return {project: store for project, store in live.items() if project in previews}
 
     async def _prepare_quotas(self, *, is_needed: bool) -> bool:
         """Have quotas on only while there are previews. Return whether they are on."""
-        if (quotas := self._pool.quotas) is None:
+        quotas = self._pool.quotas
+        if quotas is None:
             return False
         if not is_needed:
             if trio.current_time() >= self._disable_at:
@@ -162,9 +182,10 @@ class PreviewBudgets:
                 return True
         return False
 
-    async def _enforce_one(self, project: ProjectName, store: CopyStore, previews: int, *, has_quota: bool) -> None:
+    async def _enforce_one(self, project: ProjectName, store: MemberStore, previews: int, *, has_quota: bool) -> None:
         state = self._state()
-        if (copy := state.project_copies.get(project)) is None:
+        preview = state.project_copies.get(project)
+        if preview is None:
             return
         live = await on_disk(subvolumes.describe, store.live)
         space = await on_disk(self._pool.measure)
@@ -175,11 +196,11 @@ class PreviewBudgets:
             account = _Account(subvolume=live.id, has_quota=has_quota, counter_bytes=counter_bytes)
             self._accounts[project] = account
         account.count(counter_bytes)
-        account.budget_bytes = copy.budget_bytes or space.preview_bytes
+        account.budget_bytes = preview.budget_bytes or space.preview_bytes
         share_bytes = space.preview_room // previews
 
         # The data that it starts with is not charged to its budget, but must not fill the pool either.
-        if not copy.has_data:
+        if not preview.has_data:
             await self._limit(store, account, share_bytes)
             return
 
@@ -191,26 +212,27 @@ class PreviewBudgets:
             await self._measure(store, account)
             share_bytes = (await on_disk(self._pool.measure)).preview_room // previews
         await self._limit(store, account, min(account.left_bytes, share_bytes))
-        self._report(project, account, space, share_bytes)
+        self._report(project, account, account.shortage(space, share_bytes))
 
-    async def _read_counter(self, store: CopyStore, *, has_quota: bool) -> int:
+    async def _read_counter(self, store: MemberStore, *, has_quota: bool) -> int:
         if has_quota and self._pool.quotas is not None:
             return await on_disk(self._pool.quotas.charged_bytes, store.live)
         return (await on_disk(self._pool.measure)).used
 
-    async def _limit(self, store: CopyStore, account: _Account, allowed_bytes: int) -> None:
+    async def _limit(self, store: MemberStore, account: _Account, allowed_bytes: int) -> None:
         limit_bytes = account.counter_bytes + max(0, allowed_bytes)
         if account.has_quota and self._pool.quotas is not None and limit_bytes != account.limit_bytes:
             await on_disk(self._pool.quotas.limit, store.live, limit_bytes)
             account.limit_bytes = limit_bytes
 
-    async def _measure(self, store: CopyStore, account: _Account) -> None:
+    async def _measure(self, store: MemberStore, account: _Account) -> None:
         # Without a commit, recent writes would count twice: in the files now, and in the counter later.
         await store.sync()
         began = trio.current_time()
         changed_in = (await on_disk(subvolumes.describe, store.live)).changed_in
         counter_bytes = await self._read_counter(store, has_quota=account.has_quota)
-        if (size_bytes := await disk_usage(store.live)) is None:
+        size_bytes = await disk_usage(store.live)
+        if size_bytes is None:
             raise ConflictError(f"cannot read {store.live}")
         first_bytes = await on_disk(_first_size, store, size_bytes)
 
@@ -221,36 +243,22 @@ class PreviewBudgets:
         now = trio.current_time()
         account.measure_at = now + max(MEASURE_S, PAUSE_PER_WALK * (now - began))
 
-    def _report(self, project: ProjectName, account: _Account, space: PoolSpace, share_bytes: int) -> None:
-        grown_bytes = account.grown_bytes or 0
-        if account.has_quota:
-            is_over_budget = grown_bytes >= account.budget_bytes * 0.9
-            is_pool_short = share_bytes < 16 * MIB
-        else:
-            is_over_budget = grown_bytes > account.budget_bytes
-            is_pool_short = space.is_low and grown_bytes > space.negligible_bytes
-
+    def _report(self, project: ProjectName, account: _Account, shortage: str) -> None:
         self.stopped.discard(project)
         self.warnings.pop(project, None)
-        if is_over_budget:
-            text = (
-                f"the copy has grown by {format_bytes(grown_bytes)}, and its budget is "
-                f"{format_bytes(account.budget_bytes)}; to raise that, deploy it with `--budget SIZE`"
-            )
-        elif is_pool_short:
-            text = "the copy has no room, because the rest of the pool is kept for other projects; free some space"
-        else:
+        if not shortage:
             return
         if not account.has_quota:
             self.stopped.add(project)
-            text += ". Until then, the services that mount its volumes are stopped"
-        self.warnings[project] = text
+            shortage += ". Until then, the services that mount its volumes are stopped"
+        self.warnings[project] = shortage
 
 
-def _first_size(store: CopyStore, size_bytes: int) -> int:
+def _first_size(store: MemberStore, size_bytes: int) -> int:
     """Return the size that a preview had when it was first measured on this node, which may be now. Blocks."""
     file = store.directory / _FIRST_SIZE
-    if file.exists() and (stored := file.read_bytes()).isdigit():
+    stored = file.read_bytes() if file.exists() else b""
+    if stored.isdigit():
         return int(stored)
     write_durably(file, b"%d" % size_bytes)
     return size_bytes

@@ -12,7 +12,6 @@ from typing import Final
 from node.app_data.pool import subvolumes
 
 _FEATURE: Final = Path("/sys/fs/btrfs/features/simple_quota")
-_INO_LOOKUP: Final = 0xD0009412
 _QUOTA_CTL: Final = 0xC0109428
 _QGROUP_LIMIT: Final = 0x8030942B
 _DISABLE: Final = 2
@@ -53,10 +52,8 @@ class SimpleQuotas:
 
     def charged_bytes(self, subvolume: Path) -> int:
         """Return what a subvolume is charged with, as of the last commit."""
-        lookup = bytearray(struct.pack("=QQ4080x", 0, _ROOT_INODE))
         with subvolumes.opened(subvolume) as descriptor:
-            fcntl.ioctl(descriptor, _INO_LOOKUP, lookup)
-        (number,) = struct.unpack_from("=Q", lookup)
+            number, _ = subvolumes.look_up_inode(descriptor, _ROOT_INODE)
         return int((self._groups / f"0_{number}" / "referenced").read_text())
 
     def limit(self, subvolume: Path, limit_bytes: int) -> None:

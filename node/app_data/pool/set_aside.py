@@ -1,4 +1,21 @@
-"""The data in a pool that is no longer current. It stays until a user deletes it."""
+"""Keep data that is no longer current, until a user deletes it.
+
+Data is set aside instead of deleted whenever it may have something that exists nowhere else:
+
+- A former owner's live data, unless the new owner is known to have all of it (`Member._give_up_live`).
+- Live data that the record does not call current, as after a disk was restored (`Member._follow`).
+- A standby's newest snapshot, if the group goes on from earlier data (`Member._adopt`).
+- The live data of a member that leaves, and a standby's snapshot unless it is known to be unneeded (`Member._leave`).
+- A standby's snapshot that differs from the owner's (`Receiver._compare`).
+- The newest snapshot of a member whose record is lost (`MemberStore.create`).
+- A volume that has left the pool, or was emptied while unused (`VolumeMounts.release` and `guard_unused`).
+
+`Member` is in `pool_members`, and `Receiver` in `replication`. Files that are in a volume's usual place are set aside
+there, outside the pool (`VolumeMounts.clear_place`).
+
+A note is stored before the data is moved, and stays until the cluster has recorded the data. So neither a crash nor a
+lost quorum leaves data that no user hears of.
+"""
 
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +34,7 @@ DIRECTORY: Final = "set-aside"
 
 
 class SetAsideNote(msgspec.Struct, frozen=True, kw_only=True):
-    """What has yet to be recorded about the directory `name`. `reason` completes a sentence about its `volumes`.
+    """The facts to record about the directory `name`. `reason` completes a sentence about its `volumes`.
 
     `lost_span` runs from the data that took over to the last write that it lacks.
     """
@@ -29,12 +46,12 @@ class SetAsideNote(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def entry_name(volume: VolumeRef) -> str:
-    """Return the name of a volume's directory or file in a copy."""
+    """Return the name of a volume's directory or file in the live data and in snapshots."""
     return volume.id.partition("/")[2]
 
 
 class SetAsideArea:
-    """Every method blocks and raises OSError."""
+    """The pool's directory of data that is set aside. Every method blocks and raises OSError."""
 
     def __init__(self, pool: Path, ids: IdSource) -> None:
         self.path = pool / DIRECTORY
@@ -59,8 +76,10 @@ class SetAsideArea:
 
     def delete(self, name: str, volume: VolumeRef) -> None:
         """Delete one volume's data, and the directory with the last."""
-        if (self.path / name).exists():
-            safe_paths.remove(self.path / name / entry_name(volume))
-            if all(entry.name.startswith(".") for entry in (self.path / name).iterdir()):
-                with suppress(OSError):  # a former owner's container may still hold it
-                    safe_paths.remove(self.path / name)
+        directory = self.path / name
+        if not directory.exists():
+            return
+        safe_paths.remove(directory / entry_name(volume))
+        if all(entry.name.startswith(".") for entry in directory.iterdir()):
+            with suppress(OSError):  # a former owner's container may still hold it
+                safe_paths.remove(directory)

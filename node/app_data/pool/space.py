@@ -22,7 +22,7 @@ LOW_BYTES: Final = 1024 * MIB
 
 
 class PoolSpace(NamedTuple):
-    """The bytes of a pool. It can grow by `spare`."""
+    """The bytes of a pool. btrfs has yet to give the `unassigned` ones to data or metadata. It can grow by `spare`."""
 
     size: int
     free: int
@@ -51,7 +51,7 @@ class PoolSpace(NamedTuple):
 
     @property
     def negligible_bytes(self) -> int:
-        """A history of this size stays even then. It may be the way back from whatever has filled the pool."""
+        """The size of a history that stays even if space is low. It may be the way back from what filled the pool."""
         return self._reserve
 
     @property
@@ -90,7 +90,8 @@ class HostDisk(NamedTuple):
         """Return how much a pool that has `unassigned` bytes should have ahead of need: half of all that is free."""
         if not self.allocates_cheaply:
             return 0
-        return max(0, min(ADVANCE_BYTES_MAX, (unassigned + self.free) // 2, unassigned + self.surplus))
+        half_of_free = (unassigned + self.free) // 2
+        return max(0, min(ADVANCE_BYTES_MAX, half_of_free, unassigned + self.surplus))
 
 
 def size_change(space: PoolSpace, disk: HostDisk, free_bytes_min: int) -> int:
@@ -102,13 +103,19 @@ def size_change(space: PoolSpace, disk: HostDisk, free_bytes_min: int) -> int:
     change = max(needed + margin, advance) - space.unassigned
 
     if space.unassigned < max(needed, advance * 3 // 4):
-        return min(space.spare, change) // MIB * MIB
+        return _whole_mib(min(space.spare, change))
     if disk.surplus < 0 and change <= -margin:
-        return -(min(-change, ADVANCE_BYTES_MAX) // MIB * MIB)
+        return -_whole_mib(min(-change, ADVANCE_BYTES_MAX))
     return 0
 
 
 def spare_bytes(file_bytes: int, host_free_bytes: int, file_bytes_max: int) -> int:
-    """Return by how much a pool file may grow."""
+    """Return by how much a pool file may grow. A `file_bytes_max` of 0 means no limit."""
     spare = host_free_bytes - HOST_RESERVE_BYTES
-    return max(0, min(spare, file_bytes_max - file_bytes) if file_bytes_max else spare) // MIB * MIB
+    if file_bytes_max:
+        spare = min(spare, file_bytes_max - file_bytes)
+    return _whole_mib(max(0, spare))
+
+
+def _whole_mib(size_bytes: int) -> int:
+    return size_bytes // MIB * MIB

@@ -13,6 +13,7 @@ from orca.model.units import WallMs
 
 _GET_SUBVOL_INFO: Final = 0x81F8943C
 _GET_SUBVOL_ROOTREF: Final = 0xD000943D
+_INODE_LOOKUP: Final = 0xD0009412
 _SUBVOL_CREATE: Final = 0x5000940E
 _SNAP_CREATE: Final = 0x50009401
 _SET_RECEIVED_SUBVOL: Final = 0xC0C89425
@@ -38,7 +39,7 @@ class Subvolume(NamedTuple):
 
     @property
     def is_received(self) -> bool:
-        """Whether it is a complete copy of another node's snapshot."""
+        """Whether it was completely received from another node."""
         return self.received_id is not None
 
 
@@ -54,7 +55,8 @@ def opened(directory: Path) -> Generator[int, None, None]:
 
 def query(directory: Path, request: int) -> bytearray:
     """Return the result of an ioctl that takes no input."""
-    result = bytearray(request >> 16 & 0x3FFF)
+    result_bytes = request >> 16 & 0x3FFF  # an ioctl's number includes the size of its argument
+    result = bytearray(result_bytes)
     with opened(directory) as descriptor:
         fcntl.ioctl(descriptor, request, result)
     return result
@@ -77,12 +79,21 @@ def describe(subvolume: Path) -> Subvolume:
     )
 
 
+def look_up_inode(descriptor: int, inode: int) -> tuple[int, bytes]:
+    """Return the number of the subvolume that is open as `descriptor`, and the path of `inode` in it."""
+    request = bytearray(struct.pack("=QQ4080x", 0, inode))
+    fcntl.ioctl(descriptor, _INODE_LOOKUP, request)
+    number, path = struct.unpack("=Q8x4080s", request)
+    return number, path.partition(b"\0")[0].rstrip(b"/")
+
+
 def has_nested_subvolumes(subvolume: Path) -> bool:
     """Return whether it contains others, which a snapshot leaves out."""
     try:
-        return query(subvolume, _GET_SUBVOL_ROOTREF)[4088] > 0
+        count = query(subvolume, _GET_SUBVOL_ROOTREF)[4088]
+        return count > 0
     except OSError as error:
-        if error.errno == errno.EOVERFLOW:
+        if error.errno == errno.EOVERFLOW:  # it has more than the result can list
             return True
         raise
 
@@ -99,7 +110,7 @@ def create(path: Path, source: Path | None) -> None:
 
 
 def mark_received(subvolume: Path, sent_id: bytes, sent_in: int) -> None:
-    """Record which snapshot of another node this is a copy of, and make it read-only."""
+    """Record which snapshot of another node this was received from, and make it read-only."""
     with opened(subvolume) as descriptor:
         fcntl.ioctl(descriptor, _SET_RECEIVED_SUBVOL, bytearray(struct.pack("=16sQ176x", sent_id, sent_in)))
         fcntl.ioctl(descriptor, _SUBVOL_SETFLAGS, struct.pack("=Q", _MAKE_READ_ONLY))

@@ -4,6 +4,7 @@ import itertools
 import os
 import shutil
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +20,8 @@ from consensus.state.transfer_records import Cleanup, VolumeRef
 from consensus.state.volume_groups import allocations_using, is_inside, outermost, reference
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.pool import btrfs, subvolumes
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.member_record import MemberRecord, is_current_epoch
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.mount_table import bind, bind_mounts_from
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.context import TransferContext
@@ -39,17 +41,19 @@ INCOMING: Final = ".incoming"
 
 
 def storage_of(group: FailoverGroup, volume: VolumeRef) -> Storage:
-    """Return what keeps the volume's usual place."""
+    """Return the kind of storage that the volume's usual place is in."""
     if volume.path:
         return Storage.BIND
     return Storage.WASM if volume.id in group.wasm_volumes else Storage.DOCKER
 
 
 class VolumeMounts:
-    """Works on the live data of `store`. Raises OrcaError."""
+    """Mounts and removes the volumes in the live data of `store`. Raises OrcaError."""
 
-    def __init__(self, context: TransferContext, store: CopyStore, restores: RestoreLocks) -> None:
-        self._context, self._store, self._restores = context, store, restores
+    def __init__(self, context: TransferContext, store: MemberStore, restores: RestoreLocks) -> None:
+        self._context = context
+        self._store = store
+        self._restores = restores
         self._unused = store.directory / "unused"
 
     async def place_of(self, volume: VolumeRef) -> LocalVolume:
@@ -63,44 +67,59 @@ class VolumeMounts:
         volumes = self._store.record.group.volumes
         mounted = await self._mounted()
         unused = await on_disk(lambda: {path.name for path in self._unused.glob("*")})
-        outer = [volume for volume in volumes if entry_name(volume) in mounted - unused]
-        return frozenset(one.id for one in volumes if one in outer or any(is_inside(one.path, o.path) for o in outer))
+        usable: set[str] = set()
+        for outer in volumes:
+            if entry_name(outer) in mounted and entry_name(outer) not in unused:
+                usable.add(outer.id)
+                usable.update(inner.id for inner in volumes if is_inside(inner.path, outer.path))
+        return frozenset(usable)
 
     async def mount_all(self) -> None:
         """Mount the volumes that are not mounted, and record their new identity."""
-        group, mounted = self._store.record.group, await self._mounted()
+        group = self._store.record.group
+        mounted = await self._mounted()
+        staying = list(group.volumes)
         change = group.change
-        leaving = change.volume_ids if change is not None and change.is_switching and change.is_removal else frozenset()
-        staying = [volume for volume in group.volumes if volume.id not in leaving]
+        if change is not None and change.is_switching and change.is_removal:
+            staying = [volume for volume in staying if volume.id not in change.volume_ids]
+
         for volume in outermost(staying):
             if entry_name(volume) not in mounted:
                 await self._mount(volume)
+
+        context = self._context
         for volume in staying:
-            state = self._context.state
-            current, record = state.failover.get(group.project), state.volumes.get(volume.id)
-            is_current = current is not None and (current.id, current.epoch) == (group.id, group.epoch)
-            if is_current and record is not None and record.fingerprint(self._context.node) == UNATTACHED:
-                await self._record(volume, await self._context.volumes.fingerprint(volume, storage_of(group, volume)))
+            record = context.state.volumes.get(volume.id)
+            is_unattached = record is not None and record.fingerprint(context.node) == UNATTACHED
+            if is_unattached and is_current_epoch(context.state, group):
+                fingerprint = await context.volumes.fingerprint(volume, storage_of(group, volume))
+                await self._record(volume, fingerprint)
 
     async def switch_to_replacement(self) -> None:
         """Make the store's replacement the live data, and record the volumes' new identities. Nothing may use them."""
-        store, group = self._store, self._store.record.group
+        store = self._store
+        group = store.record.group
         await self.forget_unused()
         await store.sync()
         with trio.CancelScope(shield=True):
             await store.unmount()
             await on_disk(btrfs.exchange, store.replacement, store.live)
         await store.sync()
+
         await self.mount_all()
-        for volume in group.volumes:  # a nested directory that the snapshot lacks stays missing
-            if found := await self._context.volumes.fingerprint(volume, storage_of(group, volume)):
-                await self._record(volume, found, is_restored=True)
+        for volume in group.volumes:
+            fingerprint = await self._context.volumes.fingerprint(volume, storage_of(group, volume))
+            if fingerprint:  # a nested directory that the snapshot lacks stays missing
+                await self._record(volume, fingerprint, is_restored=True)
 
     async def clear_place(self, place: LocalVolume) -> None:
         """Set aside what is in a volume's place: its original, or whatever this host had there."""
-        context, group, volume = self._context, self._store.record.group, place.ref
+        context = self._context
+        group = self._store.record.group
+        volume = place.ref
         name = f"{group.id}v{group.version}"
-        if path := await on_disk(place.directory.set_aside, name):
+        path = await on_disk(place.directory.set_aside, name)
+        if path:
             command = RecordSetAside(
                 at_ms=context.clock.wall(), node=context.node, transfer=name, volume=volume, place=path
             )
@@ -110,15 +129,20 @@ class VolumeMounts:
 
     async def release_others(self) -> None:
         """Set aside the live data of the volumes that have left the pool."""
-        group, live = self._store.record.group, self._store.live
+        group = self._store.record.group
+        live = self._store.live
         cleanups = pending_cleanups(self._context.state, self._context.node)
-        kept = group.claimed_ids.union(one.volume.id for one in cleanups if one.action is Cleanup.DELETE)
+        to_be_deleted = {cleanup.volume.id for cleanup in cleanups if cleanup.action is Cleanup.DELETE}
+        kept = group.claimed_ids | to_be_deleted
+
         for name in await on_disk(lambda: sorted(path.name for path in live.iterdir())):
-            if name == INCOMING and group.change is None:
-                await on_disk(safe_paths.remove, live / name)
-            elif name != INCOMING and (volume := f"{group.project}/{name}") not in kept:
-                record = self._context.state.volumes.get(volume)
-                await self.release(VolumeRef(id=volume) if record is None else reference(record))
+            volume_id = f"{group.project}/{name}"
+            if name == INCOMING:
+                if group.change is None:
+                    await on_disk(safe_paths.remove, live / name)
+            elif volume_id not in kept:
+                record = self._context.state.volumes.get(volume_id)
+                await self.release(VolumeRef(id=volume_id) if record is None else reference(record))
         await self.forget_unused([entry_name(volume) for volume in group.volumes])
 
     async def release(self, volume: VolumeRef) -> None:
@@ -134,22 +158,30 @@ class VolumeMounts:
 
     async def guard_unused(self) -> None:
         """Keep a clone of each Docker volume that no replica uses, because `docker volume prune` would empty it."""
-        context, group = self._context, self._store.record.group
+        group = self._store.record.group
         for volume in group.volumes:
-            live, guard = self._store.live / entry_name(volume), self._unused / entry_name(volume)
-            if storage_of(group, volume) is not Storage.DOCKER or volume.id in group.closed_ids:
-                continue
-            is_used = _is_used(context.state, context.node, volume.id)
-            has_data = await on_disk(lambda: VolumeDirectory(live).has_data())  # noqa: B023 - awaited at once
-            if not await on_disk(guard.exists):
-                if has_data and not is_used:
-                    await snapshot_volume(live, guard)
-            elif not has_data and not self._restores.is_incomplete(group.project, entry_name(volume)):
-                await self._record(volume, EMPTIED)
-                await self._set_aside(guard, volume, "was emptied while no replica used it; what it had")
-            elif is_used:  # deleting it would delay the start
-                await on_disk(_remove, discarded := guard.with_name(f".{guard.name}"))
-                await on_disk(guard.rename, discarded)
+            if storage_of(group, volume) is Storage.DOCKER and volume.id not in group.closed_ids:
+                await self._guard(group.project, volume)
+
+    async def _guard(self, project: ProjectName, volume: VolumeRef) -> None:
+        live = self._store.live / entry_name(volume)
+        guard = self._unused / entry_name(volume)
+        is_used = _is_used(self._context.state, self._context.node, volume.id)
+        has_data = await on_disk(_has_data, live)
+        has_guard = await on_disk(guard.exists)
+
+        if not has_guard:
+            if has_data and not is_used:
+                await snapshot_volume(live, guard)
+        elif not has_data and not self._restores.is_incomplete(project, entry_name(volume)):
+            # The mark keeps replicas from starting on the empty volume as if it were their data.
+            await self._record(volume, EMPTIED)
+            await self._set_aside(guard, volume, "was emptied while no replica used it; what it had")
+        elif is_used:
+            # Deleting the clone now would delay the replica's start, so `forget_unused` does that later.
+            discarded = guard.with_name(f".{guard.name}")
+            await on_disk(_remove, discarded)
+            await on_disk(guard.rename, discarded)
 
     async def forget_unused(self, kept: Collection[str] = ()) -> None:
         """Delete the clones of unused volumes, except for those named `kept`."""
@@ -166,21 +198,23 @@ class VolumeMounts:
         place = await self.place_of(volume)
         if self._store.pool.root.is_relative_to(place.directory.path):
             raise ConflictError(f"volume {volume.label} contains this node's pool")
+
         # Whatever a standby's host has there may be its own. The mount hides it only while this node is the owner.
         is_same_type = await on_disk(lambda: source.is_dir() == place.directory.path.is_dir())
         if volume.id in self._store.record.originals or not is_same_type:
             await self.clear_place(place)
-            await self._store.update(
-                lambda record: replace(record, originals=tuple(name for name in record.originals if name != volume.id))
-            )
+            await self._store.update(partial(_without_original, volume))
         await on_disk(bind, source, place.directory.path)
 
     async def _record(self, volume: VolumeRef, fingerprint: str, *, is_restored: bool = False) -> None:
-        context, record = self._context, self._context.state.volumes.get(volume.id)
+        """Store a volume's fingerprint in the state. If it `is_restored`, it replaces data that this node had lost."""
+        context = self._context
+        record = context.state.volumes.get(volume.id)
         if is_restored and record is not None and context.node not in record.lost:
             if record.fingerprint(context.node) == fingerprint:
                 return
             is_restored = False
+
         command = ConfirmVolume(
             at_ms=context.clock.wall(),
             volume=volume.id,
@@ -192,24 +226,33 @@ class VolumeMounts:
         raise_if_rejected(await context.replica.propose(command))
 
     async def _set_aside(self, path: Path, volume: VolumeRef, reason: str) -> None:
-        """Nothing can be renamed out of a subvolume, so this clones the files and then deletes them."""
-        if await on_disk(lambda: VolumeDirectory(path).has_data()):
+        """Set one volume aside. Nothing can be renamed out of a subvolume, so this clones and deletes the files."""
+        if await on_disk(_has_data, path):
             draft = self._store.directory / "draft"
             await clone(path, draft / entry_name(volume))
             with trio.CancelScope(shield=True):  # or a second attempt would set it aside again
-                await on_disk(draft.rename, await on_disk(self._store.aside.announce, (volume,), reason))
+                target = await on_disk(self._store.aside.announce, (volume,), reason)
+                await on_disk(draft.rename, target)
                 await self._store.sync()
                 await on_disk(_remove, path)
         await on_disk(_remove, path)
 
 
+def _without_original(volume: VolumeRef, record: MemberRecord) -> MemberRecord:
+    return replace(record, originals=tuple(name for name in record.originals if name != volume.id))
+
+
 def _is_used(state: ClusterState, node: NodeId, volume: str) -> bool:
-    """A service that is about to start counts, so that a takeover or a restore clones nothing."""
+    """Return whether a volume is in use or about to be, so that a takeover or a restore clones nothing."""
     if running_restore(state, ProjectName(volume.partition("/")[0])) is not None:
         return True
-    running = (record for record in state.services.values() if record.replicas and not record.spec.is_job)
-    mounted = (one for record in running if not record.results for one in local_volumes(record.spec))
-    return bool(allocations_using(state, node, (volume,))) or any(one.id == volume for one in mounted)
+    if allocations_using(state, node, (volume,)):
+        return True
+    for service in state.services.values():
+        should_run = service.replicas and not service.spec.is_job and not service.results
+        if should_run and any(mounted.id == volume for mounted in local_volumes(service.spec)):
+            return True
+    return False
 
 
 async def clone(source: Path, target: Path) -> None:
@@ -217,10 +260,7 @@ async def clone(source: Path, target: Path) -> None:
 
     It shares the blocks of each file, unless that has checksums and the pool's new files have none, or the reverse.
     """
-    draft = target.with_name(f".{target.name}")
-    for path in (draft, target):
-        await on_disk(_remove, path)
-    await on_disk(target.parent.mkdir, 0o700, exist_ok=True)
+    draft = await _make_way(target)
     await btrfs.run("cp", "--archive", "--reflink=auto", "--no-target-directory", source, draft)
     await on_disk(shutil.move, draft, target)
 
@@ -228,19 +268,25 @@ async def clone(source: Path, target: Path) -> None:
 async def snapshot_volume(volume: Path, target: Path) -> None:
     """Make `target` a subvolume with the contents of `volume`, which is a directory at the top of the live data.
 
-    Unlike `clone`, this shares the blocks of every file. A full copy of a large volume could fill the pool.
+    Unlike `clone`, this shares the blocks of every file. Copying those of a large volume could fill the pool.
     """
     if await on_disk(subvolumes.has_nested_subvolumes, volume.parent):
         await clone(volume, target)  # a snapshot would leave them out
         return
 
+    draft = await _make_way(target)
+    await on_disk(subvolumes.create, draft, volume.parent)
+    await on_disk(_replace_with_child, draft, volume)
+    await on_disk(draft.rename, target)
+
+
+async def _make_way(target: Path) -> Path:
+    """Delete `target`, and return a free path beside it at which to prepare the new one."""
     draft = target.with_name(f".{target.name}")
     for path in (draft, target):
         await on_disk(_remove, path)
     await on_disk(target.parent.mkdir, 0o700, exist_ok=True)
-    await on_disk(subvolumes.create, draft, volume.parent)
-    await on_disk(_replace_with_child, draft, volume)
-    await on_disk(draft.rename, target)
+    return draft
 
 
 def _replace_with_child(snapshot: Path, volume: Path) -> None:
@@ -260,6 +306,10 @@ def _replace_with_child(snapshot: Path, volume: Path) -> None:
     status = volume.stat()
     os.chown(snapshot, status.st_uid, status.st_gid)
     shutil.copystat(volume, snapshot)
+
+
+def _has_data(path: Path) -> bool:
+    return VolumeDirectory(path).has_data()
 
 
 def _remove(path: Path) -> None:

@@ -1,18 +1,13 @@
-"""Keep this node's copies of the projects that fail over. `consensus.failover` decides which node owns each.
+"""Run this node's members of the projects with history or failover. `consensus.failover` decides which node owns each.
 
-    <pool>/<project>-<group>/live/<volume>        the owner's data, mounted over the volume's usual place
-    <pool>/<project>-<group>/snapshots/<epoch>-<number>
-    <pool>/<project>-<group>/copy.json            the group's last version, and the snapshots that are complete
-    <pool>/backups/<name>/<volume>                a snapshot while a backup reads it
-    <pool>/set-aside/<name>/<volume>              data that is no longer current, until a user deletes it
+`driver` opens the `pool` and runs a `member` for each group that names this node. A member stores each version of its
+group before it acts on it, and never goes back to an earlier one. It always keeps its `history` and serves offers
+(`replication`). While it is the owner, it also sends snapshots and runs an `ownership`, which mounts, changes and
+restores the volumes. `start_gate` holds replicas back until their volumes are mounted. `preparation` fetches what a
+standby needs to take over, and gathers a project's volumes on its owner.
 
-`pool` provides the btrfs file system, and `driver` runs a `member` for each group. A member stores each version of its
-group before it acts on it, and never goes back to an earlier one (`copy_record`, `copy_store`).
+Two rules protect the data when the owner changes:
 
-The owner's `sender` takes a snapshot when a response waits for one or the data has changed (`shipping`), and each
-standby's `receiver` stores it (`send_stream`). `confirmation` is how the ingress of any node waits for that.
-`volume_mounts` puts the volumes in their places, `volume_changes` copies them into the pool and out of it, and
-`start_gate` holds their replicas back until then.
-
-Each member keeps earlier snapshots too (`history`, `history_keeper`). `snapshot_restore` makes one the live data again.
+- Only the owner of the epoch in which a request began confirms its writes. See `Member.confirm`, and `replication`.
+- Data that the new owner may lack is set aside, not deleted. See `Member._give_up_live`, and `pool.set_aside`.
 """

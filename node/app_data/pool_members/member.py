@@ -1,4 +1,4 @@
-"""Make this node's copy of one group follow the group's record."""
+"""Make this node's data of one group follow the group's record in the state."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
-from node.app_data.pool.context import FailoverContext
-from node.app_data.pool.member_record import CopyRecord
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.context import PoolContext
+from node.app_data.pool.member_record import MemberRecord
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.volume_mounts import VolumeMounts
 from node.app_data.pool_members.ownership import Ownership
 from node.app_data.replication.receiver import Receiver
@@ -28,7 +28,7 @@ from orca.model.volume_view import describe_lost_span
 
 RETRY_S: Final = 1.0
 RECHECK_S: Final = 60.0
-"""A copy is also checked at each offer, and the live data at each round."""
+"""A standby's data is also checked at each offer, and the live data at each round."""
 GARBAGE_S: Final = 3.0
 CHANGE_TIMEOUT_S: Final = 3600.0
 OUTDATED: Final = "a standby has later data, so its disk must have been restored"
@@ -38,11 +38,14 @@ FULL: Final = "its pool is full and cannot grow; free some space on its disk"
 
 
 class Member:
-    """`publish` is called when the report may have changed."""
+    """A node's part in one group, as its owner or a standby. `publish` is called when the report may have changed."""
 
-    def __init__(self, shared: FailoverContext, store: CopyStore, publish: Callable[[], None]) -> None:
-        self._shared, self._context, self._changed = shared, shared.transfers, shared.changed
-        self.store, self._publish = store, publish
+    def __init__(self, shared: PoolContext, store: MemberStore, publish: Callable[[], None]) -> None:
+        self._shared = shared
+        self._context = shared.transfers
+        self._changed = shared.changed
+        self.store = store
+        self._publish = publish
         self._progress = Wakeup()
         self.mounts = VolumeMounts(shared.transfers, store, shared.restores)
         self.receiver = Receiver(store, self._progress.notify)
@@ -52,19 +55,20 @@ class Member:
         self._sending: StoppableTask | None = None
         self._owning: StoppableTask | None = None
         self._failure = ""
-        self._send_failure = ("", 0.0)
+        self._send_failure = ""
+        self._send_failure_until = 0.0
         self._is_checked = False
 
     def report(self) -> CopyReport | None:
-        """Return the report; None until the copy has been checked against its record."""
-        record, pool = self.store.record, self.store.pool
-        own, now = record.report(pool.mount), trio.current_time()
-        if self.sender is not None:
-            self._send_failure = (self.sender.failure, now + FAILURE_KEPT_S)
-        send_failure, until = self._send_failure
-        failure = self._failure or (send_failure if now < until and record.has_live else "")
+        """Return the report; None until the member's data has been checked against its record."""
+        record = self.store.record
+        pool = self.store.pool
+        now = trio.current_time()
+        failure = self._failure_to_report(now)
         if not (self._is_checked or failure):
             return None
+
+        own = record.report(pool.mount)
         if own.final is not None and not record.is_owner and self.receiver.current_at_ms is not None:
             own = replace(own, final_at_ms=max(self.receiver.current_at_ms, own.final_at_ms or 0))
         if failure:
@@ -73,82 +77,115 @@ class Member:
             own = replace(own, fault=CopyFault.FULL, problem=FULL)
         if self.receiver.was_damaged:
             own = replace(own, was_damaged=True)
+
         if self.ownership is not None:
             own = self.ownership.report(own, now)
         if self.sender is not None:
             own = self.sender.shipping.report(own, self._context.clock.wall())
-            own = replace(own, problem=NESTED) if self.sender.has_nested_subvolumes else own
+            if self.sender.has_nested_subvolumes:
+                own = replace(own, problem=NESTED)
         return own
+
+    def _failure_to_report(self, now: float) -> str:
+        if self.sender is not None:
+            self._send_failure = self.sender.failure
+            self._send_failure_until = now + FAILURE_KEPT_S
+        if self._failure:
+            return self._failure
+        return self._send_failure if now < self._send_failure_until and self.store.record.has_live else ""
 
     async def confirm(self, hold: WriteHold, standby: NodeId | None = None) -> None:
         """Wait until `standby`, or else any that counts, has all that was written so far.
 
         Raises ConflictError if the epoch of `hold` has ended, and NotAvailableError if its time has.
         """
+        sender = None
+        ticket = 0
         with trio.move_on_after(hold.timeout_s):
-            sender, ticket = None, 0
             while True:
-                group, heard = self.store.record.group, self._progress.count
+                heard = self._progress.count
+                group = self.store.record.group
+
+                # The write went to the live data of the hold's epoch. A later epoch may lack it, even on this node: a
+                # reboot loses what was not synced. Its snapshots would confirm a write that they do not have.
                 if group.id != hold.group or group.epoch > hold.epoch:
                     raise ConflictError("the owner of the volumes has changed")
+
+                # An election that is called off gives the epoch a new sender, which knows nothing of earlier tickets.
                 if self.sender is not None and self.sender is not sender and group.epoch == hold.epoch:
-                    sender, ticket = self.sender, self.sender.shipping.take_ticket(trio.current_time())
+                    sender = self.sender
+                    ticket = sender.shipping.take_ticket(trio.current_time())
                     self._progress.notify()
+
                 if sender is not None and sender is self.sender:
-                    shipping = sender.shipping
-                    if shipping.is_confirmed(ticket) if standby is None else shipping.has_reached(ticket, standby):
+                    if standby is None:
+                        is_confirmed = sender.shipping.is_confirmed(ticket)
+                    else:
+                        is_confirmed = sender.shipping.has_reached(ticket, standby)
+                    if is_confirmed:
                         return
                 await self._progress.wait(heard)
         raise NotAvailableError("no standby has confirmed the data")
 
     async def run(self) -> None:
-        """Run until this node no longer has a part in the group, and its copy is gone."""
+        """Run until this node no longer has a part in the group, and the member's directory is gone."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._collect_garbage)
             nursery.start_soon(self._publish_progress)
             nursery.start_soon(self.history.run)
             nursery.start_soon(self.receiver.run)
             while True:
-                seen = self._current()
+                seen = self._group_in_state()
                 try:
-                    if await self._follow(nursery):
+                    has_left = await self._follow(nursery)
+                    if has_left:
                         break
                     self._failure = ""
                 except OrcaError as error:
                     self._failure = failure_text(error)
                 self._progress.notify()
-                with trio.move_on_after(RETRY_S if self._failure or seen is None else RECHECK_S):
-                    while self._current() is seen and (self._failure or not self._must_give_up()):
-                        await self._changed.wait(self._changed.count)
+                await self._wait_for_change(seen)
             nursery.cancel_scope.cancel()
 
-    def _in_use(self) -> tuple[SnapshotId, ...]:
-        """A standby's next snapshot may build on any that its owner has."""
-        record = self.store.record
-        return record.holdings.get(record.group.owner, ()) if self.sender is None else self.sender.shipping.in_use()
+    async def _wait_for_change(self, seen: FailoverGroup | None) -> None:
+        with trio.move_on_after(RETRY_S if self._failure or seen is None else RECHECK_S):
+            while self._group_in_state() is seen:
+                must_give_up = self._shared.is_removed() or self._is_outdated()
+                if must_give_up and not self._failure:  # after a failure, trying again at once would spin
+                    return
+                await self._changed.wait(self._changed.count)
 
-    def _must_give_up(self) -> bool:
-        return self._shared.is_removed() or self._is_outdated()
+    def _in_use(self) -> tuple[SnapshotId, ...]:
+        """Return the snapshots that replication needs. A standby's next one may build on any that its owner has."""
+        if self.sender is not None:
+            return self.sender.shipping.in_use()
+        record = self.store.record
+        return record.holdings.get(record.group.owner, ())
 
     def _is_outdated(self) -> bool:
         return self.sender is not None and self.sender.shipping.is_outdated
 
-    def _current(self) -> FailoverGroup | None:
+    def _group_in_state(self) -> FailoverGroup | None:
         stored = self.store.record.group
         group = self._context.state.failover.get(stored.project)
         return group if group is not None and group.id == stored.id else None
 
     async def _follow(self, nursery: trio.Nursery) -> bool:
-        """Take one step; return whether the copy is gone."""
-        store, mount = self.store, self.store.pool.mount
-        if (
-            self._shared.is_removed() or store.record.node != self._context.node
-        ):  # it may have joined again, as a new node
+        """Bring the member in line with the state. Return whether it has left the group."""
+        store = self.store
+        has_joined_as_new_node = store.record.node != self._context.node
+        if self._shared.is_removed() or has_joined_as_new_node:
             await self._leave(is_known_to_be_safe=False)
             return True
-        if (group := self._current()) is None and await self._has_ended():
-            await self._leave(is_known_to_be_safe=not store.record.group.volumes)
-            return True
+
+        group = self._group_in_state()
+        if group is None:
+            has_ended = await self._has_ended()
+            if has_ended:
+                # A group ends once its volumes have left. If it still had some, it was lost with the cluster's state.
+                await self._leave(is_known_to_be_safe=not store.record.group.volumes)
+                return True
+
         await self._check()
         if group is not None and group.version > store.record.group.version:
             await self._adopt(group)
@@ -156,87 +193,124 @@ class Member:
         if record.node not in record.group.members:
             await self._leave(is_known_to_be_safe=True)
             return True
-        if not record.has_live and await on_disk(store.live.exists):
-            await store.set_live_aside("is no longer current on its node; what that had")
+
         if not record.has_live:
+            # Live data that the record disowns may still have writes that no snapshot has.
+            if await on_disk(store.live.exists):
+                await store.set_live_aside("is no longer current on its node; what that had")
             await self.mounts.forget_unused()
             await store.delete_replacement()
-        if (source := record.live_source(mount)) is not None:
+
+        source = record.live_source(store.pool.mount)
+        if source is not None:
             await store.make_live(source)
             await store.update(lambda record: replace(record, has_live=True, seal=0))
         self._start_tasks(nursery)
         return False
 
     async def _has_ended(self) -> bool:
-        """A state that is being replayed may not have the group yet."""
+        """Return whether the quorum confirms that the group is gone. A state that is being replayed may lack it too."""
         with trio.move_on_after(RETRY_S), suppress(OrcaError):
             await self._context.replica.read_barrier()
-            return self._current() is None
+            return self._group_in_state() is None
         return False
 
     async def _check(self) -> None:
+        """Correct the record if the member's data is outdated, missing or modified."""
         store = self.store
         if self._is_outdated():
             await store.update(lambda record: replace(record, has_live=False, damage=OUTDATED))
             await self._stop_tasks(may_serve=False)
-        if store.record.has_live and not await on_disk(store.live.exists):
-            await self._stop_tasks(may_serve=False)
-            await store.update(lambda record: replace(record, has_live=False))
+
+        if store.record.has_live:
+            exists = await on_disk(store.live.exists)
+            if not exists:
+                await self._stop_tasks(may_serve=False)
+                await store.update(lambda record: replace(record, has_live=False))
+
         if not store.record.has_live:
             await self.receiver.check_intact()
         self._is_checked = True
 
     async def _adopt(self, group: FailoverGroup) -> None:
-        store, mount = self.store, self.store.pool.mount
-        after, is_same_epoch = store.record.adopted(group), group.epoch == store.record.group.epoch
+        """Store a later version of the group, after ending what it no longer allows."""
+        store = self.store
+        mount = store.pool.mount
+        after = store.record.adopted(group)
+        is_same_epoch = group.epoch == store.record.group.epoch
+
+        # Once the version is stored, the member reports its newest snapshot as final. None may be added after that.
         if not (is_same_epoch and after.may_send(mount)):
             await self._stop_tasks(may_serve=is_same_epoch and after.may_serve(mount))
         if not is_same_epoch or group.phase is FailoverPhase.ELECTING:
             self.receiver.interrupt()
+
+        # Set data aside first. The new record no longer lists it, so after a crash it could be deleted as garbage.
         before = store.record
         if before.has_live and not after.has_live:
             await self._give_up_live(before, group)
         elif before.newest is not None and not group.descends_from(before.newest):
             await store.set_snapshot_aside(before.newest, "went on from earlier data than this node had; its copy")
+
         await store.update(lambda record: record.adopted(group))
         if self.sender is not None:
             await self.sender.adopt(group)
         self._changed.notify()
 
-    async def _give_up_live(self, record: CopyRecord, group: FailoverGroup) -> None:
+    async def _give_up_live(self, record: MemberRecord, group: FailoverGroup) -> None:
+        """Remove the live data of a former owner. It is deleted only if the new owner has all of it.
+
+        That takes three things: nothing can write to it any more, the new owner's data descends from the newest
+        snapshot, and nothing has changed since that snapshot. Otherwise it may have writes that exist nowhere else,
+        such as those of a background job, so it is set aside.
+        """
         store = self.store
         has_no_writers = record.group.is_switching_over or record.group.mount != store.pool.mount
         is_shipped = record.newest is not None and group.descends_from(record.newest)
-        if has_no_writers and is_shipped and not await store.has_changed(is_exact=True):
-            await store.delete_live()
-            return
+        if has_no_writers and is_shipped:
+            has_changed = await store.has_changed(is_exact=True)
+            if not has_changed:
+                await store.delete_live()
+                return
+
         reason = "has another owner now; the former one's data"
+        lost_span = None
         data_at_ms = None if group.takeover is None else group.takeover.data_at_ms
-        changed_at_ms = (await on_disk(subvolumes.describe, store.live)).changed_at_ms
-        span = (data_at_ms, changed_at_ms) if data_at_ms is not None and changed_at_ms > data_at_ms else None
-        if span is not None:
-            reason += f", which last changed {describe_lost_span(*span)} after the copy that took over,"
-        await store.set_live_aside(reason, span)
+        live = await on_disk(subvolumes.describe, store.live)
+        if data_at_ms is not None and live.changed_at_ms > data_at_ms:
+            lost_span = (data_at_ms, live.changed_at_ms)
+            reason += f", which last changed {describe_lost_span(*lost_span)} after the copy that took over,"
+        await store.set_live_aside(reason, lost_span)
 
     async def _leave(self, *, is_known_to_be_safe: bool) -> None:
-        """A group that simply is not there any more may have been lost with the cluster's state."""
+        """Delete the member's directory. Live data that still has volumes is always set aside.
+
+        A standby's newest snapshot may be the last of the project's data, so it is set aside too, unless leaving
+        `is_known_to_be_safe`: the group goes on without this member, or has no volumes.
+        """
         store = self.store
         await self._stop_tasks(may_serve=False)
         self.receiver.interrupt()
+
         if await on_disk(store.live.exists):
             if is_known_to_be_safe and store.record.has_live:
                 await self.mounts.release_others()
             is_empty = await on_disk(lambda: all(path.name.startswith(".") for path in store.live.iterdir()))
-            await (store.delete_live() if is_empty else store.set_live_aside("no longer fails over; its former copy"))
+            if is_empty:
+                await store.delete_live()
+            else:
+                await store.set_live_aside("no longer fails over; its former copy")
         elif not is_known_to_be_safe and store.record.newest is not None:
             await store.set_snapshot_aside(store.record.newest, "no longer fails over; the copy of its standby")
         await store.delete()
 
     def _start_tasks(self, nursery: trio.Nursery) -> None:
-        context, store = self._context, self.store
+        """Start those of the owner's tasks that the record allows."""
+        store = self.store
         if self.sender is None and store.record.may_send(store.pool.mount):
-            self.sender = Sender(store, context.mesh, context.clock, self._progress)
+            self.sender = Sender(store, self._context.mesh, self._context.clock, self._progress)
             self._sending = StoppableTask(nursery, self.sender.run)
+
         if self.ownership is None and store.record.may_serve(store.pool.mount):
             group = store.record.group
             hold = WriteHold(project=group.project, group=group.id, epoch=group.epoch, timeout_s=CHANGE_TIMEOUT_S)
@@ -251,11 +325,11 @@ class Member:
             self._owning = StoppableTask(nursery, self.ownership.run)
 
     async def _confirm_own(self, hold: WriteHold, standby: NodeId | None) -> None:
-        """While replicas are stopped for it, a confirmation may take no longer than that of a response."""
+        """Confirm the owner's own work. While replicas are stopped for it, that may take no longer than a response."""
         group = self.store.record.group
-        await self.confirm(
-            replace(hold, timeout_s=group.settings.hold_timeout_s) if group.closed_ids else hold, standby
-        )
+        if group.closed_ids:
+            hold = replace(hold, timeout_s=group.settings.hold_timeout_s)
+        await self.confirm(hold, standby)
 
     async def _keep(self) -> SnapshotId:
         if self.sender is None:
@@ -263,6 +337,7 @@ class Member:
         return await self.history.keep_for_undo(self.sender)
 
     async def _stop_tasks(self, *, may_serve: bool) -> None:
+        """Stop sending, and also end the ownership unless the node `may_serve`."""
         self.sender = None
         if self._sending is not None:
             await self._sending.stop()

@@ -1,4 +1,4 @@
-"""What the owner of a group does besides sending: mount the volumes, change or restore them, and step down."""
+"""Do the owner's work other than sending: mount the volumes, change or restore them, and step down."""
 
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.history.snapshot_restore import SnapshotRestore
-from node.app_data.pool.context import FailoverContext
-from node.app_data.pool.member_store import CopyStore
+from node.app_data.pool.context import PoolContext
+from node.app_data.pool.member_record import is_current_epoch
+from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.volume_changes import VolumeChanges, wait_until_unused
 from node.app_data.pool.volume_mounts import VolumeMounts
 from node.app_data.pool_members.start_gate import MountedVolumes
@@ -33,21 +34,28 @@ class Ownership:
 
     def __init__(
         self,
-        shared: FailoverContext,
-        store: CopyStore,
+        shared: PoolContext,
+        store: MemberStore,
         mounts: VolumeMounts,
         *,
         confirm: Callable[[NodeId | None], Awaitable[None]],
         keep: Callable[[], Awaitable[SnapshotId]],
         publish: Callable[[], None],
     ) -> None:
-        self._shared, self._context, self._store, self._mounts = shared, shared.transfers, store, mounts
-        self._confirm, self._changed, self._publish = confirm, shared.changed, publish
+        self._shared = shared
+        self._context = shared.transfers
+        self._changed = shared.changed
+        self._store = store
+        self._mounts = mounts
+        self._confirm = confirm
+        self._publish = publish
         self._changes = VolumeChanges(shared, store, mounts, lambda: confirm(None))
         self.mounted: MountedVolumes | None = None
-        self._failure, self._failed_at = "", 0.0
+        self._failure = ""
+        self._failed_at = 0.0
         self._change: ChangeReport | None = None
         self._stepped_down_in = 0
+        """The version of the group under which the successor has got everything."""
         self._mounting = trio.Lock()
         self._restore = SnapshotRestore(
             shared=shared, store=store, mounts=mounts, mounting=self._mounting, keep=keep, confirm=lambda: confirm(None)
@@ -73,7 +81,9 @@ class Ownership:
         return self.mounted is not None and self.mounted.volumes >= self._store.record.group.volume_ids
 
     def _inputs(self) -> object:
-        state, group = self._context.state, self._store.record.group
+        """Return everything whose change calls for another pass over the mounts."""
+        state = self._context.state
+        group = self._store.record.group
         volumes = [state.volumes.get(volume.id) for volume in group.volumes]
         return group, state.failover.get(group.project), volumes, list(state.allocation_table.of_node(group.owner))
 
@@ -85,14 +95,17 @@ class Ownership:
                     await self._mount()
                 self._failure = ""
             except OrcaError as error:
-                self._failed_at = self._failed_at if self._failure else trio.current_time()
+                if not self._failure:
+                    self._failed_at = trio.current_time()
                 self._failure = f"cannot mount the volumes: {failure_text(error)}"
             self._publish()
+
             with trio.move_on_after(RETRY_S if self._failure else RECHECK_S):
                 while self._inputs() == inputs:
                     await self._changed.wait(self._changed.count)
 
     async def _mount(self) -> None:
+        """Make one pass over the mounts. After each step, replicas may start on the volumes that are ready."""
         for step in (self._mounts.mount_all, self._mounts.guard_unused, self._mounts.release_others):
             try:
                 await step()
@@ -108,35 +121,39 @@ class Ownership:
         while True:
             group = self._store.record.group
             async with trio.open_nursery() as nursery:
-                if order := order_of(group):
+                order = order_of(group)
+                if order:
                     nursery.start_soon(perform, group)
                 while order_of(self._store.record.group) == order:
                     await self._changed.wait(self._changed.count)
                 nursery.cancel_scope.cancel()
 
     async def _await_current(self, group: FailoverGroup) -> None:
-        """The stored version may be from before a restart. The state also has to close the volumes to replicas.
+        """Return once the quorum is known to give the same order as `group`, and never if it does not.
 
-        The fence keeps them closed if the node restarts and replays an earlier state.
+        The stored version may be from before a restart, and its order long withdrawn. The state also has to close the
+        volumes to replicas. The ownership fence keeps them closed if the node restarts and replays an earlier state.
         """
         while True:
             try:
                 await self._context.replica.read_barrier()
                 await self._shared.ownership.record_copy()
+                break
             except OrcaError:
                 await trio.sleep(RETRY_S)
-                continue
-            current = self._context.state.failover.get(group.project)
-            if current is None or (current.id, current.epoch, current.change) != (group.id, group.epoch, group.change):
-                await trio.sleep_forever()
-            return
+
+        state = self._context.state
+        if not is_current_epoch(state, group) or state.failover[group.project].change != group.change:
+            await trio.sleep_forever()
 
     async def _perform_change(self, group: FailoverGroup) -> None:
-        change, failure = group.change, ""
+        change = group.change
         assert change is not None, "it is the order"
         await self._await_current(group)
         async with self._mounting:  # a pass that began under the previous version must not mount what leaves
             pass
+
+        failure = ""
         try:
             await self._changes.perform(change)
         except OrcaError as error:
@@ -145,6 +162,7 @@ class Ownership:
         self._publish()
 
     async def _step_down(self, group: FailoverGroup) -> None:
+        """Wait until the writers have stopped, and then until the successor has all that they wrote."""
         await self._await_current(group)
         while self._stepped_down_in != group.version:
             try:
@@ -157,4 +175,5 @@ class Ownership:
 
 
 def _stepping_down(group: FailoverGroup) -> int:
+    """Return the version that orders the owner to step down; 0 if the group does not."""
     return group.version if group.phase is FailoverPhase.STEPPING_DOWN else 0

@@ -12,7 +12,7 @@ from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_operations import VolumeOperations
 from orca.errors import OrcaError
-from orca.model.ids import ServiceId, SpecRevision
+from orca.model.ids import NodeId, ServiceId, SpecRevision
 from orca.model.job_derivation import is_run
 from orca.model.roles_and_ca_states import Author
 from orca.model.spec import ServiceSpec
@@ -30,17 +30,7 @@ async def fetch_for_takeover(context: TransferContext, fetch: Callable[[ServiceS
     """Fetch the images and files of the projects that this node may have to run. Runs until cancelled."""
     due_at: dict[tuple[ServiceId, SpecRevision], float] = {}
     while True:
-        state = context.state
-        projects = {group.project for group in state.failover.values() if context.node in group.standbys}
-        records = (
-            record for record in (state.services.values() if projects else ()) if record.spec.project in projects
-        )
-        wanted = {
-            (record.id, revision.revision): revision.spec
-            for record in records
-            for revision in (record.current, record.base)
-            if revision is not None and not is_run(revision.spec)
-        }
+        wanted = _specs_on_standby(context.state, context.node)
         due_at = {key: due_at.get(key, 0.0) for key in wanted}
         for key, spec in wanted.items():
             if due_at[key] <= trio.current_time():
@@ -51,12 +41,28 @@ async def fetch_for_takeover(context: TransferContext, fetch: Callable[[ServiceS
         await trio.sleep(CHECK_S)
 
 
+def _specs_on_standby(state: ClusterState, node: NodeId) -> dict[tuple[ServiceId, SpecRevision], ServiceSpec]:
+    """Return the specs that `node` would run after taking over the projects of which it is a standby."""
+    projects = {group.project for group in state.failover.values() if node in group.standbys}
+    if not projects:
+        return {}
+
+    specs = {}
+    for service in state.services.values():
+        if service.spec.project in projects:
+            for revision in (service.current, service.base):
+                if revision is not None and not is_run(revision.spec):
+                    specs[service.id, revision.revision] = revision.spec
+    return specs
+
+
 async def gather_volumes(context: TransferContext, operations: VolumeOperations) -> None:
     """On the leader, move the volumes that are on other nodes to the owner of their project. Runs until cancelled."""
     while True:
-        state = context.state
-        for volume, owner in list(gathering_moves(state)) if state.failover and context.replica.is_leader else ():
-            if not _has_failed_lately(context.state, volume, context.clock.wall()):
+        if context.state.failover and context.replica.is_leader:
+            for volume, owner in list(gathering_moves(context.state)):
+                if _has_failed_lately(context.state, volume, context.clock.wall()):
+                    continue
                 try:
                     await operations.move(volume, MoveRequest(to=owner), _AUTHOR)
                 except OrcaError as error:

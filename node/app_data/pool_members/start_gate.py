@@ -1,4 +1,4 @@
-"""Decide which replicas may use the volumes of a project that fails over. No I/O; shared with the simulator."""
+"""Decide which replicas may use the volumes in the pool. No I/O; shared with the simulator."""
 
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -28,13 +28,16 @@ class MountedVolumes(NamedTuple):
 
 
 def must_stop_writers(group: FailoverGroup, standby_silence_s: float, quorum_silence_s: float) -> bool:
-    """Return whether an owner should assume that it has been replaced. No confirmed write depends on this."""
+    """Return whether an owner should assume that it has been replaced.
+
+    No confirmed write depends on this. It keeps the project's workers from running on two nodes for long.
+    """
     may_be_replaced = bool(group.witnesses) and group.settings.needs_standby
     return may_be_replaced and min(standby_silence_s, quorum_silence_s) >= ISOLATION_S
 
 
 class StartGate:
-    """The members keep `mounted`, `isolated` and `over_budget` current."""
+    """Holds back or stops this node's replicas. The driver keeps `mounted`, `isolated` and `over_budget` current."""
 
     def __init__(self, node: NodeId) -> None:
         self._node = node
@@ -48,37 +51,48 @@ class StartGate:
         """Return `permits` with the allocations that must wait, and those that must stop for good."""
         if not state.failover:
             return permits
-        held = dict(permits)
+        restricted = dict(permits)
         self._stopped = {name: permit for name, permit in self._stopped.items() if name in state.allocations}
+
         for group in state.failover.values():
             for allocation in allocations_using(state, self._node, group.volume_ids | group.closed_ids):
-                spec, permit = state.spec_of(allocation), permits.get(allocation.id, NO_PERMIT)
+                spec = state.spec_of(allocation)
                 if group.project in self.isolated and not spec.is_job:
                     self._stopped[allocation.id] = _ISOLATED
                 elif allocation.id in self.over_budget.get(group.project, ()):
                     self._stopped[allocation.id] = _OVER_BUDGET
-                volumes = {volume.id for volume in local_volumes(spec, allocation.slot)}
+
+                permit = permits.get(allocation.id, NO_PERMIT)
                 if allocation.id in self._stopped:
-                    held[allocation.id] = self._stopped[allocation.id]
-                elif not permit.is_over and (why := self._reason(state, group, volumes)):
-                    held[allocation.id] = replace(permit, must_wait=True, why=why)
-        return held
+                    restricted[allocation.id] = self._stopped[allocation.id]
+                elif not permit.is_over:
+                    volumes = {volume.id for volume in local_volumes(spec, allocation.slot)}
+                    reason = self._reason(state, group, volumes)
+                    if reason:
+                        restricted[allocation.id] = replace(permit, must_wait=True, why=reason)
+        return restricted
 
     def _reason(self, state: ClusterState, group: FailoverGroup, volumes: set[str]) -> str:
+        """Return why a replica that mounts `volumes` must wait; empty if it may start."""
         if group.is_switching_over or group.owner != self._node:
             return "its volumes are moving to another node"
         if volumes & group.closed_ids:
             is_removal = group.change is not None and group.change.is_removal
-            return f"its volumes are moving {'out of' if is_removal else 'into'} the failover pool"
+            direction = "out of" if is_removal else "into"
+            return f"its volumes are moving {direction} the failover pool"
         if group.project in self.over_budget:
             return _OVER_BUDGET.why
-        mounted, pooled = self.mounted.get(group.project), sorted(volumes & group.volume_ids)
-        is_current = mounted is not None and (mounted.group, mounted.epoch) == (group.id, group.epoch)
-        is_recorded = all(name not in state.volumes or _is_recorded(state, name, self._node) for name in pooled)
-        if mounted is not None and is_current and is_recorded and mounted.volumes.issuperset(pooled):
-            return _ISOLATED.why if group.project in self.isolated else ""
-        return "waiting for its volumes to be mounted from the failover pool"
 
+        # Before the mount, a replica would write to the directory beneath it, which no snapshot has.
+        if not self._are_mounted(state, group, volumes & group.volume_ids):
+            return "waiting for its volumes to be mounted from the failover pool"
+        return _ISOLATED.why if group.project in self.isolated else ""
 
-def _is_recorded(state: ClusterState, volume: str, node: NodeId) -> bool:
-    return state.volumes[volume].fingerprint(node) != UNATTACHED
+    def _are_mounted(self, state: ClusterState, group: FailoverGroup, volumes: set[str]) -> bool:
+        """Return whether `volumes` are in their places with the data of the present epoch, and the state knows it."""
+        mounted = self.mounted.get(group.project)
+        if mounted is None or mounted.group != group.id or mounted.epoch != group.epoch:
+            return False
+        records = [state.volumes[name] for name in sorted(volumes) if name in state.volumes]
+        are_recorded = all(record.fingerprint(self._node) != UNATTACHED for record in records)
+        return are_recorded and mounted.volumes.issuperset(volumes)

@@ -22,7 +22,10 @@ RETRY_S: Final = 0.2
 
 
 class Confirmations:
-    """`confirm_here` serves the requests to this node. `changed` is notified when the state has changed."""
+    """The client and server of `Purpose.CONFIRMATION`.
+
+    `confirm_here` serves the requests to this node. `changed` is notified when the state has changed.
+    """
 
     def __init__(
         self,
@@ -31,7 +34,8 @@ class Confirmations:
         changed: Wakeup,
         confirm_here: Callable[[WriteHold], Awaitable[None]],
     ) -> None:
-        self._state, self._changed = state, changed
+        self._state = state
+        self._changed = changed
 
         async def handle(_peer: NodeId, hold: WriteHold) -> WriteHold:
             await confirm_here(hold)
@@ -41,28 +45,38 @@ class Confirmations:
         self.rpc = Rpc(mesh, Purpose.CONFIRMATION, handle, read_hold, read_hold, timeout_s=math.inf)
 
     async def confirm(self, hold: WriteHold) -> None:
-        """Return once everything that was written so far would survive a takeover. Raises NotAvailableError."""
+        """Return once everything that was written so far would survive a takeover. Raises NotAvailableError.
+
+        Only the owner of the hold's epoch is asked. Its successor may lack the write, and could not know that.
+        """
         is_confirmed = False
 
         async def ask(owner: NodeId) -> None:
             nonlocal is_confirmed
             while not is_confirmed:
                 with suppress(OrcaError):  # its daemon may be restarting
-                    is_confirmed = await self.rpc.call(owner, hold) == hold
+                    response = await self.rpc.call(owner, hold)
+                    is_confirmed = response == hold
                 await trio.sleep(0 if is_confirmed else RETRY_S)
             nursery.cancel_scope.cancel()
 
         with trio.move_on_after(hold.timeout_s):
             async with trio.open_nursery() as nursery:
-                if (owner := self._owner(hold)) is not None:
+                owner = self._owner(hold)
+                if owner is not None:
                     nursery.start_soon(ask, owner)
+                # An owner that has died never responds, so give up as soon as its epoch has ended.
                 while self._owner(hold) is not None:
                     await self._changed.wait(self._changed.count)
                 nursery.cancel_scope.cancel()
+
         if not is_confirmed:
             reason = "its owner has changed" if self._owner(hold) is None else "no standby has it"
             raise NotAvailableError(f"the data of {hold.project} is not confirmed: {reason}")
 
     def _owner(self, hold: WriteHold) -> NodeId | None:
+        """Return the owner of the hold's epoch; None if the state has another epoch."""
         group = self._state().failover.get(hold.project)
-        return group.owner if group is not None and (group.id, group.epoch) == (hold.group, hold.epoch) else None
+        if group is None or group.id != hold.group or group.epoch != hold.epoch:
+            return None
+        return group.owner

@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from node.app_data.history.retention import Pin
+from node.app_data.pool.history_record import Pin
 from node.mesh.message_decoder import reader
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId, ProjectName

@@ -4,6 +4,7 @@ A snapshot has one reader at a time. `btrfs send` drops what it has sent from th
 folios it zeroes those pages first. A second sender then sends the zeros as data, and neither program reports an error.
 """
 
+import math
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -15,9 +16,10 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.pool import btrfs, subvolumes
-from node.app_data.pool.member_record import CopyRecord
-from node.app_data.pool.member_store import CopyStore, UnreadableCopyError
-from node.app_data.replication.messages import Inventory, Offer, read_inventory
+from node.app_data.pool.member_record import MemberRecord
+from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
+from node.app_data.replication.messages import Offer, read_inventory
+from node.app_data.replication.record_changes import parent_for, with_taken
 from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
 from node.app_data.replication.shipping import Lane, Round, Shipping
 from node.app_data.volumes.transfer.local_volumes import on_disk
@@ -45,17 +47,22 @@ NESTED: Final = "a volume contains a btrfs subvolume, which snapshots leave out;
 
 
 class Sender:
-    """Runs while this node may send. `progress` is notified whenever `shipping` has changed."""
+    """Runs the rounds and the offers while this node may send. It notifies `progress` when `shipping` has changed."""
 
-    def __init__(self, store: CopyStore, mesh: Mesh, clock: Clock, progress: Wakeup) -> None:
-        self._store, self._mesh, self._clock, self._progress = store, mesh, clock, progress
+    def __init__(self, store: MemberStore, mesh: Mesh, clock: Clock, progress: Wakeup) -> None:
+        self._store = store
+        self._mesh = mesh
+        self._clock = clock
+        self._progress = progress
         self.shipping = Shipping(store.record, trio.current_time())
         self.failure = ""
         """Why no snapshot can be taken."""
         self.has_nested_subvolumes = False
         self._is_settled = False
-        self._lanes: dict[NodeId, StoppableTask] = {}
+        """Whether the last round found no change. Until one does, a cheap check could miss writes in memory."""
+        self._tasks: dict[NodeId, StoppableTask] = {}
         self._rejections: dict[NodeId, int] = {}
+        """How many increments in a row each standby could not apply."""
         self._being_read: set[SnapshotId] = set()
 
     async def run(self) -> None:
@@ -65,15 +72,20 @@ class Sender:
             while True:
                 heard = self._progress.count
                 for node, lane in self.shipping.lanes.items():
-                    if node not in self._lanes:
-                        self._lanes[node] = StoppableTask(nursery, partial(self._serve_standby, node, lane))
+                    if node not in self._tasks:
+                        self._tasks[node] = StoppableTask(nursery, partial(self._serve_standby, node, lane))
                 await self._progress.wait(heard)
 
     async def adopt(self, group: FailoverGroup) -> None:
         """Follow a version of the group that has been stored."""
-        while leaving := [task for node, task in self._lanes.items() if node not in group.standbys and task.is_running]:
+        # A task must end before its lane goes. `run` may start another while this waits, so look again each time.
+        while True:
+            leaving = [task for node, task in self._tasks.items() if node not in group.standbys and task.is_running]
+            if not leaving:
+                break
             await leaving[0].stop()
-        self._lanes = {node: task for node, task in self._lanes.items() if node in group.standbys}
+
+        self._tasks = {node: task for node, task in self._tasks.items() if node in group.standbys}
         self.shipping.adopt(group)
         self._progress.notify()
 
@@ -85,58 +97,93 @@ class Sender:
 
     async def take_snapshot(self) -> None:
         """Wait until the newest snapshot has all that was written so far. It may not have reached a standby."""
-        shipping, record = self.shipping, self._store.record
+        shipping = self.shipping
+        record = self._store.record
         if record.newest is not None and record.history.entry_of(record.newest) is None:
-            shipping.supersede(record.newest)
+            shipping.supersede(record.newest)  # only a snapshot that is in the history can be pinned
         ticket = shipping.take_ticket(trio.current_time())
         await self.wait_until(lambda: shipping.latest is not None and shipping.latest.tickets >= ticket)
 
+    async def wait_for_standbys(self) -> None:
+        """Wait until each standby has all that was written so far, or is failing."""
+        shipping = self.shipping
+        ticket = shipping.take_ticket(trio.current_time())
+        await self.wait_until(
+            lambda: all(lane.failures or shipping.has_reached(ticket, node) for node, lane in shipping.lanes.items())
+        )
+
+    def with_current(self, record: MemberRecord) -> MemberRecord:
+        """Return `record` with the last time at which its newest snapshot was found to have everything."""
+        latest = self.shipping.latest
+        return record if latest is None else record.with_current(latest.snapshot, latest.data_at_ms)
+
     async def _sleep_until(self, due_at: Callable[[float], float]) -> None:
-        while (wait_s := due_at(now := trio.current_time()) - now) > 0:
+        while True:
+            now = trio.current_time()
+            wait_s = due_at(now) - now
+            if wait_s <= 0:
+                return
             await self._progress.wait(self._progress.count, wait_s)
+
+    # Rounds.
 
     async def _take_snapshots(self) -> None:
         while True:
             await self._sleep_until(self.shipping.next_round_at)
-            before = (self.failure, self.shipping.latest and self.shipping.latest[:2])
+            before = self._outcome()
             try:
                 await self._run_round()
                 self.failure = ""
             except OrcaError as error:
                 self.failure = f"cannot take a snapshot: {error.message}"
-            if before != (self.failure, self.shipping.latest and self.shipping.latest[:2]):
+
+            if self._outcome() != before:
                 self._progress.notify()
             if self.failure or self.has_nested_subvolumes:
                 await trio.sleep(RETRY_S)
 
+    def _outcome(self) -> object:
+        """Return what other tasks wait for. The time of a round is left out, so that an idle owner wakes none."""
+        latest = self.shipping.latest
+        return self.failure if latest is None else (self.failure, latest.tickets, latest.snapshot)
+
     async def _run_round(self) -> None:
-        shipping, store = self.shipping, self._store
+        shipping = self.shipping
+        store = self._store
         is_exact = shipping.has_new_tickets or not self._is_settled
-        tickets, at_ms = shipping.begin_round(trio.current_time()), self._clock.wall()
-        self._is_settled = not (shipping.needs_snapshot or await store.has_changed(is_exact=is_exact))
-        if not self._is_settled:
+        tickets = shipping.begin_round(trio.current_time())
+        began_ms = self._clock.wall()
+
+        needs_snapshot = shipping.needs_snapshot
+        if not needs_snapshot:
+            needs_snapshot = await store.has_changed(is_exact=is_exact)
+        self._is_settled = not needs_snapshot
+        if needs_snapshot:
             snapshot = store.record.next_snapshot()
             async with store.creating(snapshot) as path:
                 with store.pool.writing():
                     await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
-                await store.update(partial(self._with_taken, snapshot, at_ms, self._clock.wall()))
-        if is_exact or not self._is_settled:
+                await store.update(partial(self._with_taken, snapshot, began_ms, self._clock.wall()))
+
+        # A snapshot lacks what was written to a nested subvolume, so such a round must confirm no new ticket.
+        if is_exact or needs_snapshot:
             self.has_nested_subvolumes = await on_disk(subvolumes.has_nested_subvolumes, store.live)
         if self.has_nested_subvolumes:
             tickets = 0 if shipping.latest is None else shipping.latest.tickets
+
         assert store.record.newest is not None, "without a snapshot, the data counts as changed"
-        shipping.end_round(Round(tickets, store.record.newest, at_ms))
+        shipping.end_round(Round(tickets, store.record.newest, began_ms))
 
-    def _with_taken(self, snapshot: SnapshotId, began_ms: WallMs, ended_ms: WallMs, record: CopyRecord) -> CopyRecord:
-        shipping = self.shipping
-        holdings = shipping.holdings(only_following=self._store.pool.space.is_full)
-        taken_at_ms = WallMs(ended_ms + 1) if record.group.volumes or record.group.closed_ids else None
-        return self.with_current(record).with_taken(snapshot, began_ms, holdings, shipping.in_use(), taken_at_ms)
+    def _with_taken(
+        self, snapshot: SnapshotId, began_ms: WallMs, ended_ms: WallMs, record: MemberRecord
+    ) -> MemberRecord:
+        # A full pool keeps no parents for the standbys that do not follow.
+        holdings = self.shipping.holdings(only_following=self._store.pool.space.is_full)
+        has_volumes = record.group.volumes or record.group.closed_ids
+        taken_at_ms = WallMs(ended_ms + 1) if has_volumes else None
+        return with_taken(self.with_current(record), snapshot, began_ms, holdings, self.shipping.in_use(), taken_at_ms)
 
-    def with_current(self, record: CopyRecord) -> CopyRecord:
-        """Return `record` with the last time at which its newest snapshot was found to have everything."""
-        latest = self.shipping.latest
-        return record if latest is None else record.with_current(latest.snapshot, latest.data_at_ms)
+    # Offers.
 
     async def _serve_standby(self, node: NodeId, lane: Lane) -> None:
         async with trio.open_nursery() as nursery:
@@ -144,33 +191,27 @@ class Sender:
             while True:
                 await self._sleep_until(lambda _now: self.shipping.next_offer_at(node))
                 try:
-                    await self._offer(node, lane, self.shipping.begin_offer(node, self._store.record))
+                    offer = self.shipping.begin_offer(node, self._store.record)
+                    await self._offer(node, lane, offer)
                 except OrcaError as error:
                     self.shipping.on_failure(node, error.message, trio.current_time())
                 self._progress.notify()
 
     async def _offer(self, node: NodeId, lane: Lane, offer: Offer) -> None:
+        """Offer a snapshot, and send its data if the standby lacks it. Raises OrcaError."""
         with trio.move_on_after(RESPONSE_TIMEOUT_S) as first_response:
             async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
                 stream = ChunkStream(frames, node, STALL_TIMEOUT_S)
                 await stream.send(msgspec.msgpack.encode(offer))
                 inventory = read_inventory(await stream.receive(), node)
-                if not self._wants_data(node, inventory):
+                wants_data = self.shipping.on_inventory(node, inventory, trio.current_time())
+                if not wants_data:
                     return
-                first_response.deadline = float("inf")
-                if not await self._wait_for_turn(offer.snapshot):
-                    return
-                is_incremental = self._rejections.get(node, 0) < WHOLE_AFTER_FAILURES
-                parent = self._store.record.parent_for(lane.holdings) if is_incremental else None
-                try:
-                    with self._reading(offer.snapshot):
-                        await self._send(stream, lane, offer.snapshot, parent, is_extended=inventory.reads_extensions)
-                    if self._wants_data(node, read_inventory(await stream.receive(), node)):
-                        raise ConflictError("it did not store the snapshot")
-                except ConflictError:
-                    self._rejections[node] = self._rejections.get(node, 0) + 1 if is_incremental else 0
-                    raise
-                self._rejections.pop(node, None)
+
+                first_response.deadline = math.inf
+                is_free = await self._wait_for_turn(offer.snapshot)
+                if is_free:
+                    await self._deliver(stream, lane, offer.snapshot, is_extended=inventory.reads_extensions)
                 return
         raise NodeUnreachableError("it does not respond")
 
@@ -198,8 +239,22 @@ class Sender:
             self._being_read.remove(snapshot)
             self._progress.notify()
 
-    def _wants_data(self, node: NodeId, inventory: Inventory) -> bool:
-        return self.shipping.on_inventory(node, inventory, trio.current_time())
+    async def _deliver(self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, *, is_extended: bool) -> None:
+        """Send a snapshot that nothing else reads, and wait until the standby has stored it."""
+        node = stream.peer
+        is_incremental = self._rejections.get(node, 0) < WHOLE_AFTER_FAILURES
+        parent = parent_for(self._store.record, lane.holdings) if is_incremental else None
+        try:
+            with self._reading(snapshot):
+                await self._send(stream, lane, snapshot, parent, is_extended=is_extended)
+            inventory = read_inventory(await stream.receive(), node)
+            wants_data = self.shipping.on_inventory(node, inventory, trio.current_time())
+            if wants_data:
+                raise ConflictError("it did not store the snapshot")
+        except ConflictError:
+            self._rejections[node] = self._rejections.get(node, 0) + 1 if is_incremental else 0
+            raise
+        self._rejections.pop(node, None)
 
     async def _send(
         self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None, *, is_extended: bool
@@ -216,6 +271,8 @@ class Sender:
             await send_kernel_stream(store.path_of(snapshot), parent_path, send)
         await stream.send(b"")
 
+    # Comparisons.
+
     async def _compare_regularly(self, node: NodeId, lane: Lane) -> None:
         while True:
             every_s = self.shipping.group.settings.verify_every_s
@@ -223,6 +280,7 @@ class Sender:
             is_due = lane.verified_at_ms is not None and self._clock.wall() - lane.verified_at_ms >= every_s * 1000
             if not is_due or lane.acknowledged is None or lane.failures:
                 continue
+
             lane.comparing = lane.acknowledged.snapshot
             offer = self.shipping.offer_of(lane.acknowledged, self._store.record)
             with suppress(OrcaError):  # it is tried again
@@ -231,20 +289,23 @@ class Sender:
             self._progress.notify()
 
     async def _compare(self, node: NodeId, lane: Lane, offer: Offer) -> None:
+        """Send the digest of a snapshot to a standby, which compares it with its own."""
         async with self._mesh.connect(node, Purpose.SNAPSHOT) as frames:
             await frames.send((msgspec.msgpack.encode(offer),))
             await self.wait_until(lambda: offer.snapshot not in self._being_read)
             try:
                 with self._reading(offer.snapshot):
                     digest = await self._store.digest(offer.snapshot)
-            except UnreadableCopyError as error:
+            except UnreadableSnapshotError as error:
                 damage = error.message
                 await self._store.update(lambda record: replace(record, damage=damage))
                 raise
             await self._store.update(lambda record: replace(record, damage=""))
+
             with suppress(OrcaError):  # a standby that could not read its own has responded already
                 await frames.send((digest,))
             inventory = read_inventory(await frames.receive(), node)
+
         lane.verified_at_ms = inventory.verified_at_ms
         if not inventory.snapshots:
-            lane.heard_at = -float("inf")  # the next offer replaces its copy
+            lane.heard_at = -math.inf  # the next offer is due at once, and replaces its damaged data

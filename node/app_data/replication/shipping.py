@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup
-from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Inventory, Offer
 from orca._token_bucket import TokenBucket
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
@@ -51,13 +51,11 @@ class Round(NamedTuple):
 
 @dataclass(kw_only=True)
 class Lane:
-    """The owner's knowledge of one standby. `lacks_since_ms` is when the data was last known to equal its copy.
-
-    It has asked for the data of `requested`, and may have stored that without its response arriving.
-    """
+    """The owner's knowledge of one standby."""
 
     holdings: tuple[SnapshotId, ...] = ()
     requested: tuple[SnapshotId, ...] = ()
+    """The snapshot whose data it has asked for. It may have stored that without its response arriving."""
     acknowledged: Round | None = None
     sending: Round | None = None
     comparing: SnapshotId | None = None
@@ -66,15 +64,16 @@ class Lane:
     failures: int = 0
     failure: str = ""
     lacks_since_ms: WallMs | None = None
+    """When the live data was last known to equal the standby's; None while it has the latest snapshot."""
     verified_at_ms: WallMs | None = None
 
 
 class Shipping:
-    """Lasts while the owner may send. Pass it each version of the group, once that is stored."""
+    """The owner's tickets, rounds and lanes, for as long as it may send. Pass it each stored version of the group."""
 
-    def __init__(self, record: CopyRecord, now: float) -> None:
+    def __init__(self, record: MemberRecord, now: float) -> None:
         self.group = record.group
-        # Holdings are stored only with a new snapshot, so the record may not show that a standby has its first copy.
+        # Holdings are stored only with a new snapshot, so the record may not show that a standby has its first one.
         assumed = record.snapshots[-1:]
         self.lanes = {node: Lane(holdings=record.holdings.get(node) or assumed) for node in record.group.standbys}
         self.latest: Round | None = None
@@ -82,8 +81,11 @@ class Shipping:
         """Whether the next round takes a snapshot even if nothing has changed."""
         self.is_outdated = False
         """Whether a standby has a later snapshot than this node, whose disk must have been restored."""
-        self._tickets = self._version_ticket = 1
-        self._began_at, self._created_at = -math.inf, now
+        self._tickets = 1
+        self._version_ticket = 1
+        """The ticket for all that was written before the present version of the group."""
+        self._began_at = -math.inf
+        self._created_at = now
         self._waiting_since: list[float] = []
         """When the first and the last ticket since the last round began were taken."""
         self._budget = TokenBucket(ROUNDS_PER_S, 2 * ROUNDS_PER_S, now)
@@ -93,16 +95,22 @@ class Shipping:
         if group.version > self.group.version:
             self.group = group
             self.lanes = {node: self.lanes.get(node) or Lane() for node in group.standbys}
-            self._version_ticket = self._tickets = self._tickets + 1
+            self._tickets += 1
+            self._version_ticket = self._tickets
 
     def take_ticket(self, now: float) -> int:
         """Return a ticket for everything that has been written so far."""
         self._tickets += 1
-        self._waiting_since[1:] = [now]
+        self._waiting_since = [*self._waiting_since[:1], now]
         return self._tickets
 
     def is_confirmed(self, ticket: int) -> bool:
-        """Return whether the writes from before `ticket` are as safe as the group promises."""
+        """Return whether the writes from before `ticket` are as safe as the group promises.
+
+        That takes a standby's response to a round that began after the ticket. An earlier response, even for the same
+        snapshot, would let an owner go on confirming after it was replaced. An asynchronous owner confirms alone, so
+        its group is not protected, and no standby takes over by itself.
+        """
         if self.group.is_asynchronous:
             return self.latest is not None and self.latest.tickets >= ticket and not self.is_outdated
         return any(self.has_reached(ticket, node) for node in self.group.synchronous)
@@ -122,11 +130,17 @@ class Shipping:
         if self.is_outdated:
             return math.inf
         if not (self.has_new_tickets or self.needs_snapshot):
-            alone_s = HISTORY_CHECK_S if self.group.settings.history.keep_s else math.inf
-            return self._began_at + (CHECK_S if self.lanes else alone_s)
-        is_busy = self.latest is not None and not self.is_confirmed(self.latest.tickets)
-        free_at = self._began_at + OVERLAP_AFTER_S if is_busy else -math.inf
+            return self._began_at + self._check_interval_s()
+
+        free_at = -math.inf
+        if self.latest is not None and not self.is_confirmed(self.latest.tickets):
+            free_at = self._began_at + OVERLAP_AFTER_S
         return max(now + self._budget.wait_s(now), free_at, self._gathered_at())
+
+    def _check_interval_s(self) -> float:
+        if self.lanes:
+            return CHECK_S
+        return HISTORY_CHECK_S if self.group.settings.history.keep_s else math.inf
 
     def _gathered_at(self) -> float:
         match self._waiting_since:
@@ -136,14 +150,19 @@ class Shipping:
                 return -math.inf
 
     def begin_round(self, now: float) -> int:
-        """Return the last ticket that the round covers. Call it before looking at the data."""
-        self._began_at, self._waiting_since = now, []
+        """Return the last ticket that the round covers.
+
+        Call it before looking at the data. A ticket that is taken later may be for a write that the snapshot misses.
+        """
+        self._began_at = now
+        self._waiting_since = []
         self._budget.charge(now)
         return self._tickets
 
     def end_round(self, ended: Round) -> None:
         """Record a round whose snapshot is on disk."""
-        previous, self.latest = self.latest, ended
+        previous = self.latest
+        self.latest = ended
         if previous is None or previous.snapshot != ended.snapshot:
             self.needs_snapshot = False
             for lane in self.lanes.values():
@@ -155,23 +174,27 @@ class Shipping:
 
     def supersede(self, snapshot: SnapshotId) -> None:
         """Make sure that there will be a later snapshot than this one, even if nothing changes."""
-        self.needs_snapshot = self.needs_snapshot or self.is_latest(snapshot)
+        if self.is_latest(snapshot):
+            self.needs_snapshot = True
 
     def next_offer_at(self, node: NodeId) -> float:
         """Return when the latest round should be offered to `node`."""
-        lane, latest = self.lanes[node], self.latest
+        lane = self.lanes[node]
+        latest = self.latest
         if latest is None or self.is_outdated:
             return math.inf
-        is_current = lane.acknowledged is not None and lane.acknowledged[:2] == latest[:2] and not lane.failures
+        if lane.acknowledged is None or lane.failures:
+            return lane.retry_at
+        is_current = lane.acknowledged.tickets == latest.tickets and lane.acknowledged.snapshot == latest.snapshot
         return lane.heard_at + HEARTBEAT_S if is_current else lane.retry_at
 
-    def begin_offer(self, node: NodeId, record: CopyRecord) -> Offer:
+    def begin_offer(self, node: NodeId, record: MemberRecord) -> Offer:
         """Return the offer of the latest round."""
         assert self.latest is not None, "there is no round to offer"
         self.lanes[node].sending = self.latest
         return self.offer_of(self.latest, record)
 
-    def offer_of(self, offered: Round, record: CopyRecord) -> Offer:
+    def offer_of(self, offered: Round, record: MemberRecord) -> Offer:
         """Return the message that describes a round."""
         entry = record.history.entry_of(offered.snapshot)
         return Offer(
@@ -191,12 +214,17 @@ class Shipping:
         lane = self.lanes[node]
         offered = lane.sending
         assert offered is not None, "a response without an offer"
-        lane.holdings, lane.heard_at, lane.verified_at_ms = inventory.snapshots, now, inventory.verified_at_ms
+        lane.holdings = inventory.snapshots
+        lane.heard_at = now
+        lane.verified_at_ms = inventory.verified_at_ms
         lane.requested = ()
+
         if inventory.newest is None or inventory.newest < offered.snapshot:
             lane.requested = (offered.snapshot,)
             return True
+
         if inventory.newest > offered.snapshot:
+            # If this node went on, its snapshots would soon pass the standby's and replace confirmed writes.
             self.is_outdated = True
             self.on_failure(node, "it has later data than the owner", now)
         elif offered.snapshot not in inventory.snapshots:
@@ -204,7 +232,10 @@ class Shipping:
             self.supersede(offered.snapshot)
             self.on_failure(node, "its copy is damaged, and is being replaced", now)
         else:
-            lane.acknowledged, lane.sending, lane.failures, lane.failure = offered, None, 0, ""
+            lane.acknowledged = offered
+            lane.sending = None
+            lane.failures = 0
+            lane.failure = ""
             lane.lacks_since_ms = None if self.is_latest(offered.snapshot) else offered.data_at_ms
         return False
 
@@ -212,28 +243,40 @@ class Shipping:
         """Record that an offer has failed."""
         lane = self.lanes[node]
         lane.retry_at = now + min(RETRY_MAX_S, RETRY_MIN_S * 2 ** min(lane.failures, 10))
-        lane.sending, lane.failures, lane.failure = None, lane.failures + 1, reason
+        lane.sending = None
+        lane.failures += 1
+        lane.failure = reason
 
     def holdings(self, *, only_following: bool = False) -> dict[NodeId, tuple[SnapshotId, ...]]:
         """Return the snapshots that each standby has, or may have."""
-        lanes = ((node, lane) for node, lane in self.lanes.items() if not (only_following and lane.failures))
-        return {node: (*lane.holdings, *lane.requested) for node, lane in lanes}
+        holdings = {}
+        for node, lane in self.lanes.items():
+            if not (only_following and lane.failures):
+                holdings[node] = (*lane.holdings, *lane.requested)
+        return holdings
 
     def in_use(self) -> tuple[SnapshotId, ...]:
         """Return the snapshots that are being sent or compared, or are about to be."""
-        rounds = (self.latest, *(lane.sending for lane in self.lanes.values()))
-        compared = (lane.comparing for lane in self.lanes.values())
-        return tuple(sorted({*(one.snapshot for one in rounds if one is not None), *filter(None, compared)}))
+        snapshots = set() if self.latest is None else {self.latest.snapshot}
+        for lane in self.lanes.values():
+            if lane.sending is not None:
+                snapshots.add(lane.sending.snapshot)
+            if lane.comparing is not None:
+                snapshots.add(lane.comparing)
+        return tuple(sorted(snapshots))
 
     def silence_s(self, now: float) -> float:
         """Return for how long no standby has accepted anything."""
-        return now - max((self._created_at, *(lane.heard_at for lane in self.lanes.values())))
+        heard_at = [lane.heard_at for lane in self.lanes.values()]
+        return now - max([self._created_at, *heard_at])
 
     def report(self, own: CopyReport, now_ms: WallMs) -> CopyReport:
         """Add what only the owner knows to its report."""
         if self.is_outdated:
             return replace(own, fault=CopyFault.MISSING, problem="a standby has later data than its pool")
+
         lanes = self.lanes.items()
+        has_version_arrived = any(self.has_reached(self._version_ticket, node) for node in self.group.synchronous)
         return replace(
             own,
             following=tuple(node for node, lane in lanes if lane.acknowledged is not None and not lane.failures),
@@ -243,6 +286,5 @@ class Shipping:
                 for node, lane in lanes
                 if lane.lacks_since_ms is not None and now_ms - lane.lacks_since_ms > BEHIND_MS
             },
-            is_confirmed=own.version == self.group.version
-            and any(self.has_reached(self._version_ticket, node) for node in self.group.synchronous),
+            is_confirmed=own.version == self.group.version and has_version_arrived,
         )

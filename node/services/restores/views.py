@@ -1,7 +1,7 @@
 """Describe the restores and the snapshots of a project. No I/O."""
 
 from consensus.state.cluster import ClusterState
-from node.app_data.history.retention import History
+from node.app_data.pool.history_record import History
 from orca.model._restore import RestorePoint, RestoreReply, RestoreStatus, VolumeSource
 from orca.model.ids import ProjectName
 from orca.model.storage import volume_label

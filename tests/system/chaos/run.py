@@ -42,7 +42,7 @@ def has_replication(commit):
 
 def has_failover(commit):
     """Return whether the volumes of a project can fail over in `commit`, or else in the working tree."""
-    return _has_package(commit, "node/app_data/failover")
+    return _has_package(commit, "consensus/failover")
 
 
 def has_checked_restores(commit):

@@ -1,7 +1,7 @@
 """Turn the output of `btrfs send` into an equal snapshot on a standby.
 
 The kernel describes a snapshot as a series of commands (`commands`). Applied by `btrfs receive`, they do not always
-give an equal copy:
+give an equal snapshot:
 
 - A change of a file's owner clears its setuid and setgid bits, and no later command sets them again.
 - Where a file has gained a hole, the commands write zeros, so a sparse file arrives at its full size.

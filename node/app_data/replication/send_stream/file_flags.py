@@ -23,7 +23,6 @@ COPIED_FLAGS: Final = {
 """The flags as btrfs stores them, and as `chattr` sets them. `a` and `i` would make a standby reject later changes."""
 
 _TREE_SEARCH: Final = 0xD0009411
-_INODE_LOOKUP: Final = 0xD0009412
 _REQUEST_BYTES: Final = 4096
 _SEARCH_KEY: Final = struct.Struct("=7Q3I36x")
 _FOUND_COUNT: Final = struct.Struct("=64xI")
@@ -90,7 +89,8 @@ def _compare(number: int, later: int, earlier: int) -> FlagChange | None:
         return FlagChange(number, inode.flags, None) if inode.flags else None
     if before.flags == inode.flags:
         return None
-    return FlagChange(number, inode.flags, _path_of(earlier, number))
+    _, path = subvolumes.look_up_inode(earlier, number)
+    return FlagChange(number, inode.flags, path)
 
 
 def _inodes(tree: int, first: int = _FIRST_FILE, last: int = _LAST_FILE, *, since: int = 0) -> Iterator[_Inode]:
@@ -118,10 +118,3 @@ def _inodes(tree: int, first: int = _FIRST_FILE, last: int = _LAST_FILE, *, sinc
 
 def _as_chattr_flags(stored_flags: int) -> int:
     return sum(flag for stored, flag in COPIED_FLAGS.items() if stored_flags & stored) if stored_flags else 0
-
-
-def _path_of(tree: int, number: int) -> bytes:
-    request = bytearray(_REQUEST_BYTES)
-    struct.pack_into("=QQ", request, 0, 0, number)
-    fcntl.ioctl(tree, _INODE_LOOKUP, request)
-    return bytes(request[16:]).partition(b"\0")[0].rstrip(b"/")

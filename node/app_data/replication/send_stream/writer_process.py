@@ -59,7 +59,7 @@ class NewSnapshot:
             self._files.apply(kind, attributes)
 
     def finish(self) -> None:
-        """Mark the snapshot as received. Nothing counts as a copy of the owner's data without that mark."""
+        """Mark the snapshot as received. A standby records no snapshot that lacks this mark."""
         if self._origin is None or not self._has_ended:
             raise InvalidStreamError("it is incomplete")
         subvolumes.mark_received(Path(), self._origin.raw(Attribute.UUID), self._origin.number(Attribute.CTRANSID))

@@ -8,8 +8,9 @@ import pytest
 
 from node.app_data.history.rpc import FindSnapshot
 from node.app_data.pool import btrfs, subvolumes
-from node.app_data.pool.file_system import PoolLocation, missing_prerequisite
-from node.app_data.pool.member_store import RECORD, CopyStore, read_record
+from node.app_data.pool.file_system import PoolLocation
+from node.app_data.pool.member_store import RECORD, MemberStore, read_record
+from node.app_data.pool.prerequisites import missing_prerequisite
 from node.app_data.pool.set_aside import SetAsideArea
 from node.core.clock_and_ids import SystemIds
 from orca.model.failover import SnapshotId
@@ -48,7 +49,7 @@ async def open_store(directory):
     """Mount a pool and find its one copy, as a node does when it starts."""
     pool = await PoolLocation(directory, "", POOL_BYTES).open()
     (path,) = pool.root.glob(f"*/{RECORD}")
-    return CopyStore(pool, SetAsideArea(pool.root, SystemIds()), read_record(path.parent))
+    return MemberStore(pool, SetAsideArea(pool.root, SystemIds()), read_record(path.parent))
 
 
 def assert_has_history(store, versions):

@@ -11,7 +11,7 @@ from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.replicated_data.lookup import replicated_data, transfer_conflict
 from node.app_data.endpoints.switchover import choose_owner
 from node.app_data.failover_events import FailoverEvents
-from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_record import MemberRecord
 from node.services.deploy_warnings import protection_warnings
 from orca.cli.failover_output import summary_line
 from orca.errors import ConflictError
@@ -121,7 +121,7 @@ def test_temporary_standby_never_takes_over_by_itself():
 
 def test_owner_that_is_alone_serves_after_a_reboot_without_an_election():
     group = running().group
-    record = CopyRecord(node=group.owner, group=group, has_live=True)
+    record = MemberRecord(node=group.owner, group=group, has_live=True)
     assert (record.may_serve("another mount"), record.may_send("another mount")) == (True, False)
     for changed in (replace(group, members=(*group.members, "b")), replace(group, settings=FailoverSpec())):
         assert not replace(record, group=changed).may_serve("another mount")

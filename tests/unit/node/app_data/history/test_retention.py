@@ -6,9 +6,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup
-from node.app_data.history.retention import RELEASE_PINS_MAX, History, Pin, exceeds_budget
-from node.app_data.pool.member_record import CopyRecord, Restored
+from node.app_data.history.retention import exceeds_budget, expendable, thinned
+from node.app_data.pool.history_record import RELEASE_PINS_MAX, History, Pin
+from node.app_data.pool.member_record import MemberRecord, Restored
 from node.app_data.replication.messages import Offer
+from node.app_data.replication.record_changes import parent_for, with_received
 from orca.model.failover import FailoverSpec, SnapshotId
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
@@ -22,7 +24,7 @@ def snapshot(number):
 def history_of(times, keep_s=86_400, history=None):
     history = history or History()
     for at_ms in times:
-        history = history.with_entry(snapshot(at_ms), at_ms).thinned(at_ms, keep_s)
+        history = thinned(history.with_entry(snapshot(at_ms), at_ms), at_ms, keep_s)
     return history
 
 
@@ -46,15 +48,15 @@ def test_a_busy_project_keeps_about_a_hundred_snapshots_of_one_day(two_busy_days
 
 def test_data_that_was_idle_for_long_outlives_the_mistake_by_a_day():
     history = history_of([1, 30 * DAY])
-    assert history.thinned(31 * DAY - 1, 86_400).snapshots == [snapshot(1), snapshot(30 * DAY)]
-    assert history.thinned(31 * DAY, 86_400).snapshots == [snapshot(30 * DAY)]
+    assert thinned(history, 31 * DAY - 1, 86_400).snapshots == [snapshot(1), snapshot(30 * DAY)]
+    assert thinned(history, 31 * DAY, 86_400).snapshots == [snapshot(30 * DAY)]
 
 
 @given(st.lists(st.integers(0, 3 * DAY), min_size=1, max_size=40), st.integers(0, 3 * DAY))
 def test_no_choice_has_data_from_after_the_time_even_if_the_clock_is_set_back(times, wanted):
     history = History()
     for number, at_ms in enumerate(times):
-        history = history.with_entry(snapshot(number), at_ms).thinned(at_ms, 86_400)
+        history = thinned(history.with_entry(snapshot(number), at_ms), at_ms, 86_400)
     if (entry := history.at(wanted)) is not None:
         assert max(times[: entry.snapshot.number + 1]) <= entry.instant(wanted) <= wanted
 
@@ -68,7 +70,7 @@ def test_a_pin_outlasts_thinning_until_it_expires():
     pinned = history_of([1]).with_pins([Pin(snapshot(1), 7 * DAY, 4)])
     history = history_of([2, 3, 3 * DAY], history=pinned)
     assert history.before_release(4).snapshot == snapshot(1)
-    assert history.thinned(7 * DAY, 86_400).snapshots == [snapshot(3 * DAY)]
+    assert thinned(history, 7 * DAY, 86_400).snapshots == [snapshot(3 * DAY)]
 
 
 def test_without_history_only_pins_and_the_newest_stay():
@@ -87,24 +89,24 @@ def test_only_the_last_releases_stay_pinned():
 
 
 def test_a_standby_that_skipped_the_pinned_snapshot_pins_an_earlier_one_and_never_a_later_one():
-    standby = CopyRecord(node="b", group=GROUP)
+    standby = MemberRecord(node="b", group=GROUP)
     for number, pins in ((1, ()), (3, (Pin(snapshot(2), DAY, 5),)), (4, ())):
         offer = Offer(project="shop", group="g", epoch=1, snapshot=snapshot(number), data_at_ms=number, pins=pins)
-        standby = standby.with_received(replace(offer, taken_at_ms=number), seal=1)
+        standby = with_received(standby, replace(offer, taken_at_ms=number), seal=1)
     assert standby.history.before_release(5).snapshot == snapshot(1)
     assert standby.snapshots == (snapshot(1), snapshot(4))
 
 
 def test_a_takeover_drops_the_history_that_the_new_owner_does_not_descend_from():
     history = history_of([1, MINUTE, HOUR])
-    record = CopyRecord(node="a", group=GROUP, snapshots=tuple(history.snapshots), history=history)
+    record = MemberRecord(node="a", group=GROUP, snapshots=tuple(history.snapshots), history=history)
     after = record.adopted(GROUP.revised(owner="b", epoch=2, ancestors=(snapshot(MINUTE),)))
     assert after.history.snapshots == list(after.snapshots) == [snapshot(1), snapshot(MINUTE)]
 
 
 def test_pinned_snapshots_give_way_last_and_needed_ones_never():
     history = history_of([1, MINUTE, 2 * MINUTE, 3 * MINUTE]).with_pins([Pin(snapshot(1), DAY, 2)])
-    assert history.expendable({snapshot(MINUTE)}) == [snapshot(2 * MINUTE), snapshot(1)]
+    assert expendable(history, {snapshot(MINUTE)}) == [snapshot(2 * MINUTE), snapshot(1)]
 
 
 def test_the_snapshot_from_before_everything_was_deleted_does_not_count_against_the_budget():
@@ -114,6 +116,6 @@ def test_the_snapshot_from_before_everything_was_deleted_does_not_count_against_
 
 def test_after_a_restore_its_source_is_the_parent_only_until_the_standby_has_a_later_snapshot():
     held = tuple(map(snapshot, (1, 5, 6)))
-    record = CopyRecord(node="a", group=GROUP, snapshots=held, restored=Restored(snapshot(1), snapshot(5)))
-    parents = [record.parent_for(holdings) for holdings in (held[:2], held[1:2], held)]
+    record = MemberRecord(node="a", group=GROUP, snapshots=held, restored=Restored(snapshot(1), snapshot(5)))
+    parents = [parent_for(record, holdings) for holdings in (held[:2], held[1:2], held)]
     assert parents == [snapshot(1), snapshot(5), snapshot(6)]

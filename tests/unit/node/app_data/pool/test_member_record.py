@@ -1,11 +1,18 @@
-"""What a member stores about its copy: which snapshots it keeps, whose offers it takes, and what it reports."""
+"""What a member stores about its data: which snapshots it keeps, whose offers it takes, and what it reports."""
 
 import pytest
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverPhase
-from node.app_data.pool.member_record import CopyRecord, common_parent
+from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Offer
+from node.app_data.replication.record_changes import (
+    common_parent,
+    inventory_of,
+    rejection_of,
+    with_received,
+    with_taken,
+)
 from orca.model.failover import NO_SNAPSHOT, CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, MOUNT, VERSION, group, snapshots
 
@@ -14,7 +21,7 @@ BASE = SnapshotId(1, 7)
 
 
 def record(node="b", **fields):
-    return CopyRecord(**{"node": node, "group": group(), **fields})
+    return MemberRecord(**{"node": node, "group": group(), **fields})
 
 
 def offer(number, **fields):
@@ -23,7 +30,7 @@ def offer(number, **fields):
 
 
 @pytest.mark.parametrize(
-    ("copy", "sender", "offered", "refusal"),
+    ("member", "sender", "offered", "rejection"),
     [
         (record(), "a", offer(1), ""),
         (record(group=group(phase=FailoverPhase.STEPPING_DOWN)), "a", offer(1), ""),
@@ -35,14 +42,14 @@ def offer(number, **fields):
         (record("a"), "a", offer(1), "it follows another owner"),
     ],
 )
-def test_standby_accepts_only_the_owner_of_its_epoch_outside_an_election(copy, sender, offered, refusal):
-    assert copy.refusal(sender, offered) == refusal
+def test_standby_accepts_only_the_owner_of_its_epoch_outside_an_election(member, sender, offered, rejection):
+    assert rejection_of(member, sender, offered) == rejection
 
 
 @pytest.mark.parametrize("version", [VERSION - 1, VERSION])
 def test_replayed_version_is_not_adopted(version):
-    copy = record(group=ELECTING)
-    assert copy.adopted(group(version=version)) is copy
+    member = record(group=ELECTING)
+    assert member.adopted(group(version=version)) is member
 
 
 def test_former_owner_keeps_only_what_the_new_data_descends_from():
@@ -52,7 +59,7 @@ def test_former_owner_keeps_only_what_the_new_data_descends_from():
 
 
 @pytest.mark.parametrize(
-    ("copy", "mount", "source"),
+    ("member", "mount", "source"),
     [
         (record("a", snapshots=(BASE,)), MOUNT, BASE),
         (record("a", snapshots=(BASE,)), "rebooted", None),
@@ -64,8 +71,8 @@ def test_former_owner_keeps_only_what_the_new_data_descends_from():
         (record("a", group=group(ancestors=(), volumes=(), mount="")), MOUNT, NO_SNAPSHOT),
     ],
 )
-def test_live_data_is_made_only_from_the_snapshot_that_won_the_election(copy, mount, source):
-    assert copy.live_source(mount) == source
+def test_live_data_is_made_only_from_the_snapshot_that_won_the_election(member, mount, source):
+    assert member.live_source(mount) == source
 
 
 @pytest.mark.parametrize(
@@ -73,8 +80,8 @@ def test_live_data_is_made_only_from_the_snapshot_that_won_the_election(copy, mo
     [(group(), MOUNT, True, True), (ELECTING, MOUNT, True, False), (group(), "rebooted", False, False)],
 )
 def test_owner_works_only_under_the_mount_of_its_epoch(current, mount, may_serve, may_send):
-    copy = record("a", group=current, has_live=True)
-    assert (copy.may_serve(mount), copy.may_send(mount)) == (may_serve, may_send)
+    member = record("a", group=current, has_live=True)
+    assert (member.may_serve(mount), member.may_send(mount)) == (may_serve, may_send)
 
 
 @pytest.mark.parametrize(("held", "number"), [((), 1), ((BASE,), 1), (snapshots(3), 4)])
@@ -83,7 +90,7 @@ def test_snapshot_numbers_start_again_in_each_epoch(held, number):
 
 
 @pytest.mark.parametrize(
-    ("copy", "fault", "final"),
+    ("member", "fault", "final"),
     [
         (record(snapshots=(BASE,)), CopyFault.NONE, None),
         (record(group=ELECTING, snapshots=(BASE,)), CopyFault.NONE, BASE),
@@ -93,31 +100,31 @@ def test_snapshot_numbers_start_again_in_each_epoch(held, number):
         (record("a", group=ELECTING), CopyFault.MISSING, None),
     ],
 )
-def test_only_an_intact_copy_in_an_election_reports_a_final_snapshot(copy, fault, final):
-    report = copy.report(MOUNT)
+def test_only_an_intact_member_in_an_election_reports_a_final_snapshot(member, fault, final):
+    report = member.report(MOUNT)
     assert (report.fault, report.final) == (fault, final)
 
 
 def test_owner_keeps_its_newest_those_in_use_and_two_parents_for_each_member():
     holdings = {"b": snapshots(1, 2, 3), "c": snapshots(5), "dropped": snapshots(1)}
     before = record("a", snapshots=snapshots(1, 2, 3, 4, 5, 6))
-    assert before.with_taken(*snapshots(7), 1000, holdings, snapshots(4)).snapshots == snapshots(2, 3, 4, 5, 7)
+    assert with_taken(before, *snapshots(7), 1000, holdings, snapshots(4)).snapshots == snapshots(2, 3, 4, 5, 7)
 
 
-def test_whole_snapshot_replaces_a_damaged_copy():
+def test_whole_snapshot_replaces_damaged_data():
     damaged = record(snapshots=snapshots(1), damage="unreadable")
-    assert damaged.inventory().snapshots == ()
-    after = damaged.with_received(offer(2, holdings={"a": snapshots(1, 2)}), seal=3)
+    assert inventory_of(damaged).snapshots == ()
+    after = with_received(damaged, offer(2, holdings={"a": snapshots(1, 2)}), seal=3)
     assert (after.snapshots, after.damage) == (snapshots(2), "")
 
 
 def test_owner_and_standby_still_have_a_parent_after_a_lost_response():
     known = {"b": snapshots(1)}
-    standby = record(snapshots=snapshots(1)).with_received(offer(2, holdings={"a": snapshots(1, 2), **known}), seal=3)
-    owner = record("a", snapshots=snapshots(1, 2)).with_taken(*snapshots(3), 1000, known, ())
+    standby = with_received(record(snapshots=snapshots(1)), offer(2, holdings={"a": snapshots(1, 2), **known}), seal=3)
+    owner = with_taken(record("a", snapshots=snapshots(1, 2)), *snapshots(3), 1000, known, ())
     assert common_parent(owner.snapshots, standby.snapshots) == SnapshotId(EPOCH, 1)
 
 
 def test_standby_deletes_what_the_owner_no_longer_has():
-    after = record(snapshots=snapshots(1, 2)).with_received(offer(3, holdings={"a": snapshots(2, 3)}), seal=3)
+    after = with_received(record(snapshots=snapshots(1, 2)), offer(3, holdings={"a": snapshots(2, 3)}), seal=3)
     assert after.snapshots == snapshots(2, 3)

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.app_data.pool import file_system as pool
-from node.app_data.pool.file_system import missing_prerequisite
+from node.app_data.pool import prerequisites
+from node.app_data.pool.prerequisites import missing_prerequisite
 
 
 @pytest.fixture(autouse=True)
@@ -17,7 +17,7 @@ def file_systems(monkeypatch, tmp_path):
     """Make the host suitable, and return its list of file systems."""
     path = tmp_path / "filesystems"
     path.write_text("nodev\tproc\n\tbtrfs\n")
-    monkeypatch.setattr(pool, "_FILE_SYSTEMS", path)
+    monkeypatch.setattr(prerequisites, "_FILE_SYSTEMS", path)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(release="5.14.0"))
     monkeypatch.setattr(shutil, "which", lambda name, path: name)
@@ -60,4 +60,4 @@ def test_kernel_must_have_btrfs_or_its_module(monkeypatch, file_systems, system,
     ],
 )
 def test_checksums_are_trusted_only_on_kernels_that_copy_direct_writes(release, is_safe):
-    assert pool.checksums_are_safe(release) == is_safe
+    assert prerequisites.checksums_are_safe(release) == is_safe

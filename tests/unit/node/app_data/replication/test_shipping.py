@@ -4,8 +4,9 @@ import math
 
 import pytest
 
-from node.app_data.pool.member_record import CopyRecord
+from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Inventory
+from node.app_data.replication.record_changes import with_taken
 from node.app_data.replication.shipping import (
     CHECK_S,
     GATHER_GAP_S,
@@ -19,11 +20,11 @@ from node.app_data.replication.shipping import (
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, group, snapshots
 
-RECORD = CopyRecord(node="a", group=group(), snapshots=snapshots(1), has_live=True)
+RECORD = MemberRecord(node="a", group=group(), snapshots=snapshots(1), has_live=True)
 
 
 def shipping_of(**changes):
-    return Shipping(CopyRecord(node="a", group=group(**changes), snapshots=snapshots(1), has_live=True), 0.0)
+    return Shipping(MemberRecord(node="a", group=group(**changes), snapshots=snapshots(1), has_live=True), 0.0)
 
 
 def run_round(shipping, number):
@@ -153,8 +154,8 @@ def test_snapshot_whose_response_was_lost_is_kept_as_a_parent():
     run_round(shipping, 1)
     assert respond(shipping, "b")
     shipping.on_failure("b", "it does not respond", 0.0)
-    assert RECORD.with_taken(*snapshots(2), 1000, {"b": shipping.holdings()["b"]}, ()).snapshots == snapshots(1, 2)
+    assert with_taken(RECORD, *snapshots(2), 1000, {"b": shipping.holdings()["b"]}, ()).snapshots == snapshots(1, 2)
 
 
 def test_first_copy_is_kept_as_a_parent_after_the_owner_has_restarted():
-    assert RECORD.with_taken(*snapshots(2), 1000, shipping_of().holdings(), ()).snapshots == snapshots(1, 2)
+    assert with_taken(RECORD, *snapshots(2), 1000, shipping_of().holdings(), ()).snapshots == snapshots(1, 2)

@@ -1,0 +1,102 @@
+"""The list of earlier snapshots in a member's record. No I/O. `history.retention` decides which of them stay."""
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from orca.model.failover import SnapshotId
+from orca.model.units import WallMs
+
+RELEASE_PINS_MAX: Final = 10
+PINS_MAX: Final = 150
+
+
+class Entry(msgspec.Struct, frozen=True, array_like=True):
+    """A kept `snapshot`. It has nothing from after `at_ms`, and nothing else was written until `current_until_ms`."""
+
+    snapshot: SnapshotId
+    at_ms: WallMs
+    current_until_ms: WallMs
+
+    def instant(self, wanted_ms: WallMs) -> WallMs:
+        """Return the latest time up to `wanted_ms` at which the data is known to have been just this."""
+        return max(self.at_ms, min(wanted_ms, self.current_until_ms))
+
+
+class Pin(msgspec.Struct, frozen=True, array_like=True):
+    """Keeps `snapshot` until `until_ms`. If `release` is set, it was the newest when that release began."""
+
+    snapshot: SnapshotId
+    until_ms: WallMs
+    release: int = 0
+
+
+class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The snapshots that a member keeps for a restore. `entries` are oldest first."""
+
+    entries: tuple[Entry, ...] = ()
+    pins: tuple[Pin, ...] = ()
+
+    @property
+    def snapshots(self) -> list[SnapshotId]:
+        """The snapshots that it keeps."""
+        return [entry.snapshot for entry in self.entries]
+
+    def entry_of(self, snapshot: SnapshotId | None) -> Entry | None:
+        """Return the entry of a snapshot."""
+        return next((entry for entry in reversed(self.entries) if entry.snapshot == snapshot), None)
+
+    def at(self, at_ms: WallMs) -> Entry | None:
+        """Return the latest entry that has nothing from after `at_ms`."""
+        return next((entry for entry in reversed(self.entries) if entry.at_ms <= at_ms), None)
+
+    def before_release(self, release: int) -> Entry | None:
+        """Return the entry that was pinned for `release`."""
+        return next((self.entry_of(pin.snapshot) for pin in self.pins if pin.release == release), None)
+
+    def with_entry(self, snapshot: SnapshotId, at_ms: WallMs) -> "History":
+        """Add a later snapshot. If the clock was set back, it counts as no earlier than the one before it."""
+        if self.entries:
+            at_ms = max(at_ms, self.entries[-1].current_until_ms)
+        return replace(self, entries=(*self.entries, Entry(snapshot, at_ms, at_ms)))
+
+    def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "History":
+        """Record that the data was still that of `snapshot`, the newest, at `until_ms`."""
+        if not self.entries or until_ms is None:
+            return self
+        last = self.entries[-1]
+        if last.snapshot != snapshot or until_ms <= last.current_until_ms:
+            return self
+        return replace(self, entries=(*self.entries[:-1], replace(last, current_until_ms=until_ms)))
+
+    def with_pins(self, added: Iterable[Pin]) -> "History":
+        """Add pins. Of two for the same release or snapshot, the one that lasts longer stays."""
+        pins = {_subject_of(pin): pin for pin in self.pins}
+        for pin in added:
+            # A standby may have skipped the pinned snapshot. It pins an earlier one instead, because a later one could
+            # have the very change that a restore is meant to undo.
+            candidates = [snapshot for snapshot in self.snapshots if snapshot <= pin.snapshot]
+            if not candidates:
+                continue
+            new = replace(pin, snapshot=candidates[-1])
+            known = pins.get(_subject_of(new))
+            if known is None or (known.until_ms, known.snapshot) < (new.until_ms, new.snapshot):
+                pins[_subject_of(new)] = new
+
+        latest_first = sorted(pins.values(), key=lambda pin: -pin.until_ms)
+        release_pins = [pin for pin in latest_first if pin.release]
+        other_pins = [pin for pin in latest_first if not pin.release]
+        return replace(self, pins=(*release_pins[:RELEASE_PINS_MAX], *other_pins[:PINS_MAX]))
+
+    def only(self, snapshots: Collection[SnapshotId]) -> "History":
+        """Drop all but `snapshots`."""
+        return History(
+            entries=tuple(entry for entry in self.entries if entry.snapshot in snapshots),
+            pins=tuple(pin for pin in self.pins if pin.snapshot in snapshots),
+        )
+
+
+def _subject_of(pin: Pin) -> int | SnapshotId:
+    return pin.release or pin.snapshot
