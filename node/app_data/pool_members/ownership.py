@@ -129,7 +129,7 @@ class Ownership:
                 nursery.cancel_scope.cancel()
 
     async def _await_current(self, group: FailoverGroup) -> None:
-        """Return once the quorum is known to give the same order as `group`, and never if it does not.
+        """Return once the quorum is known to have the epoch and the change of `group`, and never if it does not.
 
         The stored version may be from before a restart, and its order long withdrawn. The state also has to close the
         volumes to replicas. The ownership fence keeps them closed if the node restarts and replays an earlier state.
