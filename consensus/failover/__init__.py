@@ -2,8 +2,8 @@
 
 The *owner* runs the replicas and ships btrfs snapshots of their volumes to the *standbys*. Together they are the
 *members* of a group. The scheduler only changes the group's record (`consensus.state.failover_records`), and each
-member follows that. Every change that members act on raises the record's *version*. An ownership has an *epoch*, which
-is the version at which it began.
+member follows that (`node.app_data.pool_members`). Every change that members act on raises the record's *version*. An
+ownership has an *epoch*, which is the version at which it began.
 
 These rules keep every confirmed write, and none depends on a clock:
 

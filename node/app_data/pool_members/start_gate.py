@@ -1,0 +1,98 @@
+"""Decide which replicas may use the volumes in the pool. No I/O; shared with the simulator."""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import UNATTACHED, FailoverGroup
+from consensus.state.volume_groups import allocations_using
+from node.core.permit import NO_PERMIT, Permit
+from orca.model.ids import AllocationId, NodeId, ProjectName
+from orca.model.storage import local_volumes
+
+ISOLATION_S: Final = 30.0
+_ISOLATED: Final = Permit(
+    is_over=True, why="its node reaches neither a standby nor the quorum, so another may have taken over"
+)
+_OVER_BUDGET: Final = Permit(is_over=True, why="its copy of the project has used up its space; see `orca status`")
+
+
+class MountedVolumes(NamedTuple):
+    """The volumes of `group` that are in their places, with the data of `epoch`."""
+
+    group: str
+    epoch: int
+    volumes: frozenset[str]
+
+
+def must_stop_writers(group: FailoverGroup, standby_silence_s: float, quorum_silence_s: float) -> bool:
+    """Return whether an owner should assume that it has been replaced.
+
+    No confirmed write depends on this. It keeps the project's workers from running on two nodes for long.
+    """
+    may_be_replaced = bool(group.witnesses) and group.settings.needs_standby
+    return may_be_replaced and min(standby_silence_s, quorum_silence_s) >= ISOLATION_S
+
+
+class StartGate:
+    """Holds back or stops this node's replicas. The driver keeps `mounted`, `isolated` and `over_budget` current."""
+
+    def __init__(self, node: NodeId) -> None:
+        self._node = node
+        self.mounted: dict[ProjectName, MountedVolumes] = {}
+        self.isolated: set[ProjectName] = set()
+        self.over_budget: dict[ProjectName, tuple[AllocationId, ...]] = {}
+        """The previews whose replicas must wait, each with those that still run and must stop."""
+        self._stopped: dict[AllocationId, Permit] = {}
+
+    def restrict(self, state: ClusterState, permits: Mapping[AllocationId, Permit]) -> Mapping[AllocationId, Permit]:
+        """Return `permits` with the allocations that must wait, and those that must stop for good."""
+        if not state.failover:
+            return permits
+        restricted = dict(permits)
+        self._stopped = {name: permit for name, permit in self._stopped.items() if name in state.allocations}
+
+        for group in state.failover.values():
+            for allocation in allocations_using(state, self._node, group.volume_ids | group.closed_ids):
+                spec = state.spec_of(allocation)
+                if group.project in self.isolated and not spec.is_job:
+                    self._stopped[allocation.id] = _ISOLATED
+                elif allocation.id in self.over_budget.get(group.project, ()):
+                    self._stopped[allocation.id] = _OVER_BUDGET
+
+                permit = permits.get(allocation.id, NO_PERMIT)
+                if allocation.id in self._stopped:
+                    restricted[allocation.id] = self._stopped[allocation.id]
+                elif not permit.is_over:
+                    volumes = {volume.id for volume in local_volumes(spec, allocation.slot)}
+                    reason = self._reason(state, group, volumes)
+                    if reason:
+                        restricted[allocation.id] = replace(permit, must_wait=True, why=reason)
+        return restricted
+
+    def _reason(self, state: ClusterState, group: FailoverGroup, volumes: set[str]) -> str:
+        """Return why a replica that mounts `volumes` must wait; empty if it may start."""
+        if group.is_switching_over or group.owner != self._node:
+            return "its volumes are moving to another node"
+        if volumes & group.closed_ids:
+            is_removal = group.change is not None and group.change.is_removal
+            direction = "out of" if is_removal else "into"
+            return f"its volumes are moving {direction} the failover pool"
+        if group.project in self.over_budget:
+            return _OVER_BUDGET.why
+
+        # Before the mount, a replica would write to the directory beneath it, which no snapshot has.
+        if not self._are_mounted(state, group, volumes & group.volume_ids):
+            return "waiting for its volumes to be mounted from the failover pool"
+        return _ISOLATED.why if group.project in self.isolated else ""
+
+    def _are_mounted(self, state: ClusterState, group: FailoverGroup, volumes: set[str]) -> bool:
+        """Return whether `volumes` are in their places with the data of the present epoch, and the state knows it."""
+        mounted = self.mounted.get(group.project)
+        if mounted is None or mounted.group != group.id or mounted.epoch != group.epoch:
+            return False
+        records = [state.volumes[name] for name in sorted(volumes) if name in state.volumes]
+        are_recorded = all(record.fingerprint(self._node) != UNATTACHED for record in records)
+        return are_recorded and mounted.volumes.issuperset(volumes)
