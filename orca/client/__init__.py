@@ -1,7 +1,7 @@
 """Typed client for a node's HTTP API, used by the CLI, the shell and tests.
 
 `discover_node` finds the node. `open_client` returns a `NodeClient`, which has one method per endpoint and re-raises
-the node's errors by their code.
+the node's errors by their code. A method is one statement that uses a helper of `CallGroup`, or `NodeReads._get`.
 
 A refused or broken connection is retried once, and a call that finds no Raft leader is retried for a few seconds. This
 is safe for writes, because each carries a client-generated `request_id` that the cluster applies only once. Nothing

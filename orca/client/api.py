@@ -14,6 +14,12 @@ from orca._release import USER_AGENT
 from orca.client._liveness import watched
 from orca.client.alerts import AlertCalls
 from orca.client.backups import BackupCalls
+from orca.client.call_group import (
+    ERROR_BYTES_MAX,  # noqa: F401 - a released name
+    JSON_HEADERS,
+    CallGroup,
+    open_stream,
+)
 from orca.client.compose_projects import ComposeProjectCalls
 from orca.client.credentials import NO_CREDENTIALS, Credentials
 from orca.client.exec_channel_interface import ExecChannel
@@ -22,7 +28,6 @@ from orca.client.public_address import PublicAddressCalls
 from orca.client.reads import NodeReads, Query, service_path, target_of
 from orca.client.registries import RegistryCalls
 from orca.client.replica_files import ReplicaFileCalls
-from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
 from orca.client.shared_domains import DomainCalls
 from orca.client.typed_streams import Guarded, build_lines, events, line_items, log_records, sse_items
@@ -76,14 +81,12 @@ from orca.model.units import WallMs
 T = TypeVar("T")
 R = TypeVar("R", ChangeReply, PlanReply)
 
-ERROR_BYTES_MAX: Final = 2**20
 BLOB_TIMEOUT_S: Final = 300.0
 ROTATION_TIMEOUT_S: Final = 90.0
 RECOVERY_TIMEOUT_S: Final = 60.0
 LEAVE_TIMEOUT_S: Final = 120.0
 DOCTOR_TIMEOUT_S: Final = 30.0
 _NODE_LOSS_TIMEOUT_S: Final = 300.0
-_JSON: Final[Headers] = (("content-type", "application/json"),)
 
 
 def fresh_request_id() -> RequestId:
@@ -107,7 +110,7 @@ async def open_client(
         await client.aclose()
 
 
-class NodeClient(NodeReads):
+class NodeClient(NodeReads, CallGroup):
     """Client for a node's whole API. Methods raise the node's errors, or `NodeUnreachableError`.
 
     `timeout_s` limits each attempt. `connect` overrides how connections are opened. Tasks may share a client.
@@ -125,18 +128,18 @@ class NodeClient(NodeReads):
         plain = connect or credentials.connector(address)
         self._connect = connect or watched(plain, address.authority)
         self._headers = (*credentials.headers, USER_AGENT)
-        self._caller = Caller(address, timeout_s, connect=plain, headers=self._headers, connect_stream=self._connect)
-        super().__init__(address, self._caller)
-        self._new_request_id = new_request_id
-        self.about_alerts = AlertCalls(self._caller, self._new_request_id)
-        self.about_webhooks = WebhookCalls(self._caller, self._new_request_id)
-        self.about_address = PublicAddressCalls(self._caller, self._new_request_id)
-        self.about_domains = DomainCalls(self._caller, self._new_request_id)
-        self.about_registries = RegistryCalls(self._caller, self._new_request_id)
-        self.about_backups = BackupCalls(address, self._caller, self._new_request_id)
-        self.about_compose = ComposeProjectCalls(self._caller)
-        self.about_files = ReplicaFileCalls(address, self._caller)
-        self.about_volumes = VolumeCalls(address, self._caller, self._new_request_id)
+        caller = Caller(address, timeout_s, connect=plain, headers=self._headers, connect_stream=self._connect)
+        NodeReads.__init__(self, address, caller)
+        CallGroup.__init__(self, caller, new_request_id)
+        self.about_alerts = AlertCalls(caller, new_request_id)
+        self.about_webhooks = WebhookCalls(caller, new_request_id)
+        self.about_address = PublicAddressCalls(caller, new_request_id)
+        self.about_domains = DomainCalls(caller, new_request_id)
+        self.about_registries = RegistryCalls(caller, new_request_id)
+        self.about_backups = BackupCalls(address, caller, new_request_id)
+        self.about_compose = ComposeProjectCalls(caller)
+        self.about_files = ReplicaFileCalls(address, caller)
+        self.about_volumes = VolumeCalls(address, caller, new_request_id)
 
     async def aclose(self) -> None:
         """Close idle connections."""
@@ -147,30 +150,26 @@ class NodeClient(NodeReads):
     async def begin_deploy(self) -> int:
         """Return the ticket of a deploy that starts now, or 0 if the cluster has nodes that predate tickets."""
         try:
-            got = await self._caller.call("POST", "/v1/deploy-tickets")
+            reply = await self._call("POST", "/v1/deploy-tickets", TicketReply)
         except NotFoundError:
             return 0
-        return decoded(got.body, TicketReply, "POST /v1/deploy-tickets").ticket
+        return reply.ticket
 
     async def deploy(self, request: DeployRequest) -> ChangeReply:
         """Deploy specs. A missing `request_id` is filled in."""
-        if request.request_id is None:
-            request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._post_specs("/v1/deploys", request, ChangeReply)
+        return await self._post_specs("/v1/deploys", self._with_request_id(request), ChangeReply, is_write=True)
 
     async def plan(self, request: DeployRequest) -> PlanReply:
         """Return what `deploy` would change."""
-        return await self._post_specs("/v1/plan", request, PlanReply)
+        return await self._post_specs("/v1/plan", request, PlanReply, is_write=False)
 
     async def create_login_code(self) -> LoginCodeReply:
         """Return a one-time code that signs a browser in to this node's dashboard as the caller."""
-        got = await self._caller.call("POST", "/v1/login-codes", is_write=True)
-        return decoded(got.body, LoginCodeReply, "POST /v1/login-codes")
+        return await self._call("POST", "/v1/login-codes", LoginCodeReply, is_write=True)
 
     async def scale(self, service: ServiceId, replicas: int) -> ChangeReply:
         """Set the replica count."""
-        request = ScaleRequest(replicas=replicas, request_id=self._new_request_id())
-        return await self._post(service_path(service, "/scale"), request, ChangeReply)
+        return await self._write("POST", service_path(service, "/scale"), ChangeReply, ScaleRequest(replicas=replicas))
 
     async def stop(self, service: ServiceId) -> ChangeReply:
         """Stop all replicas but keep the service."""
@@ -194,13 +193,11 @@ class NodeClient(NodeReads):
 
     async def switch_over(self, service: ServiceId, request: SwitchoverRequest) -> SwitchoverReply:
         """Ask for another primary of a replicated database."""
-        request = msgspec.structs.replace(request, request_id=request.request_id or self._new_request_id())
-        return await self._post(service_path(service, "/switchover"), request, SwitchoverReply)
+        return await self._write("POST", service_path(service, "/switchover"), SwitchoverReply, request)
 
     async def switch_project(self, project: ProjectName, request: SwitchoverRequest) -> SwitchoverReply:
         """Ask for another owner of a project that fails over."""
-        request = msgspec.structs.replace(request, request_id=request.request_id or self._new_request_id())
-        return await self._post(f"/v1/projects/{quote(project, safe='')}/switchover", request, SwitchoverReply)
+        return await self._write("POST", f"/v1/projects/{quote(project, safe='')}/switchover", SwitchoverReply, request)
 
     async def pause(self, service: ServiceId) -> ChangeReply:
         """Pause the rollout."""
@@ -212,8 +209,8 @@ class NodeClient(NodeReads):
 
     async def begin_maintenance(self, service: ServiceId, message: str = "") -> ChangeReply:
         """Serve a maintenance page with `message`."""
-        request = MaintenanceRequest(message=message, request_id=self._new_request_id())
-        return await self._post(service_path(service, "/maintenance/begin"), request, ChangeReply)
+        request = MaintenanceRequest(message=message)
+        return await self._write("POST", service_path(service, "/maintenance/begin"), ChangeReply, request)
 
     async def end_maintenance(self, service: ServiceId) -> ChangeReply:
         """End maintenance mode."""
@@ -221,96 +218,77 @@ class NodeClient(NodeReads):
 
     async def rollback(self, service: ServiceId, revision: SpecRevision | None = None) -> ChangeReply:
         """Roll back to `revision`, by default the previous one."""
-        request = RollbackRequest(revision=revision, request_id=self._new_request_id())
-        return await self._post(service_path(service, "/rollback"), request, ChangeReply)
+        request = RollbackRequest(revision=revision)
+        return await self._write("POST", service_path(service, "/rollback"), ChangeReply, request)
 
     async def rollback_project(self, project: ProjectName) -> ChangeReply:
         """Undo the last deploy of `project`, for all of its services or none."""
-        request = ChangeRequest(request_id=self._new_request_id())
-        return await self._post(f"/v1/projects/{quote(project, safe='')}/rollback", request, ChangeReply)
+        return await self._write(
+            "POST", f"/v1/projects/{quote(project, safe='')}/rollback", ChangeReply, ChangeRequest()
+        )
 
     async def remove(self, service: ServiceId) -> ChangeReply:
         """Remove the service and its replicas."""
-        target = target_of(service_path(service), (("request_id", self._new_request_id()),))
-        reply = await self._caller.call("DELETE", target, is_write=True)
-        return decoded(reply.body, ChangeReply, f"DELETE {target}")
+        return await self._write("DELETE", service_path(service), ChangeReply)
 
     async def remove_together(self, request: RemovalRequest) -> ChangeReply:
         """Remove several services, or a project, atomically."""
-        request = msgspec.structs.replace(request, request_id=request.request_id or self._new_request_id())
-        return await self._post("/v1/removals", request, ChangeReply)
+        return await self._write("POST", "/v1/removals", ChangeReply, request)
 
     async def set_secrets(
         self, values: Mapping[SecretId, bytes], *, request_id: RequestId | None = None
     ) -> SecretsChangeReply:
         """Set secrets atomically. Setting an unchanged value has no effect."""
-        request = SetSecretsRequest(values=dict(values), request_id=request_id or self._new_request_id())
-        return await self._send("PUT", "/v1/secrets", request, SecretsChangeReply)
+        request = SetSecretsRequest(values=dict(values), request_id=request_id)
+        return await self._write("PUT", "/v1/secrets", SecretsChangeReply, request)
 
     async def remove_secret(self, secret: SecretId) -> SecretsChangeReply:
         """Remove a secret that no service uses."""
-        target = target_of("/v1/secrets", (("id", secret), ("request_id", self._new_request_id())))
-        reply = await self._caller.call("DELETE", target, is_write=True)
-        return decoded(reply.body, SecretsChangeReply, f"DELETE {target}")
+        return await self._write("DELETE", target_of("/v1/secrets", (("id", secret),)), SecretsChangeReply)
 
     async def acquire_lock(self, request: LockRequest) -> LocksReply:
         """Acquire a deploy lock. A missing `request_id` is filled in."""
-        if request.request_id is None:
-            request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._send("POST", "/v1/locks", request, LocksReply)
+        return await self._write("POST", "/v1/locks", LocksReply, request)
 
     async def release_lock(self, project: ProjectName, lock: str = "") -> LocksReply:
         """Release the deploy lock of `project`; with `lock`, only if it has that ID."""
-        query = (("id", lock or None), ("request_id", self._new_request_id()))
-        target = target_of(f"/v1/locks/{quote(project, safe='')}", query)
-        reply = await self._caller.call("DELETE", target, is_write=True)
-        return decoded(reply.body, LocksReply, f"DELETE {target}")
+        target = target_of(f"/v1/locks/{quote(project, safe='')}", (("id", lock or None),))
+        return await self._write("DELETE", target, LocksReply)
 
     async def set_quota(self, project: ProjectName, request: QuotaRequest) -> QuotasReply:
         """Set a project's quota. A missing `request_id` is filled in."""
-        if request.request_id is None:
-            request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._send("POST", f"/v1/quotas/{quote(project, safe='')}", request, QuotasReply)
+        return await self._write("POST", f"/v1/quotas/{quote(project, safe='')}", QuotasReply, request)
 
     async def remove_quota(self, project: ProjectName) -> QuotasReply:
         """Remove a project's quota."""
-        target = target_of(f"/v1/quotas/{quote(project, safe='')}", (("request_id", self._new_request_id()),))
-        reply = await self._caller.call("DELETE", target, is_write=True)
-        return decoded(reply.body, QuotasReply, f"DELETE {target}")
+        return await self._write("DELETE", f"/v1/quotas/{quote(project, safe='')}", QuotasReply)
 
     async def rebalance(self, request: RebalanceRequest) -> RebalanceReply:
         """Return the planned moves and optionally change the rebalancing mode."""
-        if request.request_id is None:
-            request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._post("/v1/rebalance", request, RebalanceReply)
+        return await self._write("POST", "/v1/rebalance", RebalanceReply, request)
 
     async def rotate_data_key(self) -> DataKeyReply:
         """Re-encrypt all secrets with a new data key. The time depends on their number."""
-        got = await self._caller.call("POST", "/v1/secrets/rotate", timeout_s=ROTATION_TIMEOUT_S)
-        return decoded(got.body, DataKeyReply, "POST /v1/secrets/rotate")
+        return await self._call("POST", "/v1/secrets/rotate", DataKeyReply, timeout_s=ROTATION_TIMEOUT_S)
 
     async def doctor(self) -> DoctorReply:
         """Check all nodes. Takes as long as the slowest node, up to a few seconds."""
-        got = await self._caller.call("GET", "/v1/doctor", timeout_s=DOCTOR_TIMEOUT_S)
-        return decoded(got.body, DoctorReply, "GET /v1/doctor")
+        return await self._call("GET", "/v1/doctor", DoctorReply, timeout_s=DOCTOR_TIMEOUT_S)
 
     async def node_loss(self, node: str = "") -> NodeLossReply:
         """Predict what would happen if `node` were lost; by default, each node in turn."""
         target = target_of("/v1/doctor/if-lost", (("node", node or None),))
-        got = await self._caller.call("GET", target, timeout_s=_NODE_LOSS_TIMEOUT_S)
-        return decoded(got.body, NodeLossReply, "GET /v1/doctor/if-lost")
+        return await self._call("GET", target, NodeLossReply, timeout_s=_NODE_LOSS_TIMEOUT_S)
 
     async def pause_gossip(self, *, is_paused: bool) -> GossipReply:
         """Pause or resume state exchange on the connected node."""
-        target = f"/v1/gossip/{'pause' if is_paused else 'resume'}"
-        got = await self._caller.call("POST", target)
-        return decoded(got.body, GossipReply, f"POST {target}")
+        return await self._call("POST", "/v1/gossip/pause" if is_paused else "/v1/gossip/resume", GossipReply)
 
     # Membership and trust
 
     async def create_token(self, request: CreateTokenRequest) -> TokenReply:
         """Create a join token. Not idempotent: each attempt creates another one."""
-        return await self._post("/v1/tokens", request, TokenReply)
+        return await self._call("POST", "/v1/tokens", TokenReply, request, is_write=True)
 
     async def revoke_token(self, token: TokenId) -> None:
         """Revoke a join token."""
@@ -318,59 +296,53 @@ class NodeClient(NodeReads):
 
     async def use_issuer(self, request: UseIssuerRequest) -> CertificatesReply:
         """Set the ACME CA. A missing `request_id` is filled in."""
-        if request.request_id is None:
-            request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._send("PUT", "/v1/certificates/issuer", request, CertificatesReply)
+        return await self._write("PUT", "/v1/certificates/issuer", CertificatesReply, request)
 
     async def renew_certificate(self, domain: str) -> CertificatesReply:
         """Order a certificate now."""
-        target = f"/v1/certificates/{quote(domain, safe='')}/renew"
-        return decoded((await self._caller.call("POST", target)).body, CertificatesReply, f"POST {target}")
+        return await self._call("POST", f"/v1/certificates/{quote(domain, safe='')}/renew", CertificatesReply)
 
     async def remove_node(self, node: str, *, force: bool) -> NodeRemoval:
         """Permanently remove a node, by name or ID."""
         target = target_of(f"/v1/nodes/{quote(node, safe='')}", (("force", force or None),))
-        reply = await self._caller.call("DELETE", target)
-        return decoded(reply.body, NodeRemoval, f"DELETE {target}")
+        return await self._call("DELETE", target, NodeRemoval)
 
     async def care_for(
         self, node: str, verb: str, request: LabelRequest | CordonRequest | DrainRequest | UndrainRequest
     ) -> NodeCareReply:
         """Apply `verb` (`label`, `cordon`, `drain`, `undrain`) to a node. A missing `request_id` is filled in."""
-        if request.request_id is None:
-            request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._post(f"/v1/nodes/{quote(node, safe='')}/{verb}", request, NodeCareReply)
+        return await self._write("POST", f"/v1/nodes/{quote(node, safe='')}/{verb}", NodeCareReply, request)
 
     async def leave(self, *, force: bool) -> LeaveReply:
         """Make the connected node leave its cluster. Waits until it has been replaced as a voter."""
-        return await self._post("/v1/leave", LeaveNodeRequest(force=force), LeaveReply, timeout_s=LEAVE_TIMEOUT_S)
+        request = LeaveNodeRequest(force=force)
+        return await self._call("POST", "/v1/leave", LeaveReply, request, is_write=True, timeout_s=LEAVE_TIMEOUT_S)
 
     async def rotate_authority(self, *, of_ingress: bool = False) -> AuthoritiesReply:
         """Start rotating the cluster CA, or the ingress CA."""
-        got = await self._caller.call("POST", "/v1/ca/rotate" + ("?ingress=true" if of_ingress else ""))
-        return decoded(got.body, AuthoritiesReply, "POST /v1/ca/rotate")
+        target = target_of("/v1/ca/rotate", (("ingress", of_ingress or None),))
+        return await self._call("POST", target, AuthoritiesReply)
 
     # Gossip
 
     async def rotate_gossip_keys(self, request: RotateRequest) -> KeysReply:
         """Replace the gossip key on all members and wait for the result."""
-        return await self._post("/v1/gossip/keys/rotate", request, KeysReply, timeout_s=ROTATION_TIMEOUT_S)
+        target = "/v1/gossip/keys/rotate"
+        return await self._call("POST", target, KeysReply, request, is_write=True, timeout_s=ROTATION_TIMEOUT_S)
 
     async def recover_quorum(self, *, force: bool = False) -> QuorumReply:
         """Force a new Raft group from the connected node."""
-        return await self._post(
-            "/v1/quorum/recover", RecoverRequest(force=force), QuorumReply, timeout_s=RECOVERY_TIMEOUT_S
-        )
+        target = "/v1/quorum/recover"
+        request = RecoverRequest(force=force)
+        return await self._call("POST", target, QuorumReply, request, is_write=True, timeout_s=RECOVERY_TIMEOUT_S)
 
     async def send_event(self, request: UserEventRequest) -> None:
         """Broadcast a user event to all members."""
-        await self._caller.call("POST", "/v1/gossip/events", headers=_JSON, body=msgspec.json.encode(request))
+        await self._caller.call("POST", "/v1/gossip/events", headers=JSON_HEADERS, body=msgspec.json.encode(request))
 
     async def create_api_token(self, request: CreateApiTokenRequest) -> ApiTokenView:
         """Register an API token. A missing `request_id` is filled in."""
-        if request.request_id is None:
-            request = msgspec.structs.replace(request, request_id=self._new_request_id())
-        return await self._post("/v1/api-tokens", request, ApiTokenView)
+        return await self._write("POST", "/v1/api-tokens", ApiTokenView, request)
 
     async def revoke_api_token(self, token: TokenId) -> None:
         """Revoke an API token."""
@@ -480,7 +452,8 @@ class NodeClient(NodeReads):
             *(("arg", f"{key}={value}") for key, value in request.args.items()),
         )
         has_options = bool(request.options.given())
-        headers: Headers = (("content-type", BUILD_MEDIA if has_options else "application/x-tar"),)
+        media = BUILD_MEDIA if has_options else "application/x-tar"
+        headers: Headers = (("accept", "application/x-ndjson"), ("content-type", media))
         if request.project is not None:
             headers = (*headers, (BUILD_PROJECT_HEADER, request.project))
         if request.ticket:
@@ -496,9 +469,7 @@ class NodeClient(NodeReads):
 
         async with (
             aclosing(chunks()) as body,
-            self._open(
-                target_of("/v1/builds", query), "application/x-ndjson", method="POST", headers=headers, body=body
-            ) as stream,
+            open_stream(self._caller, "POST", target_of("/v1/builds", query), headers, body) as stream,
             aclosing(build_lines(stream)) as items,
         ):
             yield self._guarded(items)
@@ -546,12 +517,12 @@ class NodeClient(NodeReads):
 
         return open_exec(self.address, target, connect=self._connect, headers=self._headers)
 
-    async def _post_specs(self, target: str, request: DeployRequest, reply: type[R]) -> R:
+    async def _post_specs(self, target: str, request: DeployRequest, reply: type[R], *, is_write: bool) -> R:
         """Post a deploy or plan. A node that predates image pinning gets it again without the fields for that."""
+        # For a preview, the node may have to search the backup repository.
+        timeout_s = None if request.copy is None else BLOB_TIMEOUT_S
         try:
-            if request.copy is not None:  # the node may have to search the backup repository
-                return await self._post(target, request, reply, timeout_s=BLOB_TIMEOUT_S)
-            return await self._post(target, request, reply)
+            return await self._call("POST", target, reply, request, is_write=is_write, timeout_s=timeout_s)
         except InvalidRequestError as error:
             plain = msgspec.structs.replace(request, logins={}, builds={}, keep_images=False)
             if plain == request or "unknown field" not in error.message:
@@ -560,42 +531,14 @@ class NodeClient(NodeReads):
             "this node runs an older release, which ignores a changed image under the same name and this host's "
             "docker login; upgrade it, or deploy through an upgraded node"
         )
-        return msgspec.structs.replace(await self._post(target, plain, reply), warnings=(warning,))
-
-    async def _post(self, target: str, body: msgspec.Struct, reply: type[T], *, timeout_s: float | None = None) -> T:
-        return await self._send("POST", target, body, reply, timeout_s=timeout_s)
-
-    async def _send(
-        self, method: str, target: str, body: msgspec.Struct, reply: type[T], *, timeout_s: float | None = None
-    ) -> T:
-        got = await self._caller.call(
-            method,
-            target,
-            headers=_JSON,
-            body=msgspec.json.encode(body),
-            is_write=target != "/v1/plan",
-            timeout_s=timeout_s,
-        )
-        return decoded(got.body, reply, f"{method} {target}")
+        response = await self._call("POST", target, reply, plain, is_write=is_write)
+        return msgspec.structs.replace(response, warnings=(warning,))
 
     async def _change(self, service: ServiceId, verb: str) -> ChangeReply:
-        request = ChangeRequest(request_id=self._new_request_id())
-        return await self._post(service_path(service, verb), request, ChangeReply)
+        return await self._write("POST", service_path(service, verb), ChangeReply, ChangeRequest())
 
-    @contextlib.asynccontextmanager
-    async def _open(
-        self,
-        target: str,
-        accept: str,
-        *,
-        method: str = "GET",
-        headers: Headers = (),
-        body: bytes | AsyncIterator[bytes] = b"",
-    ) -> AsyncGenerator[HttpStream, None]:
-        async with self._caller.open(method, target, headers=(("accept", accept), *headers), body=body) as stream:
-            if stream.status >= 400:
-                raise decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"{method} {target}")
-            yield stream
+    def _open(self, target: str, accept: str) -> AbstractAsyncContextManager[HttpStream]:
+        return open_stream(self._caller, "GET", target, (("accept", accept),))
 
     def _guarded(self, items: AsyncIterator[T]) -> AsyncIterator[T]:
         return Guarded(items, self.address)

@@ -4,7 +4,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from orca.client.responses import decode_error, decoded
+from orca.client.call_group import JSON_HEADERS, open_stream
+from orca.client.responses import decoded
 from orca.client.retrying_caller import Caller
 from orca.model.backup import VolumeRestored
 from orca.model.backup_repository import (
@@ -66,10 +67,8 @@ class RepositoryCalls:
         return await self._call("DELETE", "/restore", RepositoryReply)
 
     async def _call(self, method: str, path: str, reply: type[_T], request: msgspec.Struct | None = None) -> _T:
-        target, body = f"/v1/backups/repository{path}", b"" if request is None else msgspec.json.encode(request)
-        headers = (("content-type", "application/json"),) if body else ()
-        async with self._caller.open(method, target, headers=headers, body=body) as stream:
+        target = f"/v1/backups/repository{path}"
+        body = b"" if request is None else msgspec.json.encode(request)
+        async with open_stream(self._caller, method, target, JSON_HEADERS if body else (), body) as stream:
             content = await stream.read(_RESPONSE_BYTES_MAX)
-        if stream.status >= 400:
-            raise decode_error(stream.status, content, f"{method} {target}")
         return decoded(content, reply, f"{method} {target}")

@@ -8,51 +8,41 @@ from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
-import msgspec
 import trio
 
 from orca import compat
 from orca.client.backup_repository import RepositoryCalls
+from orca.client.call_group import CallGroup, open_stream
 from orca.client.node_discovery import NodeAddress
-from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import SSE_SILENCE_S, Guarded
 from orca.errors import InvalidRequestError
 from orca.model.backup import BackupsReply, RecoveryKeyRequest
 from orca.model.ids import RequestId
 
-ERROR_BYTES_MAX: Final = 2**20
 DISCARD_S: Final = 5.0
 
 
-class BackupCalls:
+class BackupCalls(CallGroup):
     """Backup operations; see `NodeClient.about_backups`."""
 
     def __init__(self, address: NodeAddress, caller: Caller, new_request_id: Callable[[], RequestId]) -> None:
+        super().__init__(caller, new_request_id)
         self._address = address
-        self._caller = caller
-        self._new_request_id = new_request_id
         self.repository = RepositoryCalls(caller)
 
     async def list(self) -> BackupsReply:
         """Return the scheduled backups and the recipient they are encrypted to."""
-        got = await self._caller.call("GET", "/v1/backups")
-        return decoded(got.body, BackupsReply, "GET /v1/backups")
+        return await self._call("GET", "/v1/backups", BackupsReply)
 
     async def use_key(self, recipient: str) -> BackupsReply:
         """Encrypt future backups to the public key `recipient`."""
-        body = msgspec.json.encode(RecoveryKeyRequest(recipient=recipient, request_id=self._new_request_id()))
-        headers = (("content-type", "application/json"),)
-        got = await self._caller.call("PUT", "/v1/backups/key", headers=headers, body=body, is_write=True)
-        return decoded(got.body, BackupsReply, "PUT /v1/backups/key")
+        return await self._write("PUT", "/v1/backups/key", BackupsReply, RecoveryKeyRequest(recipient=recipient))
 
     @asynccontextmanager
     async def create(self) -> AsyncGenerator[AsyncIterator[bytes], None]:
         """Stream a new backup. The iterator raises NodeUnreachableError if the stream is cut off."""
-        target = "/v1/backups"
-        async with self._caller.open("POST", target, headers=(), body=b"") as stream:
-            if stream.status >= 400:
-                raise decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"POST {target}")
+        async with open_stream(self._caller, "POST", "/v1/backups") as stream:
             yield Guarded(stream.chunks(idle_timeout_s=SSE_SILENCE_S), self._address)
 
 

@@ -297,9 +297,10 @@ class NodeReads:
 
 
 def target_of(path: str, query: Query) -> str:
-    """Append the fields of `query` that are not None to `path`."""
+    """Append the fields of `query` that are not None to `path`, which may have a query already."""
     fields = [(key, _text(value)) for key, value in query if value is not None]
-    return f"{path}?{urlencode(fields)}" if fields else path
+    separator = "&" if "?" in path else "?"
+    return f"{path}{separator}{urlencode(fields)}" if fields else path
 
 
 def service_path(service: ServiceId, verb: str = "") -> str:

@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from urllib.parse import quote
 
-from orca.client.backups import ERROR_BYTES_MAX
+from orca.client.call_group import ERROR_BYTES_MAX
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import target_of
 from orca.client.responses import decode_error, decoded

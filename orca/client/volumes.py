@@ -8,10 +8,9 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from orca import compat
-from orca.client.backups import ERROR_BYTES_MAX
+from orca.client.call_group import ERROR_BYTES_MAX, CallGroup, open_stream
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import target_of
-from orca.client.responses import decode_error, decoded
 from orca.client.retrying_caller import Caller
 from orca.client.typed_streams import Guarded
 from orca.model.backup import VolumeRestored
@@ -25,40 +24,32 @@ TRANSFER_TIMEOUT_S: Final = 3600.0
 """Timeout before and between chunks. A pre-backup command may run first, and disks may be slow."""
 
 
-class VolumeCalls:
+class VolumeCalls(CallGroup):
     """Volume operations; see `NodeClient.about_volumes`. The client's timeout must cover the slowest chunk."""
 
     def __init__(
         self, address: NodeAddress, caller: Caller, new_request_id: Callable[[], RequestId | None] = lambda: None
     ) -> None:
+        super().__init__(caller, new_request_id)
         self._address = address
-        self._caller = caller
-        self._new_request_id = new_request_id
 
     async def list(self, *, volume: str = "", has_sizes: bool = False) -> VolumesReply:
         """List the volumes, or the one named `<project>/<name>`. With `has_sizes`, every node is asked."""
         target = target_of("/v1/volumes", (("volume", volume or None), ("sizes", has_sizes or None)))
-        return decoded((await self._caller.call("GET", target)).body, VolumesReply, f"GET {target}")
+        return await self._call("GET", target, VolumesReply)
 
     async def change(
         self, project: ProjectName, volume: str, action: VolumeAction, request: VolumeRequest
     ) -> VolumeChangeReply:
         """Start a change; a missing `request_id` is filled in."""
-        request = msgspec.structs.replace(request, request_id=request.request_id or self._new_request_id())
-        target, headers = f"{_path(project, volume)}/{action}", (("content-type", "application/json"),)
-        response = await self._caller.call(
-            "POST", target, headers=headers, body=msgspec.json.encode(request), is_write=True
-        )
-        return decoded(response.body, VolumeChangeReply, f"POST {target}")
+        return await self._write("POST", f"{_path(project, volume)}/{action}", VolumeChangeReply, request)
 
     async def remove(
         self, project: ProjectName, volume: str, *, is_set_aside: bool = False, source: str | None = None
     ) -> VolumeChangeReply:
         """Remove a volume, only its copy on node `source`, or only its data that former owners have set aside."""
-        query = (("set_aside", is_set_aside or None), ("source", source), ("request_id", self._new_request_id()))
-        target = target_of(_path(project, volume), query)
-        response = await self._caller.call("DELETE", target, is_write=True)
-        return decoded(response.body, VolumeChangeReply, f"DELETE {target}")
+        query = (("set_aside", is_set_aside or None), ("source", source))
+        return await self._write("DELETE", target_of(_path(project, volume), query), VolumeChangeReply)
 
     @asynccontextmanager
     async def save(
@@ -77,9 +68,7 @@ class VolumeCalls:
         """
         query = (("on", on), ("live", is_live or None), ("before", before or None))
         target = target_of(f"{_path(project, volume)}/backup", query)
-        async with self._caller.open("POST", target, headers=(), body=b"") as stream:
-            if stream.status >= 400:
-                raise decode_error(stream.status, await stream.read(ERROR_BYTES_MAX), f"POST {target}")
+        async with open_stream(self._caller, "POST", target) as stream:
             report_omissions([unquote(value) for name, value in stream.headers if name == OMISSION_HEADER])
             yield Guarded(stream.chunks(idle_timeout_s=TRANSFER_TIMEOUT_S), self._address)
 
@@ -95,10 +84,8 @@ class VolumeCalls:
     ) -> VolumeRestored:
         """Restore a volume from a gzipped tar stream. `create` says how to create it if nothing is left of it."""
         target = target_of(_path(project, volume), (("on", on), ("overwrite", overwrite or None), ("create", create)))
-        async with self._caller.open("PUT", target, headers=(("content-type", PACKED),), body=pieces) as stream:
+        async with open_stream(self._caller, "PUT", target, (("content-type", PACKED),), pieces) as stream:
             answer = await stream.read(ERROR_BYTES_MAX)
-            if stream.status >= 400:
-                raise decode_error(stream.status, answer, f"PUT {target}")
         return msgspec.json.decode(answer, type=VolumeRestored)
 
 
