@@ -3,8 +3,7 @@
 import subprocess
 from typing import Final
 
-import trio
-
+from orca.child_processes import run_program
 from orca.errors import RuntimeUnavailableError
 
 CALL_S: Final = 10.0
@@ -23,12 +22,9 @@ async def succeeds(command: list[str], text: str = "") -> bool:
 async def run_command(command: list[str], text: str = "") -> str:
     """Run `command` with the input `text` and return its output. Raises RuntimeUnavailableError."""
     try:
-        with trio.fail_after(CALL_S):
-            done = await trio.run_process(
-                command, stdin=text.encode(), capture_stdout=True, stderr=subprocess.STDOUT, check=False
-            )
-    except (OSError, trio.TooSlowError) as error:
-        raise RuntimeUnavailableError(f"cannot run {command[0]}: {str(error) or 'it did not exit in time'}") from error
+        done = await run_program(command, stdin=text.encode(), stderr=subprocess.STDOUT, limit_s=CALL_S)
+    except OSError as error:
+        raise RuntimeUnavailableError(f"cannot run {command[0]}: {error}") from error
     if done.returncode:
         said = done.stdout.decode(errors="replace").strip()[-OUTPUT_CHARACTERS_MAX:]
         raise RuntimeUnavailableError(f"`{' '.join(command)}` exited with code {done.returncode}: {said}")

@@ -22,6 +22,7 @@ from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
 from node.runtime.interface import InstanceState, Runtime
 from node.workloads.runtime_factory import Runtimes
+from orca.child_processes import run_program
 from orca.errors import ConflictError, OrcaError, RuntimeUnavailableError
 from orca.model.ids import NodeId
 from orca.model.spec import RuntimeKind
@@ -138,6 +139,5 @@ class Decommission:
 
 
 async def _may_be_shared(path: Path) -> bool:
-    command = ["stat", "--file-system", "--format=%T", "--", str(path)]
-    done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
+    done = await run_program(["stat", "--file-system", "--format=%T", "--", str(path)])
     return done.returncode == 0 and done.stdout.decode().strip() not in LOCAL_FILE_SYSTEMS

@@ -1,10 +1,11 @@
 """Find out whether the host is shutting down."""
 
-import subprocess
 from pathlib import Path
 from typing import Final
 
 import trio
+
+from orca.child_processes import run_program
 
 _RESPONSE_S: Final = 3.0
 _NOLOGIN: Final = Path("/run/nologin")
@@ -21,12 +22,8 @@ async def is_host_shutting_down() -> bool:
 
 
 async def _systemd_state() -> str:
-    with trio.move_on_after(_RESPONSE_S):
-        try:
-            done = await trio.run_process(
-                ("systemctl", "is-system-running"), capture_stdout=True, stderr=subprocess.DEVNULL, check=False
-            )
-        except OSError:
-            return ""
-        return done.stdout.decode(errors="replace").strip()
-    return ""
+    try:
+        done = await run_program(("systemctl", "is-system-running"), limit_s=_RESPONSE_S)
+    except OSError:
+        return ""
+    return done.stdout.decode(errors="replace").strip()

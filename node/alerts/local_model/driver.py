@@ -4,7 +4,6 @@ import importlib.util
 import os
 import re
 import signal
-import subprocess
 import sys
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -18,6 +17,7 @@ import trio
 
 from node.alerts.local_model.messages import LINE_BYTES_MAX, Answer, Completion, LoadRequest
 from node.alerts.local_model.restart_backoff import RestartBackoff
+from orca.child_processes import helper_process
 from orca.clock_rng_ids import Clock, Rng
 from orca.config import AiSection
 from orca.errors import NotAvailableError
@@ -193,27 +193,18 @@ class LocalModel:
             memory_bytes_max=self._memory_bytes_max,
             cache_dir=str(self._cache_dir or ""),
         )
-        try:
-            process = await trio.lowlevel.open_process(
-                list(self._command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-            )
-        except OSError as error:
-            raise NotAvailableError(f"cannot start the model process: {error.strerror or error}") from error
-        self.process_id = process.pid
-        try:
-            talk = _WorkerConnection(process)
-            answer = await talk.ask(msgspec.json.encode(opening), self._hung_after_s)
-            if answer.problem:
-                raise NotAvailableError(answer.problem)
-            yield talk
-        finally:
-            self.process_id = None
-            process.kill()
-            with trio.CancelScope(shield=True):
-                await process.wait()
-                for pipe in (process.stdin, process.stdout):
-                    if pipe is not None:
-                        await pipe.aclose()
+        async with helper_process(
+            self._command, start_error=lambda reason: NotAvailableError(f"cannot start the model process: {reason}")
+        ) as process:
+            self.process_id = process.pid
+            try:
+                talk = _WorkerConnection(process)
+                answer = await talk.ask(msgspec.json.encode(opening), self._hung_after_s)
+                if answer.problem:
+                    raise NotAvailableError(answer.problem)
+                yield talk
+            finally:
+                self.process_id = None
 
 
 class _WorkerConnection:

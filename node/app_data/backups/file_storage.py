@@ -2,10 +2,8 @@
 
 import os
 import re
-import signal
 import subprocess
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -13,6 +11,7 @@ import structlog
 import trio
 
 from node.app_data.backups.thread_streams import unwrap_single_exception
+from orca.child_processes import helper_process, kill_group, last_line
 from orca.client.backups import write_atomically
 from orca.errors import NotAvailableError
 from orca.model.backup import BackupSection
@@ -72,19 +71,6 @@ def prune(latest: Path, prefix: str, keep: int) -> tuple[str, ...]:
 
 async def pipe_to_command(command: tuple[str, ...], name: str, chunks: AsyncIterator[bytes]) -> int:
     """Pipe the backup into `command` and return the number of bytes written. Raises NotAvailableError."""
-    try:
-        process = await trio.lowlevel.open_process(
-            command,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            env={**os.environ, "ORCA_BACKUP_NAME": name},
-            start_new_session=True,
-        )
-    except OSError as error:
-        raise NotAvailableError(f"cannot run {command[0]}: {error.strerror or error}") from error
-    assert process.stdin is not None, "stdin is a pipe"
-    assert process.stderr is not None, "stderr is a pipe"
     stderr = bytearray()
 
     async def listen(stream: trio.abc.ReceiveStream) -> None:
@@ -92,7 +78,17 @@ async def pipe_to_command(command: tuple[str, ...], name: str, chunks: AsyncIter
             stderr.extend(chunk)
             del stderr[:-_STDERR_BYTES]
 
-    try:
+    async with helper_process(
+        command,
+        start_error=lambda reason: NotAvailableError(f"cannot run {command[0]}: {reason}"),
+        stop=kill_group,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        env={**os.environ, "ORCA_BACKUP_NAME": name},
+        start_new_session=True,
+    ) as process:
+        assert process.stdin is not None, "stdin is a pipe"
+        assert process.stderr is not None, "stderr is a pipe"
         with unwrap_single_exception():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(listen, process.stderr)
@@ -100,13 +96,11 @@ async def pipe_to_command(command: tuple[str, ...], name: str, chunks: AsyncIter
                 code = await process.wait()
                 # A leftover child process may keep stderr open forever.
                 nursery.cancel_scope.deadline = trio.current_time() + _STDERR_DRAIN_S
-    finally:
-        with trio.CancelScope(shield=True):
-            await _kill(process)
+
     if code or not is_whole:
-        last = stderr.decode(errors="replace").strip().rpartition("\n")[2]
         early = "" if is_whole else " before reading all input"
-        raise NotAvailableError(f"{command[0]} exited with code {code}{early}: {last or 'no output'}")
+        reason = last_line(bytes(stderr)) or "no output"
+        raise NotAvailableError(f"{command[0]} exited with code {code}{early}: {reason}")
     return size
 
 
@@ -121,14 +115,3 @@ async def _feed(stdin: trio.abc.SendStream, chunks: AsyncIterator[bytes]) -> tup
         size += len(chunk)
     await stdin.aclose()
     return size, True
-
-
-async def _kill(process: trio.Process) -> None:
-    """Kill the process group if the process is still running, and close its pipes."""
-    if process.returncode is None:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        await process.wait()
-    for stream in (process.stdin, process.stderr):
-        if stream is not None:
-            await stream.aclose()

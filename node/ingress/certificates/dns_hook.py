@@ -18,6 +18,7 @@ from consensus.state.public_address_records import ZoneRecord
 from node.ingress.acme import ChallengeResponse, OrderRejectedError
 from node.ingress.acme.jws_and_csr import base64url
 from node.ingress.managed_dns.challenges import ZoneChallenges
+from orca.child_processes import run_program
 from orca.errors import OrcaError
 
 _log = structlog.get_logger("orca.proxy")
@@ -67,14 +68,11 @@ class DnsHook:
         """Run the command. Raises OrderRejectedError with its output."""
         command = [*self._command, *words]
         try:
-            with trio.fail_after(CALL_S):
-                done = await trio.run_process(
-                    command, stdin=b"", capture_stdout=True, stderr=subprocess.STDOUT, check=False
-                )
+            done = await run_program(command, stderr=subprocess.STDOUT, limit_s=CALL_S)
+        except TimeoutError as error:
+            raise OrderRejectedError(f"{command[0]} (acme.dns_command) did not exit within {CALL_S:g} s") from error
         except OSError as error:
             raise OrderRejectedError(f"cannot start {command[0]} (acme.dns_command): {error}") from error
-        except trio.TooSlowError as error:
-            raise OrderRejectedError(f"{command[0]} (acme.dns_command) did not exit within {CALL_S:g} s") from error
         if done.returncode:
             said = done.stdout.decode(errors="replace").strip()[-OUTPUT_CHARACTERS_MAX:]
             raise OrderRejectedError(f"{command[0]} (acme.dns_command) exited with code {done.returncode}: {said}")

@@ -11,6 +11,7 @@ import structlog
 import trio
 
 from node.core.redaction import quotable
+from orca.child_processes import last_line, run_program
 
 _log = structlog.get_logger("orca.node")
 CALL_S: Final = 30.0
@@ -24,22 +25,19 @@ async def assign(command: Sequence[str], address: str, node_name: str) -> str:
             os.killpg(process.pid, signal.SIGKILL)
 
     try:
-        with trio.fail_after(CALL_S):
-            done = await trio.run_process(
-                [*command, "assign", address],
-                capture_stdout=True,
-                stderr=subprocess.STDOUT,
-                check=False,
-                deliver_cancel=kill,
-                start_new_session=True,
-                env={**os.environ, "ORCA_NODE_NAME": node_name},
-            )
+        done = await run_program(
+            [*command, "assign", address],
+            limit_s=CALL_S,
+            stderr=subprocess.STDOUT,
+            deliver_cancel=kill,
+            start_new_session=True,
+            env={**os.environ, "ORCA_NODE_NAME": node_name},
+        )
+    except TimeoutError:
+        return f"public.floating_ip_command did not exit within {CALL_S:g} s"
     except OSError as error:
         return f"cannot start public.floating_ip_command: {error.strerror}"
-    except trio.TooSlowError:
-        return f"public.floating_ip_command did not exit within {CALL_S:g} s"
     if not done.returncode:
         return ""
-    last_line = done.stdout.decode(errors="replace").strip().rpartition("\n")[2]
-    _log.warning("public.floating_ip_command failed", output=quotable(last_line))
+    _log.warning("public.floating_ip_command failed", output=quotable(last_line(done.stdout)))
     return f"public.floating_ip_command exited with code {done.returncode}; see the node's log"

@@ -1,6 +1,5 @@
 """Read and change a zone through a provider process."""
 
-import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -20,6 +19,7 @@ from node.ingress.managed_dns.messages import (
     Response,
     WriteChange,
 )
+from orca.child_processes import helper_process
 from orca.errors import NotAvailableError
 from orca.model.public_address import DnsAccount
 
@@ -81,18 +81,8 @@ class ZoneSession:
 @asynccontextmanager
 async def zone_session() -> AsyncIterator[ZoneSession]:
     """Start a provider process, and kill it on exit. Raises NotAvailableError."""
-    command = [sys.executable, "-m", "node.ingress.managed_dns.provider_process"]
-    try:
-        process = await trio.lowlevel.open_process(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-        )
-    except OSError as error:
-        raise NotAvailableError(f"cannot start the DNS provider process: {error.strerror}") from error
-    try:
+    async with helper_process(
+        [sys.executable, "-m", "node.ingress.managed_dns.provider_process"],
+        start_error=lambda reason: NotAvailableError(f"cannot start the DNS provider process: {reason}"),
+    ) as process:
         yield ZoneSession(process)
-    finally:
-        process.kill()
-        with trio.CancelScope(shield=True):
-            assert process.stdio is not None
-            await process.stdio.aclose()
-            await process.wait()

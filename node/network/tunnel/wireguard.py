@@ -14,6 +14,7 @@ from consensus.state.records import TunnelEndpoint
 from node.network.host_commands import CALL_S, run_command, succeeds
 from node.network.tunnel.interface import Interface, Link
 from node.network.tunnel.peer_planning import PeerPlan
+from orca.child_processes import last_line, run_program
 from orca.errors import RuntimeUnavailableError
 
 _SOCKETS: Final = Path("/var/run/wireguard")
@@ -70,21 +71,19 @@ class WireGuard:
             )
         try:
             # It forks, and the child's output goes to /dev/null unless the environment sets LOG_LEVEL.
-            with trio.fail_after(CALL_S):
-                done = await trio.run_process(
-                    [program, name],
-                    capture_stdout=True,
-                    stderr=subprocess.STDOUT,
-                    check=False,
-                    cwd="/",
-                    env={"PATH": os.defpath},
-                    start_new_session=True,
-                )
-        except (OSError, trio.TooSlowError) as error:
-            raise RuntimeUnavailableError(f"cannot start wireguard-go: {str(error) or 'it timed out'}") from error
+            done = await run_program(
+                [program, name],
+                limit_s=CALL_S,
+                stderr=subprocess.STDOUT,
+                cwd="/",
+                env={"PATH": os.defpath},
+                start_new_session=True,
+            )
+        except OSError as error:
+            reason = "it timed out" if isinstance(error, TimeoutError) else error
+            raise RuntimeUnavailableError(f"cannot start wireguard-go: {reason}") from error
         if done.returncode:
-            said = done.stdout.decode(errors="replace").strip().rpartition("\n")[2]
-            raise RuntimeUnavailableError(f"wireguard-go exited with code {done.returncode}: {said}")
+            raise RuntimeUnavailableError(f"wireguard-go exited with code {done.returncode}: {last_line(done.stdout)}")
 
     async def configure(self, plan: PeerPlan) -> None:
         """Admit exactly the peers of `plan`. Unlike `wg syncconf`, this does not reopen wireguard-go's socket."""

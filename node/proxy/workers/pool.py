@@ -44,6 +44,7 @@ from node.proxy.workers.messages import (
     StopAccepting,
     WorkerMessage,
 )
+from orca.child_processes import reap
 from orca.errors import OrcaError
 from orca.model.ids import AllocationId, ServiceId
 
@@ -324,9 +325,7 @@ class MultiProcessProxy(ProxyServer):
             worker.on_message()
             self._remember(worker.report)
             worker.channel.close()
-            process.kill()
-            with trio.CancelScope(shield=True):
-                await process.wait()
+            await reap(process)
         return process.returncode
 
     def _begin_with(self, worker: Worker, place: int, ports: list[list[socket.socket]]) -> None:

@@ -8,7 +8,6 @@ import base64
 import hashlib
 import os
 import re
-import signal
 import subprocess
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
 from contextlib import aclosing, asynccontextmanager, suppress
@@ -24,6 +23,7 @@ from node.runtime.docker.build_directory import BuildDirectory, unpack
 from node.runtime.docker.create_request import normalised_image
 from node.runtime.docker.engine_connection import EngineAddress, deadline
 from orca.buildx_install import DEBIAN_12_COMMAND
+from orca.child_processes import kill_group, reap
 from orca.errors import InvalidRequestError, RuntimeFailedError
 from orca.model.core_api_view import ImageBuild
 from orca.model.image_reference import DEFAULT_REGISTRY, registry_name
@@ -213,12 +213,7 @@ class _Command:
         finally:
             with trio.CancelScope(shield=True):
                 if self._process is not None:
-                    if self._process.returncode is None:
-                        with suppress(ProcessLookupError):
-                            os.killpg(self._process.pid, signal.SIGKILL)  # the engine cancels a build without a client
-                    await self._process.wait()
-                    assert self._process.stdout is not None, "stdout is a pipe"
-                    await self._process.stdout.aclose()
+                    await reap(self._process, kill_group)  # the engine cancels a build without a client
                 for descriptor in self._descriptors:
                     os.close(descriptor)
                 await trio.to_thread.run_sync(directory.remove)

@@ -4,7 +4,7 @@ import re
 import subprocess
 import sys
 from base64 import b64encode
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Final
 
 import trio
@@ -15,6 +15,7 @@ from node.core.egress_connector import DeniedError, Guard
 from node.services.git.git_runner import PROGRAM
 from node.services.git.push_receiver import PUSH_S, PushReceiver
 from node.services.git.socks_proxy import socks_proxy
+from orca.child_processes import last_line, run_program
 from orca.errors import DeployFailedError, ForbiddenError, InvalidRequestError, NotDeliveredError
 from orca.model.ids import ProjectName
 from orca.model.units import format_duration
@@ -67,17 +68,17 @@ class RemoteBranch:
         with trio.move_on_after(FETCH_S):
             async with nullcontext("") if guard is None else socks_proxy(guard, failures) as proxy:
                 routed = [command[0], "-c", f"http.proxy={proxy}", *command[1:]]
-                done = await trio.run_process(routed, env=environ, capture_stderr=True, check=False)
+                done = await run_program(routed, env=environ)
         what = f"cannot fetch {self._branch} from {self._address}"
         if done is None:
             raise NotDeliveredError(f"{what}: timed out after {format_duration(FETCH_S)}")
         if done.returncode:
             if denied := next((one for one in failures if isinstance(one, DeniedError)), None):
                 raise ForbiddenError(f"{what}: {denied.strerror}; {ALLOW_HINT}")
-            said = str(failures[-1]) if failures else done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            said = str(failures[-1]) if failures else last_line(done.stderr)
             raise NotDeliveredError(f"{what}: {said[:MESSAGE_CHARACTERS_MAX]}")
         command = self._receiver.git.command("--git-dir", repository, "rev-parse", _FETCHED)
-        return (await trio.run_process(command, env=environ, capture_stdout=True)).stdout.decode().strip()
+        return (await run_program(command, env=environ, stderr=None, check=True)).stdout.decode().strip()
 
     def _credentials_env(self) -> dict[str, str]:
         """Return the credentials as environment variables, because every local user can see command lines."""
@@ -96,15 +97,11 @@ class RemoteBranch:
         done: subprocess.CompletedProcess[bytes] | None = None
         async with self._receiver.workspace(project, caller, self.ticket) as (_, more):
             options = {"GIT_PUSH_OPTION_COUNT": "1", "GIT_PUSH_OPTION_0": "prune"} if prune else {}
-            with trio.move_on_after(PUSH_S):
-                done = await trio.run_process(
-                    [sys.executable, "-P", "-m", PROGRAM],
-                    stdin=f"{commit} {commit} refs/heads/main\n".encode(),
-                    env=self._receiver.git.environ(self._name, {**more, **options, "GIT_DIR": repository}),
-                    capture_stdout=True,
-                    stderr=subprocess.STDOUT,
-                    check=False,
-                )
+            environ = self._receiver.git.environ(self._name, {**more, **options, "GIT_DIR": repository})
+            update = f"{commit} {commit} refs/heads/main\n".encode()
+            command = [sys.executable, "-P", "-m", PROGRAM]
+            with suppress(TimeoutError):
+                done = await run_program(command, stdin=update, stderr=subprocess.STDOUT, env=environ, limit_s=PUSH_S)
         if done is None:
             raise DeployFailedError(f"timed out after {format_duration(PUSH_S)}")
         if done.returncode:

@@ -9,6 +9,7 @@ from typing import Final
 
 import trio
 
+from orca.child_processes import run_program
 from orca.errors import NotAvailableError
 
 PROGRAM: Final = "orca.cli.git_hook"
@@ -70,11 +71,8 @@ class Git:
         repository = self._path / f"{name}.git"
         await trio.to_thread.run_sync(self._write_hooks)
         if not (repository / "HEAD").exists():
-            await trio.run_process(
-                self.command("init", "--quiet", "--bare", "--template=", "--initial-branch=main", str(repository)),
-                env=self.environ(name),
-                capture_stderr=True,
-            )
+            command = self.command("init", "--quiet", "--bare", "--template=", "--initial-branch=main", str(repository))
+            await run_program(command, env=self.environ(name), check=True)
         os.utime(repository)
         return repository
 

@@ -3,7 +3,6 @@
 import os
 import re
 import signal
-import subprocess
 import tempfile
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
@@ -17,6 +16,7 @@ from node.api.caller import Caller
 from node.services.git.git_runner import Git
 from node.services.git.pkt_line import fatal_error_packet
 from orca import safe_paths
+from orca.child_processes import helper_process, last_line, run_program
 from orca.clock_rng_ids import IdSource
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.deploy_ticket import TICKET_VARIABLE
@@ -74,12 +74,8 @@ class PushReceiver:
         """Return git's ref advertisement. Raises the errors of `receive` early, where git displays them better."""
         self._check(project)
         repository = await self.repository(project)
-        done = await trio.run_process(
-            self.git.command("receive-pack", "--stateless-rpc", "--advertise-refs", str(repository)),
-            env=self.git.environ(_NO_NAMESPACE),
-            capture_stdout=True,
-            capture_stderr=True,
-        )
+        command = self.git.command("receive-pack", "--stateless-rpc", "--advertise-refs", str(repository))
+        done = await run_program(command, env=self.git.environ(_NO_NAMESPACE), check=True)
         return done.stdout
 
     @asynccontextmanager
@@ -166,19 +162,8 @@ def _remove(folders: Iterable[Path]) -> None:
 async def _running(command: list[str], environ: dict[str, str], said: Path) -> AsyncGenerator[trio.Process, None]:
     """Run a process with stderr in `said`, and kill its process group on exit."""
     with said.open("wb") as stderr:
-        process = await trio.lowlevel.open_process(
-            command,
-            env=environ,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=stderr,
-            start_new_session=True,
-        )
-    try:
-        yield process
-    finally:
-        with trio.CancelScope(shield=True):
-            await _terminate(process)
+        async with helper_process(command, stop=_terminate, env=environ, stderr=stderr, start_new_session=True) as git:
+            yield git
 
 
 async def _terminate(process: trio.Process) -> None:
@@ -220,5 +205,5 @@ async def _output(process: trio.Process, said: Path) -> AsyncGenerator[bytes, No
             break
         yield bytes(piece)
     if await process.wait():
-        words = (await trio.to_thread.run_sync(said.read_bytes))[-STDERR_BYTES:].decode(errors="replace").strip()
-        yield fatal_error_packet(words.rpartition("\n")[2] or f"git exited with code {process.returncode}")
+        stderr = await trio.to_thread.run_sync(said.read_bytes)
+        yield fatal_error_packet(last_line(stderr[-STDERR_BYTES:]) or f"git exited with code {process.returncode}")

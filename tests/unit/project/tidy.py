@@ -27,6 +27,7 @@ DRIVERS = ("/driver.py", "consensus/proposals_and_reads.py", "orca/specs/file_lo
 ASYNC_PLACES = (
     "orca/http/",
     "orca/http.py",
+    "orca/child_processes.py",
     "orca/client/",
     "orca/commands/",
     "orca/repl/",

@@ -22,6 +22,7 @@ from node.app_data.backups.tar_streams import incomplete_archive, read_entries
 from node.app_data.backups.tar_summary import HEAD_BYTES, SQLITE_MAGIC, Database, TarSummary, describe_database
 from node.app_data.backups.thread_streams import iterate_in_thread, unwrap_single_exception
 from orca import safe_paths
+from orca.child_processes import run_program
 from orca.errors import NotAvailableError
 
 _LOG_MAGIC: Final = {"-wal": bytes.fromhex("377f06"), "-journal": bytes.fromhex("d9d505f920a163d7")}
@@ -97,15 +98,13 @@ class PartInspection:
         if path in self._without_room:
             report.skip(name, "the node that reads the repository has no room for it")
             return
-        with trio.move_on_after(CHECK_S):
-            command = [sys.executable, "-I", "-S", process.__file__]
-            done = await trio.run_process(
-                command, cwd=self._unpacked[path], capture_stdout=True, stderr=subprocess.STDOUT, check=False
-            )
-            output = done.stdout.decode(errors="replace")
-            report.add(name, "integrity_check", done.returncode, output)
-            return
-        report.skip(name, f"the check did not finish within {CHECK_S / 60:g} minutes")
+        command = [sys.executable, "-I", "-S", process.__file__]
+        try:
+            done = await run_program(command, cwd=self._unpacked[path], stderr=subprocess.STDOUT, limit_s=CHECK_S)
+        except TimeoutError:
+            report.skip(name, f"the check did not finish within {CHECK_S / 60:g} minutes")
+        else:
+            report.add(name, "integrity_check", done.returncode, done.stdout.decode(errors="replace"))
 
 
 def _sqlite_file(name: str, head: bytes) -> tuple[str, str] | None:

@@ -16,6 +16,7 @@ import trio
 from node.app_data.backups.repository.catalog import Catalog, Snapshot
 from node.app_data.backups.thread_streams import CHUNK_BYTES, unwrap_single_exception
 from node.core.system_calls import create_memory_file
+from orca.child_processes import helper_process
 from orca.errors import UNREADABLE, ConflictError, ForbiddenError, NotAvailableError, NotFoundError, OrcaError
 from orca.model.backup_repository import RepositoryAccess
 from orca.repository_address import check_access, parse_repository
@@ -174,22 +175,30 @@ class Restic:
         env |= {name: value for name, value in access.credentials.items() if name.startswith("AWS_")}
         env |= {"RESTIC_REPOSITORY": access.url, "RESTIC_PASSWORD": access.password, "RESTIC_PROGRESS_FPS": "0.00001"}
         with ExitStack() as files, unwrap_single_exception():
-            command, pipe = ("restic", *self._cache, *_ssh_options(access, files), *arguments), subprocess.PIPE
-            try:
-                process = await trio.lowlevel.open_process(
-                    command, stdin=pipe, stdout=pipe, stderr=pipe, env=env, cwd=cwd, start_new_session=True
-                )
-            except OSError as error:
-                raise NotAvailableError(f"cannot run restic: {error.strerror}; install restic 0.14 or later") from error
-            child = _Child(process, access, stall_s)
-            try:
+            async with helper_process(
+                ("restic", *self._cache, *_ssh_options(access, files), *arguments),
+                start_error=lambda why: NotAvailableError(f"cannot run restic: {why}; install restic 0.14 or later"),
+                stop=_interrupt,
+                stderr=subprocess.PIPE,
+                env=env,
+                cwd=cwd,
+                start_new_session=True,
+            ) as process:
+                child = _Child(process, access, stall_s)
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(child.read_errors)
                     yield child
                     nursery.cancel_scope.cancel()
-            finally:
-                with trio.CancelScope(shield=True):
-                    await child.stop()
+
+
+async def _interrupt(process: trio.Process) -> None:
+    """Interrupt restic first, so that it removes its lock. One on a hung mount may survive both signals."""
+    for kill, number in ((os.kill, signal.SIGINT), (os.killpg, signal.SIGKILL)):
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                kill(process.pid, number)
+            with trio.move_on_after(_EXIT_S):
+                await process.wait()
 
 
 class _Child:
@@ -242,17 +251,6 @@ class _Child:
 
         await self.finish(collect)
         return bytes(self.printed)
-
-    async def stop(self) -> None:
-        """Interrupt it first, so that it removes its lock. One on a hung mount may survive both signals."""
-        for kill, number in ((os.kill, signal.SIGINT), (os.killpg, signal.SIGKILL)):
-            if self._process.returncode is None:
-                with suppress(ProcessLookupError):
-                    kill(self._process.pid, number)
-                with trio.move_on_after(_EXIT_S):
-                    await self._process.wait()
-        for stream in (self._stdin, self._stdout, self._stderr):
-            await stream.aclose()
 
     async def _in_time(self, step: Callable[[], Awaitable[T]]) -> T:
         with trio.move_on_after(self._stall_s):

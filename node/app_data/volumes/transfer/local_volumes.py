@@ -23,6 +23,7 @@ from node.runtime.bind_sources import BindSources
 from node.runtime.volume_directory import VolumeDirectory
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.runtime.wasm.mounts import VOLUME_NAME
+from orca.child_processes import run_program
 from orca.errors import ConflictError, RuntimeUnavailableError
 from orca.model.ids import NodeId, ProjectName
 from orca.model.spec import RuntimeKind
@@ -68,9 +69,7 @@ async def disk_usage(path: Path) -> int | None:
         return None
     command = ["du", "-sk", f"--exclude={COPIES}", "--", path.name or "."]
     with parent:
-        done = await trio.run_process(
-            command, cwd=parent.pinned, capture_stdout=True, stderr=subprocess.DEVNULL, check=False
-        )
+        done = await run_program(command, cwd=parent.pinned, stderr=subprocess.DEVNULL)
     size = done.stdout.partition(b"\t")[0]  # files that vanish meanwhile make it fail, but it still prints the total
     return int(size) * 1024 if size.isdigit() and os.access(path, os.R_OK) else None
 

@@ -4,14 +4,13 @@ import fcntl
 import os
 import re
 import shlex
-import signal
 import socket
 import stat
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
@@ -22,6 +21,7 @@ import trio
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.mesh.length_prefixed_stream import FrameStream
 from node.runtime.bind_source_inspection import COPIES
+from orca.child_processes import helper_process, kill_group, run_program
 from orca.errors import ConflictError, OrcaError
 from orca.safe_paths import Directory
 
@@ -74,7 +74,7 @@ class RsyncResult(msgspec.Struct, frozen=True, kw_only=True):
 async def installed_version() -> tuple[int, ...]:
     """Return the version of rsync, or (0,) if it states none. Raises ConflictError if rsync is missing."""
     try:
-        done = await trio.run_process(["rsync", "--version"], capture_stdout=True, check=False, env=_environment())
+        done = await run_program(["rsync", "--version"], env=_environment())
     except OSError as error:
         raise ConflictError("rsync is not installed; install it on both nodes") from error
     found = re.match(rb"rsync +version v?(\d+)\.(\d+)\.(\d+)", done.stdout)
@@ -198,22 +198,16 @@ def _filters(file: str) -> tuple[str, ...]:
     return (f"--include=/{escaped}", "--exclude=*", "--omit-dir-times") if file else (f"--exclude=/{COPIES}",)
 
 
-@asynccontextmanager
-async def child_process(command: Sequence[str], **options: Any) -> AsyncGenerator[trio.Process, None]:
+def child_process(command: Sequence[str], **options: Any) -> AbstractAsyncContextManager[trio.Process]:
     """Run a program for the duration of the block, and then kill it with its children. Raises ConflictError."""
-    try:
-        process = await trio.lowlevel.open_process(command, start_new_session=True, **options)
-    except OSError as error:
-        raise ConflictError(f"cannot run {command[0]}: {error.strerror}") from error
-    try:
-        yield process
-    finally:
-        with trio.CancelScope(shield=True):
-            if process.returncode is None:
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
-            for pipe in filter(None, (process.stdin, process.stdout, process.stderr)):
-                await pipe.aclose()
+    inherited = {"stdin": None, "stdout": None, "stderr": None}
+    return helper_process(
+        command,
+        start_error=lambda reason: ConflictError(f"cannot run {command[0]}: {reason}"),
+        stop=kill_group,
+        start_new_session=True,
+        **(inherited | options),
+    )
 
 
 def enlarge_buffer(descriptor: int) -> None:
