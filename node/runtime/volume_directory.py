@@ -17,6 +17,7 @@ from typing import Final
 from node.runtime.bind_source_inspection import COPIES, PLACEHOLDERS
 from node.runtime.inode_marks import birth_ns, inode_generation
 from orca import safe_paths
+from orca.atomic_files import replace_file, sync_directory
 from orca.safe_paths import Directory
 
 _INSTALLED: Final = "installed"
@@ -198,18 +199,8 @@ def write_durably(path: Path, content: bytes) -> None:
 
 def _write(path: Path, content: bytes) -> None:
     with Directory(path.parent) as parent:
-        draft = parent.pinned / f"{path.name}.new"
-        draft.unlink(missing_ok=True)
-        with draft.open("xb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(parent.pinned / path.name)
-        directory = os.open(parent.pinned, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+        replace_file(parent.pinned / path.name, content, is_synced=True, draft_name=f"{path.name}.new")
+        sync_directory(parent.pinned)
 
 
 def _mount_id(directory: Path) -> str:

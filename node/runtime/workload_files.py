@@ -9,8 +9,10 @@ import shutil
 import stat
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
+from orca.atomic_files import replace_file
 from orca.errors import NotAvailableError
 from orca.model.ids import AllocationId, BlobDigest, LeaseEpoch
 from orca.model.spec import FileSpec, ServiceSpec
@@ -159,12 +161,8 @@ def _put(path: Path, content: bytes, file: FileSpec) -> None:
     if _holds(path, content):
         _set_access(path, file)
         return
-    fresh = path.with_name(f"{path.name}.new")
-    fresh.unlink(missing_ok=True)
-    fresh.touch(mode=0o600)
-    fresh.write_bytes(content)
-    _set_access(fresh, file)
-    fresh.replace(path)
+    set_access = partial(_set_access, file=file)
+    replace_file(path, content, is_synced=False, mode=0o600, draft_name=f"{path.name}.new", prepare=set_access)
 
 
 def _set_access(path: Path, file: FileSpec) -> None:

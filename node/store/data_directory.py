@@ -94,12 +94,3 @@ def make_private_directory(path: Path) -> None:
         raise InvalidConfigError(f"{path} is shared by all users; use a dedicated directory such as {path}/orca")
     if stat.S_IMODE(found.st_mode) != 0o700:
         path.chmod(0o700)
-
-
-def sync_directory(path: Path) -> None:
-    """Make the directory entries of `path` durable, as required after a rename (see fsync(2))."""
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

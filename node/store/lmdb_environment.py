@@ -16,9 +16,10 @@ import msgspec
 import trio
 
 from node.store import integrity_check
-from node.store.data_directory import DataDirectory, sync_directory
+from node.store.data_directory import DataDirectory
 from node.store.transaction import Database, Handles, ReadView, WriteView
 from node.store.writer_thread import Job, WriterThread
+from orca.atomic_files import sync_directory
 from orca.errors import (
     InvalidConfigError,
     NotAvailableError,

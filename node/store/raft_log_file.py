@@ -35,7 +35,6 @@ from consensus.log_store_interface import (
     assert_contiguous,
     decode_membership,
 )
-from node.store.data_directory import sync_directory
 from node.store.integrity_check import RECOVERY_HINT
 from node.store.raft_log_records import (
     STEP_BYTES,
@@ -46,6 +45,7 @@ from node.store.raft_log_records import (
     read_record,
     read_records,
 )
+from orca.atomic_files import sync_directory
 from orca.errors import UNREADABLE, StoreCorruptError, StoreFullError
 from orca.model.ids import LogIndex, Term
 

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from orca.atomic_files import replace_file
 from orca.errors import UNREADABLE, InvalidRequestError, NotFoundError
 
 DEFAULT_CONTEXT: Final = "default"
@@ -83,7 +84,8 @@ class ContextStore:
                 fcntl.flock(lock, fcntl.LOCK_EX)
                 saved = self.load()
                 edit(saved)
-                _write_private(self.path, msgspec.json.format(msgspec.json.encode(saved)) + b"\n")
+                content = msgspec.json.format(msgspec.json.encode(saved)) + b"\n"
+                replace_file(self.path, content, is_synced=True, mode=0o600)
         except OSError as error:
             raise InvalidRequestError(f"cannot write {self.path}: {error.strerror or error}") from error
 
@@ -110,7 +112,7 @@ class ContextStore:
 
         content = Path(ca_file).read_bytes()
         path = self.path.with_name(f"ca-{hashlib.sha256(content).hexdigest()[:16]}.pem")
-        _write_private(path, content)
+        replace_file(path, content, is_synced=True, mode=0o600)
         return str(path)
 
 
@@ -137,17 +139,3 @@ def select_context(environ: Mapping[str, str], name: str | None, node: str | Non
     if not name or name == DEFAULT_CONTEXT:
         return DEFAULT_CONTEXT, None
     return name, ContextStore(environ).load().find(name)
-
-
-def _write_private(path: Path, content: bytes) -> None:
-    import tempfile  # imported late: every command reads the contexts, but few write them
-
-    descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(descriptor)
-        Path(name).replace(path)
-    finally:
-        Path(name).unlink(missing_ok=True)

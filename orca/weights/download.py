@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from orca import compat
+from orca.atomic_files import replacing
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model.units import format_bytes
 from orca.weights.gguf_conversion import CONFIG, TENSORS, TOKENIZER, convert
@@ -206,23 +207,15 @@ def import_file(given: Path, folder: Path, memory_bytes_max: float = math.inf) -
     with _locked(folder):
         target = folder / given.name
         if not (target.exists() and target.samefile(given)):
-            part = target.with_suffix(".part")
-            try:
+            with replacing(target, target.with_suffix(".part")) as part:
                 shutil.copyfile(given, part)
-                part.replace(target)
-            finally:
-                part.unlink(missing_ok=True)
         return _activate(target, memory_bytes_max)
 
 
 def _convert_atomically(folder: Path, target: Path, name: str) -> None:
     """Convert the model and create `target` atomically."""
-    part = target.with_suffix(".part")
-    try:
+    with replacing(target, target.with_suffix(".part")) as part:
         convert(folder, part, name)
-        part.replace(target)
-    finally:
-        part.unlink(missing_ok=True)
 
 
 def _place(folder: Path, name: str, revision: str) -> Path:

@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from node.core.wakeup import Wakeup
+from orca.atomic_files import replace_file
 from orca.model.alert import AlertState, AlertView, CauseKind, SummaryAuthor
 from orca.model.ids import ProjectName
 
@@ -103,7 +104,4 @@ def _load(path: Path) -> tuple[AlertView, ...]:
 
 
 def _save(path: Path, alerts: tuple[AlertView, ...]) -> None:
-    partial = path.with_suffix(".partial")
-    partial.touch(mode=0o600)
-    partial.write_bytes(msgspec.json.encode(alerts))
-    partial.replace(path)
+    replace_file(path, msgspec.json.encode(alerts), is_synced=False, mode=0o600, draft_name=f"{path.stem}.partial")

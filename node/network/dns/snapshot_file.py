@@ -6,15 +6,14 @@ from typing import Final
 import msgspec
 
 from node.network.dns.snapshot import Snapshot
+from orca.atomic_files import replace_file
 
 FILE_NAME: Final = "dns.json"
 
 
 def save_snapshot(path: Path, snapshot: Snapshot) -> None:
     """Replace the file atomically. It is not synced, because a reboot ends the containers that it serves."""
-    partial = path.with_suffix(".partial")
-    partial.write_bytes(msgspec.json.encode(snapshot))
-    partial.replace(path)
+    replace_file(path, msgspec.json.encode(snapshot), is_synced=False, draft_name=f"{path.stem}.partial")
 
 
 def load_snapshot(path: Path) -> Snapshot | None:

@@ -8,10 +8,8 @@ import atexit
 import contextlib
 import hashlib
 import importlib.util
-import os
 import platform
 import queue
-import tempfile
 import threading
 from collections import OrderedDict
 from collections.abc import Callable
@@ -31,6 +29,7 @@ from node.runtime.wasm.compiler import (
     make_engine,
 )
 from node.runtime.wasm.guest_threads import Ticker
+from orca.atomic_files import replace_file
 from orca.errors import ModuleInvalidError, RuntimeFailedError
 from orca.model.spec import WasmWorld
 
@@ -228,16 +227,7 @@ class WasmEngine:
         with contextlib.suppress(OSError):
             self._cache_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._cache_dir.chmod(0o700)
-            descriptor, temporary = tempfile.mkstemp(dir=self._cache_dir)  # mode 0600
-            try:
-                with os.fdopen(descriptor, "wb") as file:
-                    file.write(content)
-                    file.flush()
-                    os.fsync(file.fileno())
-                Path(temporary).replace(self._cache_path(key))
-            except OSError:
-                Path(temporary).unlink(missing_ok=True)
-                raise
+            replace_file(self._cache_path(key), content, is_synced=True, mode=0o600)
 
 
 _shared: list["wasmtime.Engine"] = []

@@ -16,6 +16,7 @@ import structlog
 from node.workloads.log_archive import blocks, retention
 from node.workloads.log_archive.blocks import Block, Cursor
 from node.workloads.log_archive.segments import Origin, Segment, parse_name
+from orca.atomic_files import replace_file
 from orca.config import _LogsSection
 from orca.errors import UNREADABLE
 from orca.model.ids import AllocationId, ServiceId
@@ -168,7 +169,7 @@ class LogStore:
 
     def _write(self, segment: Segment) -> None:
         # Even an empty file tells the next process that this replica's log was not closed.
-        with os.fdopen(self._open(segment.name, 0), "wb") as file:
+        with os.fdopen(self._open(segment.name), "wb") as file:
             self._require_space(len(segment.pending))
             if file.seek(0, os.SEEK_END) != segment.written_bytes:
                 file.truncate(file.seek(segment.written_bytes))
@@ -269,7 +270,7 @@ class LogStore:
             try:
                 self._replace(_LEDGER, content)
             except OSError:  # on a full disk, the file's own block still has room; a torn ledger is reported as a gap
-                with os.fdopen(self._open(_LEDGER, 0), "wb") as file:
+                with os.fdopen(self._open(_LEDGER), "wb") as file:
                     file.truncate(file.write(content))
             self._saved = self.ledger
 
@@ -285,19 +286,13 @@ class LogStore:
         if retention.spare_bytes(*self._disk()) < size_bytes:
             raise OSError("the disk is nearly full")
 
-    def _open(self, name: str, flags: int) -> int:
+    def _open(self, name: str) -> int:
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        return os.open(self._directory / name, os.O_WRONLY | os.O_CREAT | flags, 0o600)
+        return os.open(self._directory / name, os.O_WRONLY | os.O_CREAT, 0o600)
 
     def _replace(self, name: str, content: bytes) -> None:
-        try:
-            with os.fdopen(self._open(_PARTIAL, os.O_TRUNC), "wb") as file:
-                file.write(content)
-                file.flush()
-                os.fsync(file.fileno())
-            (self._directory / _PARTIAL).replace(self._directory / name)
-        finally:
-            self._unlink(_PARTIAL)
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        replace_file(self._directory / name, content, is_synced=True, mode=0o600, draft_name=_PARTIAL)
 
     def _read_file(self, name: str) -> bytes:
         """Return nothing for a file that is lost. Raises OSError if a later attempt may succeed."""

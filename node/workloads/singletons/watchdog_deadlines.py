@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from node.workloads.singletons import watchdog
+from orca.atomic_files import replace_file
 from orca.errors import NotAvailableError
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
@@ -45,11 +46,10 @@ class Deadlines:
     def extend(self, allocation: AllocationId, until: Instant) -> None:
         """Set the time by which `allocation` must be dead. Raises NotAvailableError."""
         path = self._path(allocation)
-        fresh = path.with_name(f".{path.name}.new")
+        content = json.dumps({"boot": self._boot, "until_s": until}).encode()
         try:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            fresh.write_text(json.dumps({"boot": self._boot, "until_s": until}))
-            fresh.replace(path)
+            replace_file(path, content, is_synced=False, draft_name=f".{path.name}.new")
         except OSError as error:
             raise NotAvailableError(f"cannot write the lease deadline in {self._directory}: {error}") from error
 

@@ -1,13 +1,13 @@
 """Install and remove a node's unit. An installation that fails puts the previous state back."""
 
 import fcntl
-import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from orca.atomic_files import replace_file
 from orca.cli.node_options import node_arguments
 from orca.cli.systemd.installed_units import installed_units
 from orca.cli.systemd.systemctl import Systemd
@@ -131,15 +131,10 @@ def _check_directory_is_free(data_dir: Path, unit_pid: str) -> None:
 
 def _write(path: Path, content: bytes) -> None:
     """Replace `path` atomically, so that a crash leaves no partial unit."""
-    partial = path.with_name(f".{path.name}.partial")
+    draft_name = f".{path.name}.partial"
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        with partial.open("wb") as file:
-            file.write(content)
-            file.flush()
-            os.fchmod(file.fileno(), 0o644)
-            os.fsync(file.fileno())
-        partial.replace(path)
+        replace_file(path, content, is_synced=True, draft_name=draft_name, prepare=lambda draft: draft.chmod(0o644))
     except OSError as error:
         raise ForbiddenError(f"cannot write {path}: {error.strerror}") from error
 
