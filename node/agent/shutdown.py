@@ -5,21 +5,25 @@ shutting down too. The node therefore announces that it accepts no requests, and
 depend on it as if they were stopping. It serves its own clients until then, and finishes their last requests.
 """
 
+from pathlib import Path
 from typing import Final
 
 import structlog
 import trio
 
 from node.agent.handover.driver import Handover
-from node.agent.handover.host_state import is_host_shutting_down
 from node.cluster.fact_publisher import LocalNode
 from node.ingress.setup import Ingress
 from node.proxy.server import ProxyServer
 from node.proxy.socket_handoff import socket_handoff
+from orca.child_processes import run_program
 
 _log = structlog.get_logger("orca.node")
 LEFT_LINGER_S: Final = 0.5
 """Time to respond to the leave request."""
+_SYSTEMD_RESPONSE_S: Final = 3.0
+_NOLOGIN: Final = Path("/run/nologin")
+_STAYING_UP: Final = frozenset({"initializing", "starting", "running", "degraded", "maintenance"})
 
 
 async def stop_when_left(left: trio.Event, stop: trio.Event) -> None:
@@ -55,3 +59,20 @@ async def drain_node(node: LocalNode, ingress: Ingress, proxy: ProxyServer) -> N
         seconds=round(trio.current_time() - began_at, 2),
         cut_off=proxy.stats().in_flight,
     )
+
+
+async def is_host_shutting_down() -> bool:
+    """Ask systemd. Only if it cannot say, go by the file with which a shutdown blocks logins.
+
+    That file also exists while a host boots, and for minutes before a scheduled shutdown that may be cancelled.
+    """
+    state = await _systemd_state()
+    return state == "stopping" or (state not in _STAYING_UP and await trio.Path(_NOLOGIN).exists())
+
+
+async def _systemd_state() -> str:
+    try:
+        done = await run_program(("systemctl", "is-system-running"), limit_s=_SYSTEMD_RESPONSE_S)
+    except OSError:
+        return ""
+    return done.stdout.decode(errors="replace").strip()

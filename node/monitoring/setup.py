@@ -18,8 +18,7 @@ from node.feature import Counters, Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.doctor.ca_checks import ca_findings
 from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
-from node.monitoring.doctor.project_checks import project_findings
-from node.monitoring.doctor.volume_checks import volume_findings
+from node.monitoring.doctor.project_checks import project_findings, volume_findings
 from node.monitoring.endpoints.diagnostics import DiagnosticsEndpoints
 from node.monitoring.endpoints.events import EventEndpoints
 from node.monitoring.endpoints.timeseries import SeriesEndpoints

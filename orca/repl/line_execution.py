@@ -14,8 +14,7 @@ from orca.errors import InvalidRequestError, NodeUnreachableError, OrcaError
 from orca.model.units import parse_duration_s
 from orca.repl.cluster_cache import ClusterCache
 from orca.repl.filters import HELP as FILTERS
-from orca.repl.pipeline import Pipeline, is_incomplete, parse
-from orca.repl.redirection import redirected
+from orca.repl.pipeline import Pipeline, Redirect, is_incomplete, parse
 from orca.repl.status_poller import StatusPoller
 from orca.repl.subprocess_pipeline import run_pipeline
 from orca.repl.switch_node import find_replacement, reach
@@ -249,3 +248,33 @@ class Session:
         self._switch_to(*found)
         print(f"{good.node} is unreachable ({why}); switched to {found[1].node}", file=sys.stderr)  # noqa: T201
         return True
+
+
+@contextmanager
+def redirected(redirect: Redirect | None) -> Generator[None, None, None]:
+    """Apply `redirect`, if there is one. Raises InvalidRequestError if the file cannot be written."""
+    if redirect is None:
+        yield
+        return
+    flags = os.O_WRONLY | os.O_CREAT | (os.O_APPEND if redirect.appends else os.O_TRUNC)
+    try:
+        file = os.open(os.path.expanduser(redirect.path), flags, 0o666)  # noqa: PTH111 - keeps an unknown ~user
+    except (OSError, ValueError) as error:
+        raise _unwritable(redirect, error) from error
+    sys.stdout.flush()
+    stdout = sys.stdout.fileno()
+    original = os.dup(stdout)
+    os.dup2(file, stdout)
+    os.close(file)
+    try:
+        yield
+        sys.stdout.flush()
+    except OSError as error:
+        raise _unwritable(redirect, error) from error
+    finally:
+        os.dup2(original, stdout)
+        os.close(original)
+
+
+def _unwritable(redirect: Redirect, error: Exception) -> InvalidRequestError:
+    return InvalidRequestError(f"cannot write {redirect.path}: {getattr(error, 'strerror', None) or error}")

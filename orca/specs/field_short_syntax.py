@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from orca.model.mount_options import MountOptions
 from orca.model.spec import MountKind, MountSpec
-from orca.specs.command_line import read_command_line
 from orca.specs.error_collector import shown
 from orca.specs.mount_options import PROPAGATIONS
 from orca.specs.typed_cursor import Item
@@ -18,6 +17,16 @@ from orca.specs.typed_cursor import Item
 _VOLUME_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 _VOLUME_FLAGS: Final = ("ro", "rw", "z", "Z", "nocopy", *PROPAGATIONS, "cached", "delegated", "consistent")
 _MODE: Final = re.compile(r"(?:0o)?[0-7]{1,4}")
+_TOKEN: Final = re.compile(
+    r"""(?P<space>[ \t\r\n]+)
+    | (?P<end>[;&|<>])
+    | '(?P<literal>[^']*)'
+    | "(?P<quoted>(?:\\.|[^"\\])*)"
+    | (?P<plain>`(?:\\.|[^`\\])*` | \$\((?:\\.|[^)\\])*\) | \\. | [^'"`\\])""",
+    re.VERBOSE | re.DOTALL,
+)
+_ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
+_CONTROLS: Final = {"n": "\n", "t": "\t"}
 
 
 def read_argv(item: Item) -> tuple[str, ...] | None:
@@ -127,3 +136,32 @@ def read_hosts(item: Item) -> tuple[str, ...] | None:
         name, mark, address = text.partition("=") if "=" in text else text.partition(":")
         found.append(f"{name.strip()}:{address.strip()}" if mark else text)
     return tuple(found)
+
+
+def read_command_line(item: Item, text: str) -> tuple[str, ...] | None:
+    """Return the arguments in `text`, up to the first unquoted shell operator.
+
+    A backslash escapes any character, also in double quotes; before n or t it gives a line feed or a tab. Substitutions
+    are not run, but stay in one argument.
+    """
+    words: list[list[str]] = [[]]
+    position = 0
+    item.spend(steps=len(text) // 2)
+    while position < len(text):
+        token = _TOKEN.match(text, position)
+        if token is None or (token[0] == "$" and text.startswith("(", token.end())):
+            item.refuse("cannot parse the command: unfinished quote or escape", 'balanced quotes, or a list: ["sh"]')
+            return None
+        if token["end"]:
+            if token[0] == ">" and re.fullmatch("[0-9]+", "".join(words[-1])):  # the descriptor in 2>&1
+                words.pop()
+            item.ignore(f"as in Compose, the command ends before {shown(token[0])}; for shell syntax, use sh -c '...'")
+            break
+        if token["space"]:
+            words.append([])
+        elif token["literal"] is not None:
+            words[-1].append(token["literal"])
+        else:
+            words[-1].append(_ESCAPE.sub(lambda one: _CONTROLS.get(one[1], one[1]), token["plain"] or token["quoted"]))
+        position = token.end()
+    return tuple("".join(parts) for parts in words if parts)

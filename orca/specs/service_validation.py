@@ -21,6 +21,7 @@ from orca.model.spec import (
     PortSpec,
     ProbeSpec,
     Protocol,
+    RuntimeKind,
     ServiceSpec,
     WasmModule,
     WasmWorld,
@@ -30,7 +31,6 @@ from orca.specs.container_options import find_option_faults
 from orca.specs.cron_schedule import find_schedule_faults
 from orca.specs.error_collector import Fault, shown
 from orca.specs.failover_setting import find_failover_faults
-from orca.specs.healthcheck_validation import find_healthcheck_faults
 from orca.specs.ingress import find_page_faults
 from orca.specs.mount_options import find_mount_option_faults
 from orca.specs.network_options import find_network_faults
@@ -60,6 +60,7 @@ _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _NAME_ALLOWED: Final = "1 to 63 lowercase letters, digits and inner '-', such as web-1"
 _PORT_ALLOWED: Final = "1 to 65535"
 _REFERENCE_ALLOWED: Final = "${secrets.NAME}, where NAME has letters, digits, '_', '.' and '-'"
+_HEALTHCHECK_MAX: Final = 2**32
 
 
 def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
@@ -442,3 +443,17 @@ def _relayed(spec: ServiceSpec) -> Iterator[Fault]:
     if ingress.proxy_protocol and not (ingress.tcp or ingress.passes_tls):
         message = "proxy_protocol only applies to TCP forwarding and TLS passthrough; HTTP uses X-Forwarded-For"
         yield Fault("ingress.proxy_protocol", message, 'tcp = [5432], or tls = "passthrough"')
+
+
+def find_healthcheck_faults(spec: ServiceSpec) -> Iterator[Fault]:
+    """Report what prevents `spec.healthcheck` from running. The limits only exclude values that make no sense."""
+    check = spec.healthcheck
+    if check is None:
+        return
+    if spec.runtime is RuntimeKind.WASM:
+        yield Fault("healthcheck", "Wasm modules cannot run a health check command", "an http or tcp probe")
+    if check.command[:1] == ("",) or any("\0" in word for word in check.command):
+        yield Fault("healthcheck.test", "the command is empty or contains NUL", 'a command such as ["pg_isready"]')
+    for field in ("interval_s", "timeout_s", "retries", "start_period_s", "start_interval_s"):
+        if not 0 <= (value := getattr(check, field)) <= _HEALTHCHECK_MAX:  # NaN fails too
+            yield Fault(f"healthcheck.{field}", f"{value:g} is out of range", f"0 to {_HEALTHCHECK_MAX}")

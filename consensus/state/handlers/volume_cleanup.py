@@ -9,7 +9,6 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands.volume_transfers import CleanupCommand, RemoveVolume, ReportCleanup
 from consensus.state.failover_records import Deletion, FailoverGroup
 from consensus.state.former_services import former_services_of
-from consensus.state.handlers.promotion_loss import record_promotion_loss
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     TEXT_MAX,
@@ -220,3 +219,24 @@ def _check_unused(state: ClusterState, volume: str) -> None:
         raise CommandRejected(
             "conflict", f"volume {volume} has a standby; remove it first: `orca volume standby {volume} --off`"
         )
+
+
+def record_promotion_loss(state: ClusterState, done: LeftoverRecord, command: ReportCleanup) -> None:
+    """Record how long the former owner of a promoted volume went on writing.
+
+    Call after removing `done`. The loss ends when the last volume of the promotion is set aside.
+    """
+    move = state.volume_moves.get(done.transfer)
+    if (
+        move is None
+        or not move.standby
+        or done.action is not Cleanup.SET_ASIDE
+        or state.schema < SchemaGate.LOSS_WINDOW
+    ):
+        return
+    is_open = any((one.transfer, one.action) == (move.id, done.action) for one in state.leftovers.values())
+    state.volume_moves[move.id] = replace(
+        move,
+        lost_until_ms=None if is_open else command.at_ms,
+        last_write_at_ms=max(filter(None, (move.last_write_at_ms, command.last_write_at_ms)), default=None),
+    )

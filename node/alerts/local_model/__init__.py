@@ -10,7 +10,7 @@ unsupported CPU instruction or a lack of memory kills the process. The first req
 node. The node itself never imports llama.cpp.
 
 **Prefix cache.** Most of a prompt is instructions and examples that never change. Their evaluated state is stored on
-disk (`prefix_cache.py`), so a request costs only its own tokens, even after the process has stopped.
+disk (`PrefixCache`), so a request costs only its own tokens, even after the process has stopped.
 
 **Requests** (`driver.py`) run one at a time, each with a deadline. A few may queue; more are rejected immediately.
 After a crash or timeout a later request restarts the process, with a backoff from 1 s to 5 minutes

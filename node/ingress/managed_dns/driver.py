@@ -1,5 +1,6 @@
 """Update the managed zones while this node leads, each independently of the others."""
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
@@ -15,11 +16,10 @@ from node.core.clock_and_ids import boot_clock
 from node.core.public_address.eligibility import Candidate, Rank, candidates
 from node.feature import NodeContext
 from node.ingress.managed_dns.node_selection import FlapDamping, select_addresses
-from node.ingress.managed_dns.plan_execution import execute_plan
 from node.ingress.managed_dns.update_schedule import UpdateSchedule
-from node.ingress.managed_dns.zone_plan import ZoneGoal, ZonePlan
-from node.ingress.managed_dns.zone_session import zone_session
-from orca.errors import NotLeaderError, OrcaError
+from node.ingress.managed_dns.zone_plan import ZoneGoal, ZonePlan, stages
+from node.ingress.managed_dns.zone_session import ZoneSession, zone_session
+from orca.errors import NotAvailableError, NotLeaderError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.public_address import DnsAccount
 from orca.model.secrets import zone_secret
@@ -153,3 +153,33 @@ class ManagedDns:
 
 def _published(zone: ZoneRecord) -> set[str]:
     return {address for status in zone.domains.values() if status.is_owned for address in status.addresses}
+
+
+async def execute_plan(plan: ZonePlan, session: ZoneSession, confirm: Callable[[], Awaitable[float]]) -> None:
+    """Apply `plan` in rounds: start the next stage of every name, and wait for all, since each may take many seconds.
+
+    `confirm` returns a recent time at which this node had the right to write. Raises its NotLeaderError, or
+    NotAvailableError after trying the other names.
+    """
+    remaining = {domain: stages(changes) for domain, changes in plan.changes.items()}
+    failures: dict[str, str] = {}
+    while remaining and session.is_usable:
+        current = {domain: later.pop(0) for domain, later in remaining.items()}
+        for domain, changes in current.items():
+            try:
+                for change in changes if session.is_usable else ():
+                    await session.start(change, await confirm())
+                    after = change.after
+                    _log.info("changing DNS records", name=after.name, type=after.type, values=sorted(after.values))
+            except NotLeaderError:
+                raise
+            except NotAvailableError as error:
+                failures[domain] = error.message
+        rejected = await session.finish() if session.is_usable else {}
+        for domain, changes in current.items():
+            if problem := rejected.get(changes[0].after.name):
+                failures.setdefault(domain, problem)
+        remaining = {domain: later for domain, later in remaining.items() if later and domain not in failures}
+    if failures:
+        domain, problem = next(iter(failures.items()))
+        raise NotAvailableError(f"{domain}: {problem}")

@@ -1,4 +1,4 @@
-"""Findings about whole projects. No I/O."""
+"""Findings about whole projects and their volumes. No I/O."""
 
 import shlex
 from collections.abc import Iterator
@@ -9,6 +9,7 @@ from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.domain_overlaps import has_limited_actors, overlaps
 from consensus.state.own_secrets import own_names_in
+from consensus.state.volume_sharing import describe_split, is_split
 from orca.model.doctor import Finding
 from orca.model.event import Severity
 from orca.model.ids import display_name
@@ -50,3 +51,11 @@ def _restore_findings(state: ClusterState) -> Iterator[Finding]:
                 message=description,
                 mend=f"{remedy}; its services stay stopped until then",
             )
+
+
+def volume_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the volumes whose replicas should see the same files, but have separate copies."""
+    for volume, record in sorted(state.volumes.items()):
+        if is_split(state, record):
+            problem, fix = describe_split(state, record)
+            yield Finding(severity=Severity.WARNING, subject=f"volume {volume}", message=problem, mend=fix)

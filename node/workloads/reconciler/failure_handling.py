@@ -5,11 +5,11 @@ from typing import Final, assert_never
 import msgspec
 
 from node.runtime.interface import InstanceExited, InstanceState
-from node.workloads.reconciler.backoff import backoff_s
 from node.workloads.reconciler.events_and_effects import Action
 from node.workloads.reconciler.exit_policy import ExitAction, depends_on_cause, describe_exit, exit_action
 from node.workloads.reconciler.replica_state import AllocationState
 from node.workloads.reconciler.replica_table import ReplicaTable
+from orca._backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.config import ReconcilerConfig
 from orca.model.allocation import Phase
@@ -149,3 +149,14 @@ class FailureHandler:
         self._table.report(replica, phase=Phase.FAILED, is_ready=False, reason=why, endpoints=(), next_start_at_ms=None)
         message = f"{replica.name} failed permanently: {why}"
         self._table.record_event(replica, EventKind.ALLOCATION_FAILED, message, Severity.ERROR, is_out_of_memory=is_oom)
+
+
+def backoff_s(tries: int, config: ReconcilerConfig, rng: Rng) -> float:
+    """Return the seconds to wait after `tries` consecutive exits.
+
+    The first restart is immediate, so that a healthy service recovers quickly. Then the delay starts at
+    `backoff_first_s` and doubles up to `backoff_max_s`, with 10% jitter to spread out replicas that exited together.
+    """
+    if tries <= 1:
+        return 0.0
+    return Backoff(config.backoff_first_s, config.backoff_max_s, jitter=(0.9, 1.1)).delay_s(tries - 2, rng.random())

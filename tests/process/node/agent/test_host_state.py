@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from node.agent.handover import host_state
+from node.agent import shutdown
 
 
 @pytest.mark.parametrize(
@@ -23,10 +23,10 @@ def test_systemd_decides_and_blocked_logins_count_only_without_it(
     state, blocks_logins, expected, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(host_state, "_NOLOGIN", tmp_path / "nologin")
+    monkeypatch.setattr(shutdown, "_NOLOGIN", tmp_path / "nologin")
     if blocks_logins:
         (tmp_path / "nologin").touch()
     if state is not None:
         (tmp_path / "systemctl").write_text(f"#!/bin/sh\necho {state}\n[ {state} = running ]\n")
         (tmp_path / "systemctl").chmod(0o755)
-    assert trio.run(host_state.is_host_shutting_down) is expected
+    assert trio.run(shutdown.is_host_shutting_down) is expected

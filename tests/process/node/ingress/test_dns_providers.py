@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.core.clock_and_ids import boot_clock
+from node.ingress.managed_dns.driver import execute_plan
 from node.ingress.managed_dns.messages import RecordChange, RecordSet
-from node.ingress.managed_dns.plan_execution import execute_plan
 from node.ingress.managed_dns.zone_plan import ZoneGoal, ZonePlan
 from node.ingress.managed_dns.zone_session import zone_session
 from orca.errors import NotAvailableError

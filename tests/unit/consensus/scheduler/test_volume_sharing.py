@@ -7,7 +7,7 @@ from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.schema import schema_of
 from node.app_data.volumes.scaling_checks import review_scaling
-from node.monitoring.doctor.volume_checks import volume_findings
+from node.monitoring.doctor.project_checks import volume_findings
 from orca.errors import ConflictError
 from orca.model.healthcheck import Healthcheck
 from orca.model.spec import MountSpec, PlacementSpec, PortSpec
