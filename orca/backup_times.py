@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 
 def format_time(at_ms: int) -> str:
-    """Format a time in the way that selects a backup."""
+    """Format a time in the way that selects a backup, and that `--since` accepts."""
     return f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 

@@ -77,7 +77,6 @@ class Members:
         self._members: dict[str, SerfMember] = {}
         self._intents: dict[str, _BufferedIntent] = {}
         self._counts = dict.fromkeys(MemberStatus, 0)
-        self.ignored_count = 0
 
     def __len__(self) -> int:
         return len(self._members)
@@ -106,7 +105,6 @@ class Members:
         if known is not None:
             ltime = known.status_ltime
         elif len(self._members) >= MEMBERS_MAX:
-            self.ignored_count += 1
             return None
         elif (intent := self._intents.pop(node, None)) is not None:
             ltime = intent.ltime

@@ -7,6 +7,7 @@ from consensus.scheduler.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
 from node.core.zones import zone_of
+from node.network.backend_selection import may_sleep
 from node.proxy.limits import WAKE_S
 from node.proxy.route_table import Preview, RoutedService, Target
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
@@ -20,17 +21,6 @@ from orca.model.spec import Protocol
 def is_served(record: ServiceRecord) -> bool:
     """Return whether the ingress routes any traffic to the service."""
     return bool(record.spec.routes or record.spec.ingress.tcp or record.spec.ingress.udp)
-
-
-def routed_services(
-    state: ClusterState,
-    statuses: Mapping[AllocationId, AllocationStatus],
-    own: NodeId,
-    alive: Mapping[NodeId, NodeFacts] | None = None,
-) -> tuple[RoutedService, ...]:
-    """Return every routed service with its ready, desired replicas, as reached from node `own`."""
-    routed = sorted(name for name, record in state.services.items() if is_served(record))
-    return tuple(routed_service(state, state.services[name], statuses, own, alive) for name in routed)
 
 
 def routed_service(
@@ -136,17 +126,13 @@ def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None
         is_even=record.spec.ingress.balance is Balance.EVEN,
         maintenance=None if record.maintenance is None else record.maintenance.message,
         pages=record.spec.ingress.pages,
-        may_sleep=_may_sleep(record),
+        may_sleep=may_sleep(record),
         hold=hold,
     )
-
-
-def _may_sleep(record: ServiceRecord) -> bool:
-    return record.spec.scale is not None and record.spec.scale.may_sleep
 
 
 def _queue_timeout_s(record: ServiceRecord) -> float:
     """Return how long a request waits for a replica; long enough to wake a service that scaled to zero."""
     if not (record.replicas or record.sleeps):
         return 0.0
-    return max(record.spec.ingress.queue_timeout_s, WAKE_S if _may_sleep(record) else 0.0)
+    return max(record.spec.ingress.queue_timeout_s, WAKE_S if may_sleep(record) else 0.0)

@@ -81,7 +81,6 @@ class SerfBackend:
         self.cluster = SerfMembership(self._agent, config.agent.key, rng)
         self.cluster.subscribe(self._on_notification)
         self._is_running = False
-        self._tags: dict[str, str] = {}
         self._since: dict[str, Instant] = {}
         self._distances: dict[str, float] = {}
         self._stats: dict[str, dict[str, str]] = {}

@@ -15,6 +15,7 @@ from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.log_archive.search import Search, Step
 from node.workloads.log_archive.segments import Origin
 from node.workloads.log_archive.selection import LogSelection
+from orca.backup_times import format_time
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import LogRecord
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -52,7 +53,7 @@ class LocalSearch:
         recorder = self._recorder
         oldest_ms = max(since_ms or 0, recorder.clock.wall() - recorder.store.config.kept_s * 1000)
         return {
-            one.id: f"{one.name} was removed at {missing_periods.format_time(one.at_ms)}, and its logs with it"
+            one.id: f"{one.name} was removed at {format_time(one.at_ms)}, and its logs with it"
             for one in recorder.state().revoked.values()
             if one.at_ms > oldest_ms
         }

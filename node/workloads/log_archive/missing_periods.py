@@ -2,12 +2,12 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from datetime import UTC, datetime
 from typing import Final
 
 from node.workloads.log_archive.blocks import Gap, Loss
 from node.workloads.log_archive.search import Search
 from node.workloads.log_archive.segments import Origin
+from orca.backup_times import format_time
 from orca.model.ids import ServiceId, display_name
 from orca.model.units import format_duration
 
@@ -17,11 +17,6 @@ _REASONS: Final = {
     Loss.REMOVED: "a replica was removed before the end of its log was archived",
     Loss.DAMAGED: "a log file is damaged",
 }
-
-
-def format_time(at_ms: int) -> str:
-    """Format a time as `--since` accepts it."""
-    return f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def describe_gaps(node: str, gaps: Iterable[tuple[Origin, Gap]]) -> Iterator[str]:

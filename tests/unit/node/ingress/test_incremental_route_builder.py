@@ -10,7 +10,6 @@ from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import VolumeRef
 from node.core.observed_state import ObservedTable
 from node.ingress.incremental_route_builder import RouteCache
-from node.ingress.route_builder import routed_services
 from node.proxy.route_table import RouteTable, build_route_table
 from orca.model.allocation import Endpoint, Phase
 from orca.model.failover import FailoverSpec
@@ -18,6 +17,7 @@ from orca.model.ids import NodeId, ProjectName
 from orca.model.spec import PortSpec, RouteSpec, ServiceSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
+from tests.support.node.routes import routed_services
 
 OWN = NodeId("n-a")
 ENDPOINTS = (Endpoint(port=80, host="10.0.0.2", host_port=8080),)

@@ -4,13 +4,13 @@ from typing import Any
 
 import msgspec
 
-from node.ingress.route_builder import routed_services
 from orca.model.allocation import Endpoint, Phase
 from orca.model.ids import NodeId, ServiceId
 from orca.model.ingress import IngressSpec
 from orca.model.spec import PortSpec, Protocol, RouteSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
+from tests.support.node.routes import routed_services
 
 OWN = NodeId("n-own")
 ROUTED: dict[str, Any] = {"routes": (RouteSpec(domain="a.example"),), "ports": (PortSpec(port=80),)}

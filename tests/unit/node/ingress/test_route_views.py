@@ -3,7 +3,6 @@
 from typing import Any
 
 from consensus.state.commands import BeginMaintenance, EndMaintenance
-from node.ingress.route_builder import routed_services
 from node.ingress.route_views import route_views
 from orca.model.allocation import Phase
 from orca.model.ids import NodeId, RequestId, ServiceId
@@ -14,6 +13,7 @@ from orca.model.spec import PortSpec, RouteSpec
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import World, make_node
+from tests.support.node.routes import routed_services
 from tests.unit.node.ingress.test_route_builder import endpoints
 
 OWN = NodeId("n-a")
