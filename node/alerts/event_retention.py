@@ -11,9 +11,9 @@ from typing import Final, TypeAlias
 
 from node.alerts.rule_engine import Unit, cases_of, cleared_units, raises, unit_of
 from node.alerts.scheduled_runs import schedule_of
-from node.core.alert_rules import RULES, SPECS
-from node.core.alert_rules.spec import RuleSpec
 from node.core.event_retention_interface import RETAINED_BYTES_MAX
+from node.monitoring.alert_rules import RULES, SPECS
+from node.monitoring.alert_rules.spec import RuleSpec
 from orca.model.alert import AlertRule
 from orca.model.event import EventKind, NodeEvent
 

@@ -14,8 +14,8 @@ from consensus.state.handlers.results_and_validation import TIME_MS_MAX
 from consensus.state.records import AlertMarkRecord, SilenceRecord
 from node.alerts.acknowledgements import silence_view
 from node.cluster.node_admin_and_placement import find_node
-from node.core import request_to_command
 from node.core.proposer import Proposer
+from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.alert import AcknowledgeRequest, ResolveRequest, SilenceRequest, SilencesReply, SilenceView
@@ -82,7 +82,7 @@ class AlertService:
         if not request.reason.strip():
             raise InvalidRequestError("a silence requires a reason, so that others know why they were not notified")
         if request.service is not None:
-            request_to_command.require_service(state, request.service)
+            require_service(state, request.service)
         if request.project is not None:
             self._check_project(request.project)
         command = SilenceAlerts(

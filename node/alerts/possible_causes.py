@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from node.alerts.finding_type import Finding
-from node.core.alert_rules import SPECS
+from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.failure_hints import split_hint
 

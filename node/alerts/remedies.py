@@ -15,7 +15,7 @@ Other alerts, including all that concern no service, only get the commands of th
 from collections.abc import Collection
 from typing import Final
 
-from node.core.alert_rules import RULES
+from node.monitoring.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
 from orca.model.core_api_view import ServiceView
 from orca.model.ids import SpecRevision, display_name

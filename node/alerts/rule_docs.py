@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from node.core.alert_rules import RULES
-from node.core.alert_rules.spec import RuleSpec, SubjectKind, ThresholdRule
+from node.monitoring.alert_rules import RULES
+from node.monitoring.alert_rules.spec import RuleSpec, SubjectKind, ThresholdRule
 from orca.model.alert import AlertRule, RuleView
 from orca.model.event import EventKind, Severity
 from orca.model.units import format_duration

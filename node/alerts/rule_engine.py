@@ -1,4 +1,4 @@
-"""Evaluate the rules of `node.core.alert_rules` over a sequence of events. No I/O.
+"""Evaluate the rules of `node.monitoring.alert_rules` over a sequence of events. No I/O.
 
 Events are processed in time order. Each case is advanced to the time of every event, and finally to `now_ms`, which
 expires hold times and quiet periods. The result therefore does not depend on when earlier evaluations ran.
@@ -13,10 +13,10 @@ from node.alerts.possible_causes import possible_causes
 from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end, with_similar
 from node.alerts.scheduled_runs import ends_failure, schedule_of
 from node.alerts.templates import facts_of
-from node.core.alert_rules import RULES
-from node.core.alert_rules.spec import RuleSpec, SubjectKind
 from node.core.event_identity import event_subject, is_out_of_memory
 from node.core.redaction import quotable
+from node.monitoring.alert_rules import RULES
+from node.monitoring.alert_rules.spec import RuleSpec, SubjectKind
 from orca.model.alert import AlertRule, AlertState, AlertView, EarlierRun
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, NodeEvent, Severity

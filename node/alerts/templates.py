@@ -1,7 +1,7 @@
 """Alert text: templates filled only with the counts and names of a finding. No I/O."""
 
 from node.alerts.finding_type import Finding
-from node.core.alert_rules import SPECS
+from node.monitoring.alert_rules import SPECS
 from orca.model.units import format_duration
 
 

@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 import structlog
 
-from node.core.alert_rules.nodes import DIAL_FIX, STORE_REJECTS_WRITES
-from node.core.event_identity import EventDraft
+from node.cluster.membership.peer_facts import DIAL_FIX
+from node.core.event_identity import STORE_REJECTS_WRITES, EventDraft
 from node.core.observed_state_watch import WatchedObservedTable
 from node.store.event_recorder import EventRecorder
 from orca.model.event import EventKind, Severity

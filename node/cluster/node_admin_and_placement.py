@@ -17,8 +17,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, CordonNode, DrainNode, LabelNode, UndrainNode
 from consensus.state.records import NodeRecord
 from consensus.state.volume_queries import describe_losses, describe_volumes_on
-from node.core import request_to_command
 from node.core.proposer import Proposer
+from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotFoundError
 from orca.model.allocation import DesiredStatus
@@ -67,7 +67,7 @@ class NodeAdmin:
 
     def explain_placement(self, service: ServiceId) -> WhyReply:
         """Explain where a service's replicas are and where they could run. Raises NotFoundError."""
-        record = request_to_command.require_service(self._replica.state, service)
+        record = require_service(self._replica.state, service)
         fleet, situation = self._replica.fleet(), self._replica.situation()
         placed = sum(one.desired is DesiredStatus.RUNNING for one in self._replica.state.allocations_of(service))
         verdicts = node_verdicts(situation, fleet, record)

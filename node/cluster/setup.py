@@ -44,10 +44,10 @@ from node.cluster.replication.state_staleness import Freshness
 from node.cluster.replication.voter_controller import VoterController
 from node.cluster.secrets import Secrets
 from node.cluster.store_monitor import monitor_store
-from node.core import request_to_command
 from node.core.callback_hooks import Hook
 from node.core.listen_addresses import join_host_port
 from node.core.proposer import Proposer
+from node.core.service_lookup import referenced_blobs
 from node.core.state_freshness import StateReader
 from node.feature import Feature, NodeContext
 from node.mesh.driver import Handler, Mesh, MeshAddress, StreamHandler
@@ -182,7 +182,7 @@ class ClusterServices:
                 ),
                 "blob collection": partial(
                     self._context.blobs.run_garbage_collection,
-                    lambda: request_to_command.referenced_blobs(self.replica.state),
+                    lambda: referenced_blobs(self.replica.state),
                     self.replica.read_barrier,
                 ),
             },

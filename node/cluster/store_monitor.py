@@ -6,7 +6,7 @@ from typing import Final
 import trio
 
 from node.cluster.fact_publisher import LocalNode
-from node.core.alert_rules.nodes import STORE_REJECTS_WRITES
+from node.core.event_identity import STORE_REJECTS_WRITES
 from orca.model.event import EventKind, NodeEvent
 
 CHECK_S: Final = 10.0

@@ -13,6 +13,10 @@ import msgspec
 from orca.model.event import CLUSTER_KINDS, EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, LogIndex, ServiceId, SpecRevision
 
+STORE_REJECTS_WRITES: Final = "store_rejects_writes"
+"""The `figure` that pairs a `store.full` event with the event of the recovery."""
+OOM_KILL: Final = "oom_kill"
+"""The `figure` of the event about a killed process whose replica lives on."""
 MESSAGE_CHARACTERS_MAX: Final = 4_000
 
 

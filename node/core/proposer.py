@@ -4,10 +4,15 @@ from typing import Final, Protocol, TypedDict
 
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command
-from node.core.request_to_command import raise_if_rejected
 from orca.clock_rng_ids import Clock, IdSource
-from orca.errors import InvalidRequestError
-from orca.model.ids import RequestId
+from orca.errors import (
+    InvalidRequestError,
+    OrcaError,
+    error_classes,
+)
+from orca.model.ids import (
+    RequestId,
+)
 from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs
 
@@ -65,3 +70,11 @@ class Proposer:
         outcome = await self._log.propose(command)
         raise_if_rejected(outcome)
         return outcome
+
+
+def raise_if_rejected(outcome: Outcome) -> None:
+    """Raise the error in `outcome`, if any."""
+    if outcome.error:
+        error = error_classes().get(outcome.error, OrcaError)(outcome.message)
+        error.is_recorded = True  # by `apply`
+        raise error

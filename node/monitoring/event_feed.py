@@ -13,7 +13,7 @@ import trio
 
 from node.api.caller import Caller
 from node.api.query_param_types import EVENTS_LIMIT_MAX, EventsQuery
-from node.core.cut_off import without_false_reports
+from node.cluster.cut_off import without_false_reports
 from node.core.event_retention_interface import RETAINED_BYTES_MAX, NewRetention
 from node.core.wakeup import Wakeup
 from node.monitoring.event_merge import Deduplicator, merge_events

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from node.core.cut_off import without_false_reports
+from node.cluster.cut_off import without_false_reports
 from node.core.event_identity import fingerprint_of
 from orca.errors import InvalidRequestError
 from orca.model.event import CLUSTER_KINDS, NodeEvent

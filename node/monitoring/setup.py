@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from consensus.replica import AppliedCommand
 from node.api.routing import routes_of
+from node.app_data.drill_findings import drill_findings
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
-from node.core.drill_findings import drill_findings
 from node.core.public_address.views import address_findings
 from node.core.published_ports import public_port_findings
 from node.feature import Counters, Feature, NodeContext

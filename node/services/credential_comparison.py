@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.core.credential_masking import KnownValues
-from node.core.spec_diff import mask_changes
+from node.services.spec_diff import mask_changes
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ProjectName, display_name, split_service_id
 from orca.model.plan_view import ServicePlan

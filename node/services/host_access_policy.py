@@ -1,10 +1,10 @@
-"""Deny project-limited callers the settings that `node.core.token_limits` marks as reaching the host. No I/O."""
+"""Deny project-limited callers the settings that `node.api.token_limits` marks as reaching the host. No I/O."""
 
 from collections.abc import Collection, Iterable, Iterator
 
 from consensus.state.cluster import ClusterState
 from node.api.caller import Caller
-from node.core.token_limits import Reach, settings
+from node.api.token_limits import Reach, settings
 from orca.errors import ForbiddenError
 from orca.model.ids import ProjectName, display_name
 from orca.model.spec import ServiceSpec

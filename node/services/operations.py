@@ -46,15 +46,16 @@ from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.replication.wait_for_schema import wait_for_schema
 from node.cluster.secrets import SecretControl
 from node.cluster.secrets.spec_encryption import SpecEncryption
-from node.core import request_to_command
 from node.core.credential_masking import check_unmasked
 from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.proposer import Proposer
+from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
 from node.ingress.certificates.key_pair_validation import check_pairs
 from node.network.denied_destinations import check_destinations
+from node.services import request_to_command
 from node.services.credential_comparison import compare_credentials
 from node.services.deploy_warnings import (
     left_behind_warnings,
@@ -408,7 +409,7 @@ class ServiceOperations:
 
     async def accept_empty(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Give up the lost volumes of a service and start it."""
-        spec = request_to_command.require_service(self._replica.state, service).spec
+        spec = require_service(self._replica.state, service).spec
         warnings = await self._storage.accept_empty(
             spec, RequestId(f"{self._proposer.request_id(request.request_id)}/empty"), by
         )
@@ -416,7 +417,7 @@ class ServiceOperations:
 
     async def restart(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         """Replace all replicas, following the service's deploy strategy."""
-        record = request_to_command.require_service(self._replica.state, service)
+        record = require_service(self._replica.state, service)
         return await self._change(
             RestartService(
                 **self._proposer.stamp(by, request.request_id),
@@ -453,7 +454,7 @@ class ServiceOperations:
 
     async def rollback(self, service: ServiceId, request: RollbackRequest, *, by: Author) -> ChangeReply:
         """Roll back to an earlier revision."""
-        record = request_to_command.require_service(self._replica.state, service)
+        record = require_service(self._replica.state, service)
         request_id = self._proposer.request_id(request.request_id)
         command = request_to_command.rollback_command(record, request, request_id, by, self._proposer.clock.wall())
         if (target := record.find(command.to)) is not None:

@@ -8,13 +8,13 @@ from consensus.driver import ReplicaDriver
 from consensus.scheduler.failover_status import failover_views, uses_failover
 from consensus.state.cluster import ServiceRecord
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core import request_to_command
 from node.core.observed_state_watch import WatchedObservedTable
-from node.core.spec_diff import mask_changes
+from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
 from node.services.batched_views import StateSnapshot
 from node.services.deploy_locks import Locks
 from node.services.previews.status import preview_views
+from node.services.spec_diff import mask_changes
 from node.services.views import node_views, revision_views, service_view
 from orca.model.core_api_view import (
     AllocationsReply,
@@ -96,7 +96,7 @@ class ServiceQueries:
 
     def service(self, service: ServiceId) -> ServiceReply:
         """Return one service. Raises NotFoundError."""
-        record = request_to_command.require_service(self._replica.state, service)
+        record = require_service(self._replica.state, service)
         return ServiceReply(
             observation=self._reader.observation(),
             service=self._view(record),
@@ -105,7 +105,7 @@ class ServiceQueries:
 
     async def deployable_spec(self, service: ServiceId) -> ServiceSpec:
         """Return the current spec with its credentials. Raises NotFoundError or NotAvailableError."""
-        record = request_to_command.require_service(self._replica.state, service)
+        record = require_service(self._replica.state, service)
         return await self._credentials.reveal(without_pin(record.spec))
 
     def _masked(self, spec: ServiceSpec) -> ServiceSpec:
@@ -113,7 +113,7 @@ class ServiceQueries:
 
     def history(self, service: ServiceId) -> HistoryReply:
         """Return the revisions of a service, newest first. Raises NotFoundError."""
-        record = request_to_command.require_service(self._replica.state, service)
+        record = require_service(self._replica.state, service)
         known = self._credentials.masker(record.spec.project)
         views = tuple(replace(view, fields=mask_changes(view.fields, known, known)) for view in revision_views(record))
         return HistoryReply(observation=self._reader.observation(), service=service, revisions=views)
@@ -135,7 +135,7 @@ class ServiceQueries:
         state = self._replica.state
         chosen = list(state.allocations.values()) if service is None else state.allocations_of(service)
         if service is not None and not chosen:
-            request_to_command.require_service(state, service)
+            require_service(state, service)
         observation = self._reader.observation()
         return AllocationsReply(observation=observation, allocations=await self._snapshot().allocations(chosen))
 

@@ -12,9 +12,9 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import group_of_service
 from consensus.state.volume_queries import describe_losses
 from consensus.state.volume_sharing import split_warnings
+from node.app_data.outage_recovery import recovery_advice
 from node.core.credential_masking import masked
-from node.core.outage_recovery import recovery_advice
-from node.core.spec_diff import field_changes, secret_changes
+from node.services.spec_diff import field_changes, secret_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.core_api_view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
 from orca.model.ids import AllocationId, LeaseEpoch, NodeId, ProjectName, ServiceId, singleton_lease

@@ -18,7 +18,6 @@ from node.api.peer_client import RESPONSE_TIMEOUT_S, PeerClients, describe_unrea
 from node.api.query_param_types import LogsQuery, StatsQuery
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.redaction import Redact
-from node.core.replica_selector import PlacedReplica, ReplicaSelector
 from node.core.state_freshness import StateReader
 from node.runtime.interface import ExecRequest, ExecSession
 from node.workloads.local_logs_exec import LocalAllocations
@@ -26,6 +25,7 @@ from node.workloads.log_archive.cluster_search import ClusterSearch
 from node.workloads.log_archive.local_search import LocalSearch
 from node.workloads.log_merge import merge_logs
 from node.workloads.remote_exec import remote_exec
+from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import NotFoundError, OrcaError
 from orca.model.core_api_view import LogRecord, NodeSilence, StatsView
 from orca.model.ids import AllocationId, NodeId

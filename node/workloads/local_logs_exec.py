@@ -9,13 +9,13 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.core import request_to_command
 from node.core.observed_state_watch import WatchedObservedTable
-from node.core.replica_selector import PlacedReplica, ReplicaSelector
+from node.core.service_lookup import require_service
 from node.runtime.docker.runtime import DockerRuntime
 from node.runtime.interface import ExecRequest, ExecSession, InstanceStats, LogLine, Runtime
 from node.workloads.attached_runs import AttachedRuns
 from node.workloads.log_merge import merge_logs
+from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
 from orca.model._attached_run import is_attached
@@ -82,7 +82,7 @@ class LocalAllocations:
             return [replica]
         found = [one for one in state.allocations.values() if selection.matches(one)]
         if selection.service is not None and not found:
-            request_to_command.require_service(state, selection.service)
+            require_service(state, selection.service)
         return sorted(found, key=lambda one: (one.service, one.slot, one.id))
 
     def _own(self, selection: ReplicaSelector) -> list[Allocation]:

@@ -14,10 +14,9 @@ from node.app_data.postgres.driver import MemberDriver
 from node.app_data.postgres.member import Decision
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
 from node.cluster.setup import ClusterServices
-from node.core.alert_rules.services import OOM_KILL
 from node.core.callback_hooks import Hook
 from node.core.credential_masking import ciphertexts_in
-from node.core.event_identity import EventDraft
+from node.core.event_identity import OOM_KILL, EventDraft
 from node.core.permit import Permit
 from node.feature import NodeContext
 from node.runtime.docker.runtime import DockerRuntime

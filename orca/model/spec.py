@@ -5,6 +5,7 @@ uses directly. Specs are compared by value.
 """
 
 import enum
+import hashlib
 import math
 from typing import Any, TypeAlias
 
@@ -33,6 +34,8 @@ from orca.model.scaling import ScaleSpec
 from orca.model.standby_setting import StandbySpec
 from orca.model.units import Bytes, MilliCpu
 from orca.model.volume_backup_setting import SavingSpec
+
+TEMPLATE_DIGITS = 16
 
 
 class RuntimeKind(enum.Enum):
@@ -617,3 +620,8 @@ def template_of(spec: ServiceSpec) -> bytes:
         for key in ("shared", "is_data", "must_exist"):  # a running replica does not depend on these
             mount.pop(key, None)
     return msgspec.json.encode(plain, order="deterministic")
+
+
+def template_hash(spec: ServiceSpec) -> str:
+    """Return 16 hex digits that identify the parts of `spec` that a running replica depends on."""
+    return hashlib.sha256(template_of(spec)).hexdigest()[:TEMPLATE_DIGITS]

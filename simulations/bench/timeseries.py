@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from node.core.alert_rules import THRESHOLD_RULES
+from node.monitoring.alert_rules import THRESHOLD_RULES
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.series_names import replica_subject
 from node.monitoring.timeseries.store import SeriesStore

@@ -9,7 +9,7 @@ from consensus.state.releases import is_safe_rollback, rollback_scope
 from consensus.state.volume_queries import data_nodes, slots_of
 from node.alerts.diagnosis.host_faults import HostState
 from node.alerts.diagnosis.observations import SecretChange
-from node.core.outage_recovery import recovery_advice
+from node.app_data.outage_recovery import recovery_advice
 from node.workloads.stale_status import known_nodes, mark_services
 from orca.model.connectivity import network_id
 from orca.model.core_api_view import RolloutState, ServiceView

@@ -6,8 +6,8 @@ from typing import Final
 
 import msgspec
 
-from node.core.alert_rules import SPECS
-from node.core.alert_rules.cluster import TUNNEL_DOWN, TUNNEL_UNDERSIZED
+from node.monitoring.alert_rules import SPECS
+from node.monitoring.alert_rules.cluster import TUNNEL_DOWN, TUNNEL_UNDERSIZED
 from orca.model.alert import AlertView, CauseKind, PossibleCause
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import NodeId

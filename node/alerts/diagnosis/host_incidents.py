@@ -10,8 +10,8 @@ from node.alerts.diagnosis.host_faults import HostFault, specific_cause
 from node.alerts.diagnosis.incident_grouping import absorbing, in_order
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.summaries.brief import listed
-from node.core.alert_rules import SPECS
-from node.core.alert_rules.spec import SubjectKind
+from node.monitoring.alert_rules import SPECS
+from node.monitoring.alert_rules.spec import SubjectKind
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, display_name

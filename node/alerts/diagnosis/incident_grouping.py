@@ -8,7 +8,7 @@ import msgspec
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.possible_causes import CAUSES_MAX
 from node.alerts.rule_engine import service_of
-from node.core.alert_rules import RULES
+from node.monitoring.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, display_name

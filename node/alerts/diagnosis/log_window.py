@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from node.alerts.diagnosis.observations import Observation
-from node.core.alert_rules.services import ERROR_STREAK
+from node.monitoring.alert_rules.services import ERROR_STREAK
 from orca.model.alert import AlertRule, AlertView
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import AllocationId

@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from node.alerts.diagnosis.log_analysis import Line
-from node.core.alert_rules.services import OOM_KILL
+from node.core.event_identity import OOM_KILL
 from orca.model.alert import AlertRule
 from orca.model.core_api_view import RevisionView, ServiceView, StatsView
 from orca.model.event import EventKind, NodeEvent

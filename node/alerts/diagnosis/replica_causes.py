@@ -6,8 +6,7 @@ from typing import Final
 
 from node.alerts.diagnosis.observations import STARVED_RULES, Observation
 from node.alerts.possible_causes import exit_code_causes, start_error_causes
-from node.core.alert_rules.services import OOM_KILL
-from node.core.event_identity import is_out_of_memory
+from node.core.event_identity import OOM_KILL, is_out_of_memory
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.event import EventKind, NodeEvent
 from orca.model.units import format_bytes, format_cpu

@@ -7,7 +7,7 @@ from node.alerts.diagnosis.host_incidents import is_quorum_loss
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.log_message import message_of
 from node.alerts.summaries.brief import Brief, listed
-from node.core.alert_rules import SPECS
+from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertRule, AlertView, CauseKind
 from orca.model.ids import ServiceId, display_name
 

@@ -6,8 +6,8 @@ from typing import Final
 from node.alerts.diagnosis.evidence import RECENT_MS, recent_secrets
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
-from node.core.alert_rules import SPECS
 from node.core.redaction import quotable_actor
+from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertView, CauseKind, TimelineEntry
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId, display_name

@@ -28,7 +28,7 @@ from node.alerts.notifications.templates import Message, format_message
 from node.alerts.notifications.update_policy import ChannelKnowledge, is_gathering
 from node.alerts.operator_actions import AlertService
 from node.alerts.rule_engine import evaluate_with_deadline
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock, Rng
 from orca.errors import OrcaError

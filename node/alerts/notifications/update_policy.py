@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from node.core.alert_rules import SPECS
+from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
 from orca.model.event import Severity
 from orca.model.ids import ServiceId

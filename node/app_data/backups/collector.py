@@ -9,7 +9,7 @@ from node.app_data.backups.archive_contents import PreparedBackup, SnapshotInfo
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.replication.blob_sharing import BlobSharing
-from node.core import request_to_command
+from node.core.service_lookup import referenced_blobs
 from node.store.blobs import BlobStore
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, NotAvailableError
@@ -62,7 +62,7 @@ class Collector:
             identifies_local_users=self._started.own.identifies_local_users,
         )
         data_keys = {version: self._data_keys.key(version) for version in state.data_keys}
-        wanted = sorted(request_to_command.referenced_blobs(state))
+        wanted = sorted(referenced_blobs(state))
         missing = await self._fetch(wanted)
         contents = tuple((one, self._blobs.path(one)) for one in wanted if one not in missing)
         return PreparedBackup(state=state, data_keys=data_keys, moment=moment, contents=contents, missing=missing)

@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from consensus.state.commands.postgres import ResetReplication
 from consensus.state.replicated_data.lookup import replicating_service
 from consensus.state.replicated_data.postgres import lost_members
-from node.core.proposer import Log
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import Log, raise_if_rejected
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name

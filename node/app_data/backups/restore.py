@@ -17,10 +17,10 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.backups.original_cluster import check_apart, sign_of_life
 from node.app_data.backups.repository.bootstrap import RepositorySource, fetch_state
 from node.app_data.backups.restored_state import RestoredCluster, restore_state
+from node.app_data.drill_findings import drill_findings
 from node.cluster.membership.gossip_state_store import GossipStore
 from node.cluster.pki.local_key_store import KeyStore, NodeKeys
 from node.cluster.pki.setup import new_gossip_keys
-from node.core.drill_findings import drill_findings
 from node.store.blobs import BlobStore
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment

@@ -35,8 +35,7 @@ from node.app_data.backups.thread_streams import iterate_in_thread, stream_from_
 from node.app_data.backups.volume_reader import VolumeReader
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.credential_masking import KnownValues
-from node.core.proposer import Log
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import Log, raise_if_rejected
 from node.runtime.interface import ExecRequest, LogStream
 from node.runtime.volume_identity import Fingerprint, is_same_volume
 from node.runtime.volume_place import VolumePlace

@@ -18,7 +18,7 @@ from node.api.permissions import ADMIN, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoQuery, route
 from node.core.observed_state import ObservedTable
 from node.core.proposer import Proposer
-from node.core.request_to_command import require_service
+from node.core.service_lookup import require_service
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView
 from orca.model.ids import NodeId, ProjectName, ServiceId, display_name

@@ -28,7 +28,7 @@ from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.job_policy import pending_cleanups
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, check_copyable, on_disk
 from node.app_data.volumes.transfer.messages import Storage
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.runtime.volume_directory import VolumeDirectory
 from orca import safe_paths
 from orca.errors import ConflictError

@@ -29,7 +29,7 @@ from node.app_data.replication.record_changes import rejection_of
 from node.app_data.replication.sender import STALL_TIMEOUT_S
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import ConflictError, NotAvailableError, OrcaError

@@ -16,7 +16,7 @@ from node.app_data.volumes.bind_planner import StoragePlan, bind_paths, plan_sto
 from node.app_data.volumes.external_volume_planner import plan_links, survey_keys, without_exact_names
 from node.app_data.volumes.scaling_checks import review_scaling
 from node.cluster.replication.wait_for_schema import wait_for_schema
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, UpgradePendingError
 from orca.model.ids import NodeId, RequestId, ServiceId, display_name

@@ -9,7 +9,7 @@ from consensus.state.commands import Reservation, ReserveVolumes
 from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
 from node.cluster.replication.wait_for_schema import wait_for_schema
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, OrcaError, UpgradePendingError
 from orca.model.compose_project_view import Adoption, AdoptRequest, ComposeProjectReply, VolumeLink

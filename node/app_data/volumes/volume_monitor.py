@@ -24,7 +24,7 @@ from node.app_data.backups.volumes import VolumeData
 from node.app_data.volumes.mounts import EngineVolumes, take_fingerprint
 from node.app_data.volumes.start_check import has_own_data, is_emptied
 from node.core.observed_state_watch import WatchedObservedTable
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.runtime.bind_source_inspection import inspect_path
 from node.runtime.volume_identity import Fingerprint, has_returned, is_same_volume, proves_replacement
 from node.store.event_log import EventLog

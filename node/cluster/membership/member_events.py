@@ -5,9 +5,9 @@ from typing import Final
 
 from gossip.membership_interface import EventReceived, Member, StatusChange
 from gossip.swim_and_serf_messages import Address
+from node.cluster.cut_off import cut_off_wording
 from node.cluster.membership.sidecar_failure_detector import SILENT_S
 from node.cluster.membership.tags import name_of
-from node.core.cut_off import cut_off_wording
 from node.core.event_identity import Record, Wording
 from orca.model.event import EventKind, Severity
 

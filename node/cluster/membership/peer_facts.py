@@ -14,6 +14,7 @@ from orca.model.allocation import TERMINAL_PHASES, AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
 
+DIAL_FIX: Final = "open that TCP port to the other nodes, or set gossip.advertise to an address that they can reach"
 NODE_KEY: Final = "node"
 STATUS_PREFIX: Final = "status/"
 RATES_KEY: Final = "rates"

@@ -34,6 +34,7 @@ from gossip.membership_interface import (
 from gossip.membership_interface import StatusChange as Change
 from gossip.serf import Left, NameLost, RotationEnded
 from gossip.swim_and_serf_messages import Address
+from node.cluster.cut_off import may_be_cut_off
 from node.cluster.membership.backend_interface import MembershipBackend, Sinks
 from node.cluster.membership.embedded_backend import EmbeddedGossip
 from node.cluster.membership.gossip_key_replication import KeyLedger, primary_key, record_key
@@ -56,7 +57,6 @@ from node.cluster.membership.peer_facts import (
 from node.cluster.membership.sidecar_failure_detector import HEARTBEAT_S, HeartbeatTracker
 from node.cluster.membership.tags import CLUSTER_TAG, is_sidecar, mesh_of, node_of
 from node.cluster.membership.views import key_report, removed_view, silent_view
-from node.core.cut_off import may_be_cut_off
 from node.core.event_identity import Record
 from node.core.traffic_report import TrafficReport, encode_traffic
 from node.mesh.driver import MeshAddress

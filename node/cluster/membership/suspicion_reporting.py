@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
-from node.core.cut_off import cut_off_wording
+from node.cluster.cut_off import cut_off_wording
 from node.core.event_identity import EventDraft, Wording
 from orca.model.event import EventKind, Severity
 from orca.model.member_view import MemberState, MemberView

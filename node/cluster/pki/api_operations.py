@@ -26,7 +26,7 @@ from node.cluster.pki.messages import LeaveRequest, Left, Seat, SeatRequest
 from node.cluster.pki.peer_rpc import PkiRpc
 from node.cluster.pki.rotation_policy import ca_rotation_of, signing_authority
 from node.cluster.pki.tls_credentials import NodeCredentials, pem_of
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import (
     ConflictError,

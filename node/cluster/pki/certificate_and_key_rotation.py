@@ -30,7 +30,7 @@ from node.cluster.pki.peer_rpc import PkiRpc
 from node.cluster.pki.renewal_policy import CLOCK_CHECK_S, due_at_ms, retry_s
 from node.cluster.pki.rotation_policy import ca_rotation_of, is_wrapper, signing_authority, wrappings_due
 from node.cluster.pki.tls_credentials import NodeCredentials
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from orca.clock_rng_ids import Clock, IdSource

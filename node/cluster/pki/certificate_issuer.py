@@ -16,7 +16,7 @@ from node.cluster.pki.cluster_ca import (
 )
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.messages import JoinRequest
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import ForbiddenError
 from orca.model.ids import ClusterId, NodeId, RequestId

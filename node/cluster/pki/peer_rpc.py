@@ -25,7 +25,7 @@ from node.cluster.pki.messages import (
     error_response,
 )
 from node.cluster.replication.voter_controller import VoterController
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.rpc import ask_any, exchange

@@ -15,7 +15,7 @@ from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import changed_pins, users_of, versions_of
 from node.cluster.secrets.encryption_interface import Vault
 from node.cluster.secrets.key_rotation import KeyRotation
-from node.core import request_to_command
+from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError, PayloadTooLargeError, StoreCorruptError
 from orca.model.core_api_view import ServiceChange
@@ -156,7 +156,7 @@ class SecretControl:
 
     async def _propose(self, command: Command) -> Outcome:
         outcome = await self._replica.propose(command)
-        request_to_command.raise_if_rejected(outcome)
+        raise_if_rejected(outcome)
         return outcome
 
     def _has(self, secret: SecretId, value: bytes) -> bool:

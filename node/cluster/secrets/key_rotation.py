@@ -24,7 +24,7 @@ from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
 from node.cluster.pki.renewal_policy import retry_s
 from node.cluster.pki.rotation_policy import is_wrapper
-from node.core import request_to_command
+from node.core.proposer import raise_if_rejected
 from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId, RequestId
@@ -181,7 +181,7 @@ class KeyRotation:
         return RequestId(self._ids.fresh())
 
     async def _propose(self, command: Command) -> None:
-        request_to_command.raise_if_rejected(await self._replica.propose(command))
+        raise_if_rejected(await self._replica.propose(command))
 
 
 class ExposedKeyRotator:

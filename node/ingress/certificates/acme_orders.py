@@ -25,7 +25,7 @@ from node.cluster.pki.cluster_ca import show_time
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.renewal_policy import Lifetime, renew_at_ms, retry_s
 from node.core.event_identity import Record
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.ingress.acme import (
     AccountKey,

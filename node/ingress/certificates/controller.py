@@ -18,7 +18,7 @@ from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.ingress_ca import make_ingress_authority, make_leaf_request
 from node.cluster.pki.renewal_policy import CLOCK_CHECK_S, Lifetime, renew_at_ms, retry_s
 from node.cluster.pki.tls_credentials import pem_of
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.ingress.certificates.ingress_ca_domains import Leaf, own_names, served_domains
 from node.ingress.certificates.signer import LEAVES_MAX, LeafSigner, Names

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from node.core.alert_rules.nodes import DIAL_FIX
+from node.cluster.membership.peer_facts import DIAL_FIX
 from orca.model.alert import AlertView
 from orca.model.doctor import Finding, LinkKind, LinkView, NodeExamination, NodeReport, PathKind
 from orca.model.event import Severity

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from node.core.alert_rules.spec import ThresholdRule
+from node.monitoring.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import Subject, read_subject
 from node.monitoring.timeseries.thresholds import UNCONFIRMED, Exceeded, Recovered, ThresholdMonitor
 from node.monitoring.timeseries.traffic_windows import MEASURES

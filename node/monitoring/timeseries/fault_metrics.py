@@ -4,10 +4,10 @@ from collections.abc import Collection, Iterator
 
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
-from node.core.alert_rules.cluster import CLUSTER_CA_LEFT, INGRESS_CA_LEFT, TUNNEL_DOWN, TUNNEL_UNDERSIZED
-from node.core.alert_rules.nodes import FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
-from node.core.alert_rules.services import SERVICE_BLOCKED
 from node.core.observed_state_watch import WatchedObservedTable
+from node.monitoring.alert_rules.cluster import CLUSTER_CA_LEFT, INGRESS_CA_LEFT, TUNNEL_DOWN, TUNNEL_UNDERSIZED
+from node.monitoring.alert_rules.nodes import FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
+from node.monitoring.alert_rules.services import SERVICE_BLOCKED
 from node.monitoring.timeseries.series_names import NODE, peer_subject, service_subject
 from node.network.setup import Network
 from orca.clock_rng_ids import Clock

@@ -7,8 +7,8 @@ from typing import Final, Protocol
 import structlog
 import trio
 
-from node.core.alert_rules.services import ERROR_STREAK, STALL_STREAK
 from node.core.traffic_report import TrafficReport
+from node.monitoring.alert_rules.services import ERROR_STREAK, STALL_STREAK
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
 from node.monitoring.timeseries.request_rates import (

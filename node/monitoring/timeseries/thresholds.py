@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from node.core.alert_rules import THRESHOLD_RULES
-from node.core.alert_rules.spec import ThresholdRule
+from node.monitoring.alert_rules import THRESHOLD_RULES
+from node.monitoring.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import Subject
 from orca.model.event import Severity
 from orca.model.units import Instant, format_duration

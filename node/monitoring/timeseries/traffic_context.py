@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from consensus.state.cluster import ClusterState
-from node.core.alert_rules import RULES
 from node.core.traffic_report import TrafficReport
+from node.monitoring.alert_rules import RULES
 from node.monitoring.timeseries.series_names import read_subject
 from orca.model.alert import AlertRule
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX

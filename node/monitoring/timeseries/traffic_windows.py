@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from node.core.alert_rules.services import ERROR_SHARE, LATENCY_P95
-from node.core.alert_rules.spec import ThresholdRule
 from node.core.traffic_report import TrafficStep
+from node.monitoring.alert_rules.services import ERROR_SHARE, LATENCY_P95
+from node.monitoring.alert_rules.spec import ThresholdRule
 from node.proxy.request_metrics import latency_of
 
 WINDOW_S: Final = 60

@@ -12,7 +12,7 @@ from consensus.state.commands import Autoscale, Command
 from consensus.state.records import ServiceRecord
 from node.api.caller import Caller
 from node.api.query_param_types import SeriesOf, SeriesQuery
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.services.autoscaling.load_metrics import CPU, IN_USE, REQUEST_RATE, loads_of
 from orca.clock_rng_ids import Clock

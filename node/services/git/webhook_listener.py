@@ -16,8 +16,7 @@ from consensus.state.records import WebhookRecord
 from node.api.caller import Caller
 from node.core.egress import Egress
 from node.core.event_identity import Record
-from node.core.proposer import Log
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import Log, raise_if_rejected
 from node.services.git.fetch_and_deploy import MESSAGE_CHARACTERS_MAX, RemoteBranch
 from node.services.git.push_receiver import PushReceiver
 from node.services.git.webhook_management import check_enabled

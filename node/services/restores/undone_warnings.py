@@ -6,7 +6,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import restored_revisions, services_of
 from consensus.state.undone_releases import UndoneReleases
-from node.core.request_to_command import default_rollback_target, template_for
+from node.services.request_to_command import default_rollback_target, template_for
 from orca.backup_times import format_time
 from orca.model._restore import RiskyRollback
 from orca.model.ids import ProjectName, display_name

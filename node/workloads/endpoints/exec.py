@@ -24,9 +24,9 @@ from node.api.error_responses import to_known
 from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.query_param_types import AttachQuery, ExecQuery
 from node.api.routing import RUNTIME_ERRORS, Call, NoBody, route
-from node.core.replica_selector import ReplicaSelector
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
 from node.workloads.cluster_logs_exec import ClusterReplicas
+from node.workloads.replica_selector import ReplicaSelector
 from orca.errors import (
     UNREADABLE,
     ErrorBody,

@@ -13,10 +13,10 @@ import trio
 
 from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.routing import RUNTIME_ERRORS, Call, NoBody, NoQuery, route
-from node.core.replica_selector import PlacedReplica, ReplicaSelector
 from node.runtime.interface import ExecSession, LogStream
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.exec import check_handshake, serve_session
+from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import (
     InvalidRequestError,
     NotAvailableError,

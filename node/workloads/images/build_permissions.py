@@ -7,8 +7,8 @@ would be run by the next project that asks for it.
 from collections.abc import Iterable
 
 from consensus.state.cluster import ClusterState
-from node.core.retained_revisions import retained_specs
-from node.core.token_limits import Reach, settings
+from node.api.token_limits import Reach, settings
+from node.core.service_lookup import retained_specs
 from orca.errors import ForbiddenError
 from orca.image_build_fingerprint import BuildSource
 from orca.model.core_api_view import ImageBuild

@@ -11,7 +11,6 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
 from consensus.state.schema_gates import SchemaGate
 from node.cluster.replication.wait_for_schema import POLL_S, wait_for_schema
-from node.core.request_to_command import template_hash
 from node.workloads.images import pin_policy
 from node.workloads.images.locate_in_cluster import ImageSearch
 from node.workloads.images.peer_rpc import FindImage, ImagePeers, InspectReplica
@@ -34,7 +33,7 @@ from orca.model.image_pin import (
 )
 from orca.model.image_reference import parse_reference
 from orca.model.registry_view import RegistryLoginRequest
-from orca.model.spec import LIFECYCLE_PENDING, PullPolicy, ServiceSpec, without_lifecycle_options
+from orca.model.spec import LIFECYCLE_PENDING, PullPolicy, ServiceSpec, template_hash, without_lifecycle_options
 
 LATE_PIN_WAIT_S: Final = 4.0
 CONCURRENT_SERVICES_MAX: Final = 16

@@ -11,7 +11,7 @@ from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import PinImage
 from consensus.state.schema_gates import SchemaGate
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.workloads.images.tag_resolution import ImageLookup, query_of
 from orca.clock_rng_ids import Clock

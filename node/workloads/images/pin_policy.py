@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState, ServiceRecord
-from node.core.retained_revisions import retained_specs
+from node.core.service_lookup import retained_specs
 from orca.model.ids import ProjectName
 from orca.model.image_pin import ImagePin, image_of, pin_of, without_alias
 from orca.model.image_reference import HOLD_REGISTRY, parse_reference

@@ -7,7 +7,7 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.core.retained_revisions import retained_specs
+from node.core.service_lookup import retained_specs
 from node.core.wakeup import Wakeup
 from node.workloads.images.peer_rpc import FindImage, ImagePeers
 from node.workloads.images.retention import holders

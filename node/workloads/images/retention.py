@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from node.core.retained_revisions import retained_specs
+from node.core.service_lookup import retained_specs
 from node.runtime.image_identity import LocalImage
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ProjectName

@@ -10,7 +10,7 @@ from consensus.driver import ReplicaDriver
 from consensus.state.commands import PinImage
 from node.cluster.secrets import Secrets
 from node.core.egress import Egress
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.core.supervisor import Tasks
 from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh

@@ -8,7 +8,7 @@ import msgspec
 import trio
 
 from node.api.query_param_types import LogsQuery
-from node.core import request_to_command
+from node.core.service_lookup import require_service
 from node.workloads.log_archive import missing_periods
 from node.workloads.log_archive.line_pattern import LinePattern
 from node.workloads.log_archive.recorder import LogRecorder
@@ -46,7 +46,7 @@ class LocalSearch:
 
     def check_service(self, service: ServiceId) -> None:
         """Raise NotFoundError for an unknown service."""
-        request_to_command.require_service(self._recorder.state(), service)
+        require_service(self._recorder.state(), service)
 
     def removed_nodes(self, since_ms: int | None) -> dict[NodeId, str]:
         """Return a message about each node that has left the cluster with logs from after `since_ms`."""

@@ -5,7 +5,7 @@ from typing import Final, TypeVar
 import trio
 
 from consensus.driver import ReplicaDriver
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from node.mesh.driver import Mesh
 from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose

@@ -8,8 +8,8 @@ from unittest import mock
 
 import msgspec
 
-from node.core.alert_rules import THRESHOLD_RULES
 from node.core.clock_and_ids import SystemClock
+from node.monitoring.alert_rules import THRESHOLD_RULES
 from orca.cli.main import main
 
 PROGRAM = ("tests.process.daemon.short_timers",)

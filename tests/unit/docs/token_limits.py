@@ -2,7 +2,7 @@
 
 import re
 
-from node.core.token_limits import LIMITS, Reach
+from node.api.token_limits import LIMITS, Reach
 from tests.unit.docs.pages import DOCS
 
 PAGE = DOCS / "security.md"

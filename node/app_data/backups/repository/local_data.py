@@ -29,7 +29,7 @@ from node.app_data.backups.repository.wal_servers import LocalServers
 from node.app_data.backups.tar_streams import checked_tar
 from node.app_data.backups.thread_streams import gzipped, stream_from_task
 from node.app_data.backups.volumes import VolumeBackups
-from node.core.retained_revisions import retained_specs
+from node.core.service_lookup import retained_specs
 from orca.errors import ConflictError, NotFoundError, RuntimeUnavailableError
 from orca.model.doctor import Finding
 from orca.model.ids import ProjectName

@@ -24,7 +24,7 @@ from node.app_data.volumes.transfer.job_policy import SILENCE_MAX_S, pending_cle
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.receiver import Receiver, open_receiver
 from node.app_data.volumes.transfer.sender import Sender
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, NotLeaderError, OrcaError
 from orca.model.ids import RequestId
 from orca.model.spec import ServiceSpec

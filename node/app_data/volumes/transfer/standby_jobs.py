@@ -16,7 +16,7 @@ from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.app_data.volumes.transfer.receiver import open_receiver
 from node.app_data.volumes.transfer.standby_copies import check_not_emptied, is_intact, main_volume, seal_copy
 from node.app_data.volumes.transfer.standby_manifest import Copy, Manifest, load_manifest, manifest_path, save_manifest
-from node.core.request_to_command import raise_if_rejected
+from node.core.proposer import raise_if_rejected
 from orca.errors import ConflictError, OrcaError
 from orca.model.units import WallMs
 

@@ -9,7 +9,7 @@ import pytest
 
 from node.api.permissions import Scope
 from node.api.routing import BodyKind, Route
-from node.core.replica_selector import PlacedReplica
+from node.workloads.replica_selector import PlacedReplica
 from orca.errors import NotLeaderError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import AllocationId, ServiceId

@@ -8,12 +8,12 @@ import trio
 
 from node.alerts.event_retention import RetainedEvents
 from node.core.redaction import Redact, without_secrets
-from node.core.replica_selector import PlacedReplica, ReplicaSelector
 from node.monitoring.timeseries.aggregation import Recorder
 from node.monitoring.timeseries.reader import SeriesReader
 from node.runtime.interface import ExecRequest
 from node.services.previews.preparation import PreparedDeploy
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
+from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import ConflictError, NotFoundError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.core_api_view import (
     AllocationsReply,

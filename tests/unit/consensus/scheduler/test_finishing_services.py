@@ -3,7 +3,7 @@
 import pytest
 
 from consensus.state.commands import AdmitNode, DrainNode
-from node.core.request_to_command import plan_services
+from node.services.request_to_command import plan_services
 from orca.model.allocation import Health, Phase
 from orca.model.core_api_view import ChangeAction, DeployRequest, RolloutState
 from orca.model.healthcheck import Healthcheck

@@ -8,7 +8,7 @@ from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.failover_deploy_checks import failover_conflict
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import VolumeRef
-from node.core.request_to_command import review_writers
+from node.services.request_to_command import review_writers
 from orca.model.core_api_view import DeployRequest
 from orca.model.failover import FailoverSpec
 from orca.model.postgres import PostgresSpec, Priority

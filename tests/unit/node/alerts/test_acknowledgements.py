@@ -7,7 +7,7 @@ from consensus.state.records import AlertActionRecord, AlertMarkRecord
 from node.alerts.acknowledgements import resolutions, silence_matches, with_operator_actions
 from node.alerts.rule_docs import rule_views
 from node.alerts.rule_engine import evaluate, service_of
-from node.core.alert_rules import RULES
+from node.monitoring.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, SilenceView
 from orca.model.event import EventKind
 from orca.model.ids import ProjectName, ServiceId, SilenceId

@@ -5,7 +5,7 @@ import pytest
 
 from node.alerts.rule_docs import rule_views
 from node.alerts.rule_engine import evaluate, service_of
-from node.core.alert_rules import RULES, THRESHOLD_RULES
+from node.monitoring.alert_rules import RULES, THRESHOLD_RULES
 from orca.model.alert import AlertRule, AlertState
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, Severity

@@ -4,7 +4,7 @@ import pytest
 
 from node.alerts.previous_occurrence import describe_occurrence
 from node.alerts.rule_engine import evaluate
-from node.core.alert_rules import RULES
+from node.monitoring.alert_rules import RULES
 from node.runtime.gpu.fault_messages import fault_severity
 from orca.model.alert import AlertRule, AlertState, AlertView
 from orca.model.event import EventKind, NodeEvent, Severity

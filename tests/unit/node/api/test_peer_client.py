@@ -13,7 +13,7 @@ from node.api.caller import Caller, Peer, PeerKind
 from node.api.forwarded_identity import BYTES_MAX, ForwardedIdentity, decode_identity, encode_identity, verify_identity
 from node.api.peer_client import RESPONSE_TIMEOUT_S, Connector, describe_unreachable
 from node.api.server import Api
-from node.core.replica_selector import PlacedReplica
+from node.workloads.replica_selector import PlacedReplica
 from orca.client import Credentials, ExecOutput, NodeAddress, NodeClient
 from orca.errors import (
     ForbiddenError,

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.core.credential_masking import MASK, KnownValues, check_unmasked, fits_mask, masked
-from node.core.spec_diff import field_changes
+from node.services.spec_diff import field_changes
 from orca.errors import InvalidSpecError
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.specs.text_loader import load_text

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.core.request_to_command import check_locks
+from node.services.request_to_command import check_locks
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ProjectName

@@ -3,11 +3,11 @@
 import pytest
 
 from consensus.scheduler.forecast import Forecast
-from node.core.outage_recovery import recovery_advice
-from node.core.request_to_command import plan_services, put_command
+from node.app_data.outage_recovery import recovery_advice
 from node.services.deploy_warnings import protection_warnings
 from node.services.failover_preview import failover_plans
 from node.services.placement_preview import with_placements
+from node.services.request_to_command import plan_services, put_command
 from node.services.views import with_pool_reports_of
 from orca.model.core_api_view import DeployRequest, NodeView
 from orca.model.failover import FailoverSpec

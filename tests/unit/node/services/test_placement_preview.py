@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
-from node.core.request_to_command import plan_services, put_command
 from node.services.placement_preview import with_placements
+from node.services.request_to_command import plan_services, put_command
 from orca.model.core_api_view import DeployRequest, RolloutState
 from orca.model.node import HeldPort
 from orca.model.roles_and_ca_states import Author

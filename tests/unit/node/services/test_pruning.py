@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.core.request_to_command import check_specs
 from node.services.deploy_warnings import leftover_warnings
+from node.services.request_to_command import check_specs
 from orca.errors import InvalidSpecError
 from orca.model.core_api_view import DeployRequest
 from orca.model.rollout_settings import JobSpec, UpdateOrder

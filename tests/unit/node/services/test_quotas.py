@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.core.request_to_command import check_quotas, quota_refused
+from node.services.request_to_command import check_quotas, quota_refused
 from orca.errors import NotFoundError, QuotaExceededError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import ProjectName

@@ -3,12 +3,11 @@
 import pytest
 
 from consensus.state.schema import schema_of_spec
-from node.core.request_to_command import template_hash
 from orca.errors import InvalidSpecError
 from orca.model.healthcheck import Healthcheck
 from orca.model.ids import ServiceName
 from orca.model.job_derivation import job_of
-from orca.model.spec import RestartPolicy, RestartSpec, without_lifecycle_options
+from orca.model.spec import RestartPolicy, RestartSpec, template_hash, without_lifecycle_options
 from orca.specs.service_validation import find_limit_faults
 from orca.specs.text_loader import load_text
 

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from consensus.state.schema import schema_of_spec
-from node.core.spec_diff import field_changes
 from node.services.host_access_policy import _host_privileges
+from node.services.spec_diff import field_changes
 from orca.errors import InvalidSpecError
 from orca.model.connectivity import network_of, options_of, with_network, with_options
 from orca.model.container_options import ContainerOptions

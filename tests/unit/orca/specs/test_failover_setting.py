@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.schema import schema_of_spec
-from node.core.spec_diff import field_changes
+from node.services.spec_diff import field_changes
 from orca.errors import InvalidSpecError
 from orca.model.failover import HELD_METHODS, FailoverSpec, HistorySpec
 from orca.model.postgres import Priority

@@ -12,7 +12,7 @@ from consensus.state.records import JobResult
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.backups.repository.read_only import ReadOnlyRestic
 from node.app_data.backups.restored_state import restore_state
-from node.core.drill_findings import drill_findings
+from node.app_data.drill_findings import drill_findings
 from orca.cli.servers.commands import _check_drill_context
 from orca.cli.servers.remote.daemon import NodeState
 from orca.client.contexts import SavedContext, SavedNode

@@ -18,8 +18,8 @@ from consensus.state.own_secrets import movable
 from node.cluster.secrets import SecretControl, SecretValues
 from node.cluster.secrets.own_secret_migration import OwnSecretMigration
 from node.core.proposer import Proposer
-from node.core.request_to_command import check_rollback, check_specs
 from node.monitoring.doctor.project_checks import project_findings
+from node.services.request_to_command import check_rollback, check_specs
 from orca.errors import ConflictError, InvalidRequestError, InvalidSpecError, NotAvailableError, NotFoundError
 from orca.model.ingress import IngressSpec, TlsSpec
 from orca.model.roles_and_ca_states import Author

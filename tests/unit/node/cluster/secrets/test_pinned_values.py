@@ -12,7 +12,7 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.cluster.secrets import SecretControl, SecretValues
 from node.cluster.secrets.key_rotation import KeyRotation
 from node.cluster.secrets.peer_rpc import SecretRequest, SecretSharing
-from node.core.request_to_command import outdated_secret_warnings, plan_services, rollback_command
+from node.services.request_to_command import outdated_secret_warnings, plan_services, rollback_command
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
 from orca.model.ingress import IngressSpec, TlsSpec

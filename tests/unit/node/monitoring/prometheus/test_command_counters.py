@@ -5,10 +5,10 @@ from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, PutServices, SpecEntry
 from consensus.state.commands.leases import ExpireLeases
 from consensus.state.commands.notifications import SettleNotifications
-from node.core.request_to_command import template_hash
 from node.monitoring.prometheus.command_counters import CommandCounters
 from orca.model.ids import ChannelName, LogIndex, NodeId, RequestId
 from orca.model.job_derivation import CRON_ACTOR
+from orca.model.spec import template_hash
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 

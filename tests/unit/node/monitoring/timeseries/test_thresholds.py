@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.core.alert_rules import THRESHOLD_RULES
-from node.core.alert_rules.spec import ThresholdRule
+from node.monitoring.alert_rules import THRESHOLD_RULES
+from node.monitoring.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.request_rates import FailureStreaks
 from node.monitoring.timeseries.series_names import (
     Subject,

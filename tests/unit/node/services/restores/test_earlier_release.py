@@ -7,8 +7,7 @@ from consensus.state.commands import DeleteSecrets, EncryptedEntry, PutDataKey, 
 from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.secret_pins import allocation_pins
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
-from node.core.request_to_command import referenced_blobs
-from node.core.retained_revisions import retained_specs
+from node.core.service_lookup import referenced_blobs, retained_specs
 from orca.errors import ConflictError, NotFoundError
 from orca.model._restore import UNDO_MS
 from orca.model.allocation import DesiredStatus

@@ -6,7 +6,7 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.core.spec_diff import field_changes
+from node.services.spec_diff import field_changes
 from orca.model.ids import BlobDigest
 from orca.model.spec import (
     ContainerImage,

@@ -6,8 +6,8 @@ its remedies. Monitoring applies the thresholds and `node.alerts` does the rest.
 
 from typing import Final
 
-from node.core.alert_rules import cluster, databases, failover, nodes, services
-from node.core.alert_rules.spec import with_threshold_events
+from node.monitoring.alert_rules import cluster, databases, failover, nodes, services
+from node.monitoring.alert_rules.spec import with_threshold_events
 
 RULES: Final = tuple(
     map(with_threshold_events, (*services.RULES, *databases.RULES, *failover.RULES, *nodes.RULES, *cluster.RULES))

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.core.alert_rules.spec import DAY, GONE, MINUTE, REPLICA_GONE, RuleSpec, SubjectKind, ThresholdRule
+from node.monitoring.alert_rules.spec import DAY, GONE, MINUTE, REPLICA_GONE, RuleSpec, SubjectKind, ThresholdRule
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.event import EventKind, Severity
 from orca.model.job_derivation import RUN_OVERDUE, RUN_TIMED_OUT
@@ -11,8 +11,6 @@ from orca.model.remedy import RemedyAction
 ERROR_STREAK: Final = "error_streak"
 STALL_STREAK: Final = "stall_streak"
 SERVICE_BLOCKED: Final = "blocked_replicas"
-OOM_KILL: Final = "oom_kill"
-"""The `figure` of the event about a killed process whose replica lives on."""
 ERROR_SHARE: Final = ThresholdRule(
     figure="error_share",
     warn=0.05,

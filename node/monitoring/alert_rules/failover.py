@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.core.alert_rules.spec import DAY, GONE, HOST_FAULTS, RuleSpec, SubjectKind
+from node.monitoring.alert_rules.spec import DAY, GONE, HOST_FAULTS, RuleSpec, SubjectKind
 from orca.model.alert import AlertRule
 from orca.model.event import EventKind, Severity
 

@@ -10,7 +10,7 @@ from types import MappingProxyType
 import msgspec
 
 from consensus.state.apply import is_up_to_date
-from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
+from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import PutServices, RollbackService, SpecEntry
 from consensus.state.failover_deploy_checks import failover_conflict
 from consensus.state.handlers.dependent_restarts import dependents_to_restart
@@ -27,17 +27,15 @@ from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
 from consensus.state.volume_writers import added_writers, writer_conflict
 from node.core.credential_masking import ciphertexts_in
-from node.core.mount_summary import with_mounts
-from node.core.spec_diff import field_changes, secret_changes
+from node.services.mount_summary import with_mounts
+from node.services.spec_diff import field_changes, secret_changes
 from orca.errors import (
     ConflictError,
     InvalidRequestError,
     InvalidSpecError,
     NotFoundError,
-    OrcaError,
     Problem,
     QuotaExceededError,
-    error_classes,
 )
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
 from orca.model.ids import (
@@ -55,17 +53,11 @@ from orca.model.image_reference import parse_reference
 from orca.model.plan_view import ServicePlan
 from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import find_secret, ingress_secrets_of, missing_secret, secret_id, secrets_of, split_secret_id
-from orca.model.spec import ServiceSpec, blobs_of, template_of
+from orca.model.spec import TEMPLATE_DIGITS, ServiceSpec, blobs_of, template_hash, template_of
 from orca.model.units import WallMs
 from orca.specs.project_validation import check_services
 
-TEMPLATE_DIGITS = 16
 SERVICES_MAX = 1000
-
-
-def template_hash(spec: ServiceSpec) -> str:
-    """Return 16 hex digits that identify the parts of `spec` that a running replica depends on."""
-    return hashlib.sha256(template_of(spec)).hexdigest()[:TEMPLATE_DIGITS]
 
 
 def template_for(record: ServiceRecord | None, spec: ServiceSpec) -> str:
@@ -96,16 +88,6 @@ def _pinned_template(spec: ServiceSpec) -> bytes:
 def without_pins(request: DeployRequest) -> DeployRequest:
     """Drop the pins that a client sent: they may be stale, or belong to another project's image."""
     return msgspec.structs.replace(request, specs=tuple(map(without_pin, request.specs)))
-
-
-def require_service(state: ClusterState, service: ServiceId) -> ServiceRecord:
-    """Return the record of `service`. Raises NotFoundError, which lists only those of its project."""
-    record = state.services.get(service)
-    if record is None:
-        neighbors = sorted(one for one in state.services if one.startswith(f"{service.partition('/')[0]}/"))
-        known = ", ".join(map(display_name, neighbors[:10])) or "none"
-        raise NotFoundError(f"service {display_name(service)} not found; available: {known}")
-    return record
 
 
 def check_specs(
@@ -175,11 +157,6 @@ def _missing_secrets(
 
 def _is_for(secret: SecretId, spec: ServiceSpec) -> bool:
     return split_secret_id(secret)[0] in {None, spec.project}
-
-
-def referenced_blobs(state: ClusterState) -> frozenset[BlobDigest]:
-    """Return the blobs that retained revisions reference, including those of removed services."""
-    return frozenset(digest for revision in state.retained_revisions() for digest in blobs_of(revision.spec))
 
 
 def check_locks(state: ClusterState, request: DeployRequest, now_ms: WallMs) -> None:
@@ -403,11 +380,3 @@ def check_quotas(state: ClusterState, request: DeployRequest) -> None:
     refused = quota_refused(state, request)
     if refused:
         raise QuotaExceededError(refused)
-
-
-def raise_if_rejected(outcome: Outcome) -> None:
-    """Raise the error in `outcome`, if any."""
-    if outcome.error:
-        error = error_classes().get(outcome.error, OrcaError)(outcome.message)
-        error.is_recorded = True  # by `apply`
-        raise error

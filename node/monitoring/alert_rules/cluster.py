@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.core.alert_rules.spec import DAY, RuleSpec, SubjectKind, ThresholdRule
+from node.monitoring.alert_rules.spec import DAY, RuleSpec, SubjectKind, ThresholdRule
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, Severity

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from node.api.caller import Caller
 from node.api.permissions import Scope, authorize
 from node.api.routing import NoQuery
-from node.core.token_limits import BY_FIELD, LIMITS, Reach, settings
+from node.api.token_limits import BY_FIELD, LIMITS, Reach, settings
 from node.services.host_access_policy import check_confined, check_nothing_added
 from node.workloads.images.build_permissions import check_confined_options
 from orca.errors import ForbiddenError

@@ -4,9 +4,9 @@ import pytest
 
 from gossip.membership_interface import StatusChange
 from node.alerts.rule_engine import evaluate
+from node.cluster.cut_off import may_be_cut_off
 from node.cluster.membership.member_events import MemberEventRecorder
 from node.cluster.membership.suspicion_reporting import LASTING_MS, SuspicionFilter
-from node.core.cut_off import may_be_cut_off
 from node.core.event_identity import EventDraft, Wording, shared_fingerprint
 from node.monitoring.event_merge import Cursor, NodePage, merge_events, merge_pages
 from orca.model.event import EventKind, NodeEvent

@@ -3,7 +3,9 @@
 import pytest
 
 from consensus.state.cluster import Outcome
-from node.core import request_to_command
+from node.core.proposer import raise_if_rejected
+from node.core.service_lookup import require_service
+from node.services import request_to_command
 from orca.errors import ConflictError, InvalidRequestError, InvalidSpecError, NotFoundError, OrcaError
 from orca.model.core_api_view import ChangeAction, DeployRequest, RollbackRequest, RolloutState
 from orca.model.ids import BlobDigest, ProjectName, RequestId, ServiceId, SpecRevision, StateRevision
@@ -121,15 +123,15 @@ def test_rollback_targets_the_newest_revision_with_a_different_spec() -> None:
 def test_unknown_service_error_lists_existing_services() -> None:
     cluster = Cluster()
     with pytest.raises(NotFoundError, match="available: none"):
-        request_to_command.require_service(cluster.state, ServiceId("default/web"))
+        require_service(cluster.state, ServiceId("default/web"))
     put(cluster, make_spec("api"))
     with pytest.raises(NotFoundError, match="available: api"):
-        request_to_command.require_service(cluster.state, ServiceId("default/web"))
+        require_service(cluster.state, ServiceId("default/web"))
 
 
 def test_rejection_maps_to_its_error_type() -> None:
-    request_to_command.raise_if_rejected(Outcome(revision=StateRevision(1)))
+    raise_if_rejected(Outcome(revision=StateRevision(1)))
     with pytest.raises(ConflictError, match="taken"):
-        request_to_command.raise_if_rejected(Outcome(revision=StateRevision(1), error="conflict", message="taken"))
+        raise_if_rejected(Outcome(revision=StateRevision(1), error="conflict", message="taken"))
     with pytest.raises(OrcaError):
-        request_to_command.raise_if_rejected(Outcome(revision=StateRevision(1), error="of the future", message="x"))
+        raise_if_rejected(Outcome(revision=StateRevision(1), error="of the future", message="x"))

@@ -2,16 +2,13 @@
 
 from typing import Final
 
-from node.core.alert_rules.spec import MINUTE, RuleSpec, SubjectKind, ThresholdRule
+from node.monitoring.alert_rules.spec import MINUTE, RuleSpec, SubjectKind, ThresholdRule
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.event import EventKind, Severity
 
-STORE_REJECTS_WRITES: Final = "store_rejects_writes"
-"""The `figure` that pairs a `store.full` event with the event of the recovery."""
 FIREWALL_BROKEN: Final = "firewall_broken"
 NO_SUBNET: Final = "no_subnet"
 UNDIALABLE: Final = "undialable"
-DIAL_FIX: Final = "open that TCP port to the other nodes, or set gossip.advertise to an address that they can reach"
 _K = EventKind
 
 
