@@ -56,9 +56,9 @@ from consensus.replica import (
     SaveFailed,
     Tick,
 )
-from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.placement.capacity import NodeTable
 from consensus.state.cluster import ClusterState, Outcome
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError, StoreCorruptError, StoreFullError, StoreStalledError

@@ -37,7 +37,7 @@ Services that need each other's host, or one particular host, are placed by `col
 `placement_repair` brings them back and spreads other replicas again. `forecast` replays a deploy for `orca plan`.
 
 A service that replicates its own data is reconciled by one of the `data_controllers` instead. The
-`failover_controller` decides which node has the volumes of a project that fails over.
+`failover.controller` decides which node has the volumes of a project that fails over.
 
 Two features are opt-in. An allocation that fits nowhere can evict others of much lower priority (`preemption`), and
 allocations can move to nodes that have significantly fewer (`rebalance`). Both terminate: a victim can never evict its

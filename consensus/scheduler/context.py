@@ -5,11 +5,11 @@ from typing import Any
 
 import msgspec
 
-from consensus.scheduler.capacity import NodeTable, build_node_table
-from consensus.scheduler.colocation import Colocation
 from consensus.scheduler.job_results import Statuses
 from consensus.scheduler.observed_state import ObservedState
-from consensus.scheduler.relocation_policy import (
+from consensus.scheduler.placement.capacity import NodeTable, build_node_table
+from consensus.scheduler.placement.colocation import Colocation
+from consensus.scheduler.placement.relocation_policy import (
     NodeAvailabilityView,
     ReachableStatuses,
     unreachable_nodes,

@@ -3,10 +3,10 @@
 from collections.abc import Mapping, Set
 from typing import Final, NamedTuple, Protocol
 
-from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.observed_state import ObservedState
-from consensus.scheduler.reconcile import ReconcileResult
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.reconciliation.reconcile import ReconcileResult
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan
 from consensus.state.records import ServiceRecord

@@ -3,7 +3,7 @@
 from typing import Final
 
 from consensus.scheduler.data_controller import DataController
-from consensus.scheduler.postgres_controller import PostgresController
+from consensus.scheduler.postgres.controller import PostgresController
 from consensus.state.cluster import ClusterState
 from consensus.state.records import ServiceRecord
 from orca.model.spec import ServiceSpec

@@ -1,10 +1,10 @@
 """Explain placement decisions to users, on any node, from the same inputs as the planner."""
 
-from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.feasible import check_node
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.placement.feasible import check_node
 from consensus.scheduler.planner import placement_blocker
-from consensus.scheduler.update_order import effective_order
+from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ServiceRecord
 from consensus.state.host_ties import home_of, host_tie
 from consensus.state.replicated_data.lookup import failover_group_of, group_of_service

@@ -9,24 +9,24 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
 
-from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.data_controller import DataController
 from consensus.scheduler.data_controllers import CONTROLLERS, controller_of
-from consensus.scheduler.failover_controller import plan_failover
-from consensus.scheduler.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
-from consensus.scheduler.global_services import reconcile_global
+from consensus.scheduler.failover.controller import plan_failover
 from consensus.scheduler.job_results import Statuses, current_results
+from consensus.scheduler.moves.placement_repair import repair_placement
+from consensus.scheduler.moves.preemption import PREEMPTIONS_PER_PLAN_MAX, find_preemption, plan_evictions
+from consensus.scheduler.moves.rebalance import Balance, balance
 from consensus.scheduler.observed_state import ObservedState
-from consensus.scheduler.placement_repair import repair_placement
-from consensus.scheduler.preemption import PREEMPTIONS_PER_PLAN_MAX, find_preemption, plan_evictions
-from consensus.scheduler.rank import choose_nodes
-from consensus.scheduler.rebalance import Balance, balance
-from consensus.scheduler.reconcile import ReconcileResult, leftovers, reconcile
-from consensus.scheduler.rollout_progress import evaluate_rollout
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.placement.feasible import AllowedNodes, Blocker, Infeasibility, check_node, patience_ms
+from consensus.scheduler.placement.rank import choose_nodes
+from consensus.scheduler.placement.volumes import bounds_after, volume_bounds
+from consensus.scheduler.reconciliation.global_services import reconcile_global
+from consensus.scheduler.reconciliation.reconcile import ReconcileResult, leftovers, reconcile
+from consensus.scheduler.reconciliation.rollout_progress import evaluate_rollout
+from consensus.scheduler.reconciliation.upcoming_replicas import slots_to_announce
 from consensus.scheduler.serving_revision import serving_revision
-from consensus.scheduler.upcoming_replicas import slots_to_announce
-from consensus.scheduler.volumes import bounds_after, volume_bounds
 from consensus.state.backup_queries import restore_hold
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate

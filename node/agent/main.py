@@ -19,8 +19,8 @@ from node.cluster.pki.setup import StartupTrust
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.core.listen_addresses import with_addresses
 from node.core.logging import configure_logging
-from node.proxy.listening_sockets import close_unused_sockets
-from node.proxy.socket_handoff import socket_handoff
+from node.proxy.transport.listening_sockets import close_unused_sockets
+from node.proxy.transport.socket_handoff import socket_handoff
 from node.store.data_directory import DataDirectory
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import check_not_half_restored, read_identity

@@ -18,7 +18,7 @@ import trio
 
 from node.agent.systemd_notify import notifier
 from node.proxy.server import ProxyServer
-from node.proxy.socket_handoff import socket_handoff
+from node.proxy.transport.socket_handoff import socket_handoff
 
 _log = structlog.get_logger("orca.node")
 _EXIT_S: Final = 10

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from consensus.scheduler.node_snapshot import NodeSnapshot, snapshot_nodes
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot, snapshot_nodes
 from node.api.caller import Caller
 from node.api.routing import routes_of
 from node.app_data.backups.api_operations import BackupManager

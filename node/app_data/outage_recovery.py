@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Mapping
 
-from consensus.scheduler.feasible import check_static_fit
-from consensus.scheduler.node_snapshot import snapshot_nodes
+from consensus.scheduler.placement.feasible import check_static_fit
+from consensus.scheduler.placement.node_snapshot import snapshot_nodes
 from consensus.state.backup_queries import restore_hold, volume_backups
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import failover_group_of, group_of_service, replicated_data

@@ -6,7 +6,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.postgres.health import reports_of
-from consensus.scheduler.failover_status import failover_views, uses_failover
+from consensus.scheduler.failover.status import failover_views, uses_failover
 from node.app_data.failover_events import FailoverEvents
 from node.app_data.postgres.events import DatabaseEvents
 from node.core.observed_state_watch import WatchedObservedTable

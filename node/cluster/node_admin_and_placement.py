@@ -6,13 +6,13 @@ Reads use this node's desired and observed state, as the planner would if it ran
 from typing import Final, Protocol
 
 from consensus.scheduler.autoscaling import explain_scaling
-from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover_switchover import switchovers_left
+from consensus.scheduler.failover.switchover import switchovers_left
+from consensus.scheduler.moves.rebalance import find_transfers
+from consensus.scheduler.moves.volume_drain import volumes_left
+from consensus.scheduler.placement.capacity import NodeTable
 from consensus.scheduler.placement_explanation import explain_allocations, node_verdicts, remaining_on_node
 from consensus.scheduler.planner import placement_blocker
-from consensus.scheduler.rebalance import find_transfers
-from consensus.scheduler.volume_drain import volumes_left
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import ChangeSettings, Command, CordonNode, DrainNode, LabelNode, UndrainNode
 from consensus.state.records import NodeRecord

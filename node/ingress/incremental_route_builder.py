@@ -11,7 +11,7 @@ from consensus.state.replicated_data.lookup import member_groups
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
 from node.ingress.route_builder import hold_of, is_served, routed_service, takes_requests
-from node.proxy.route_table import RoutedService, RouteTable, Target, build_route_table
+from node.proxy.routing.route_table import RoutedService, RouteTable, Target, build_route_table
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.spec import RouteSpec

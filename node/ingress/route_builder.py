@@ -3,13 +3,13 @@
 from collections import Counter
 from collections.abc import Container, Mapping
 
-from consensus.scheduler.staged_rollout import traffic_weights
+from consensus.scheduler.reconciliation.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
 from node.core.zones import zone_of
 from node.network.backend_selection import may_sleep
 from node.proxy.limits import WAKE_S
-from node.proxy.route_table import Preview, RoutedService, Target
+from node.proxy.routing.route_table import Preview, RoutedService, Target
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.core.credential_masking import KnownValues
 from node.ingress.route_builder import routed_service
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, NodeId, SpecRevision
 from orca.model.ingress import HttpsMode

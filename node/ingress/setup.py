@@ -23,9 +23,9 @@ from node.ingress.public_address_operations import PublicAddressOperations
 from node.ingress.route_publisher import RoutePublisher
 from node.mesh.stream_purpose import Purpose
 from node.network.setup import Network
-from node.proxy.cluster_drain import ClusterDrain
+from node.proxy.access.rate_gossip import RateReporter
 from node.proxy.ingress_startup import open_port, open_udp_port
-from node.proxy.rate_gossip import RateReporter
+from node.proxy.routing.cluster_drain import ClusterDrain
 from node.proxy.server import ProxyServer
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.event import EventKind, Severity

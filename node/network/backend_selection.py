@@ -5,7 +5,7 @@ from collections.abc import Container, Mapping, Sequence
 
 import msgspec
 
-from consensus.scheduler.staged_rollout import traffic_weights
+from consensus.scheduler.reconciliation.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
 from node.core.zones import zone_of

@@ -29,8 +29,8 @@ from node.network.stale_routes import StaleRoutes
 from node.network.subnet_allocator import SubnetAllocator
 from node.network.tcp_relay import Relay
 from node.network.tunnel.controller import ENGINE_TIMEOUT_S, NFTABLES_FIX, NO_DOCKER_FIREWALL, Tunnels
-from node.proxy.idle_tracking import ServiceActivity
-from node.proxy.mesh_tunnels import RemoteReplicas
+from node.proxy.routing.idle_tracking import ServiceActivity
+from node.proxy.transport.mesh_tunnels import RemoteReplicas
 from node.runtime.network_attachment_types import PublishedPort
 from orca.errors import RuntimeUnavailableError
 from orca.model.allocation import Endpoint, Phase
@@ -188,7 +188,7 @@ class Network:
     async def engine(self) -> ContainerEngine:
         """Return this node's container engine, or the last known one while it is unavailable."""
         if self._docker is not None:
-            from node.runtime.docker.engine_detection import detect_engine  # slow to import
+            from node.runtime.docker.engine.detection import detect_engine  # slow to import
 
             with suppress(RuntimeUnavailableError), trio.move_on_after(ENGINE_TIMEOUT_S):
                 self._engine = await detect_engine(self._docker.calls)

@@ -13,7 +13,7 @@ from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import ask_all, exchange
 from node.mesh.stream_purpose import Purpose
-from node.proxy.cluster_drain import AppliedLog
+from node.proxy.routing.cluster_drain import AppliedLog
 from orca.model.ids import LogIndex, NodeId
 
 CONFIRM_S: Final = 3.0

@@ -18,9 +18,9 @@ from node.network.backend_selection import Backend
 from node.network.container_lookup_interface import LocalContainers
 from node.network.relay_limits import RelayLimits
 from node.network.service_directory import Directory
-from node.proxy.idle_tracking import ServiceActivity
 from node.proxy.limits import WAKE_S
-from node.proxy.mesh_tunnels import RemoteReplicas, pass_bytes
+from node.proxy.routing.idle_tracking import ServiceActivity
+from node.proxy.transport.mesh_tunnels import RemoteReplicas, pass_bytes
 from orca.errors import OrcaError
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, ServiceId

@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 import msgspec
 import trio
 
-from node.proxy.listening_sockets import ANY_IPV4, ANY_IPV6, open_listeners, report_no_ipv6
 from node.proxy.server import ProxyServer
 from node.proxy.setup import make_single_proxy
-from node.proxy.udp_port import DatagramPort, open_datagram_ports
+from node.proxy.transport.listening_sockets import ANY_IPV4, ANY_IPV6, open_listeners, report_no_ipv6
+from node.proxy.transport.udp_port import DatagramPort, open_datagram_ports
 from orca.clock_rng_ids import Clock, Rng
 from orca.config import HTTP_FALLBACK_PORT, HTTP_PORT, HTTPS_FALLBACK_PORT, HTTPS_PORT, NodeConfig
 from orca.errors import AddressInUseError

@@ -10,9 +10,9 @@ from typing import Final, TypeAlias
 
 import trio
 
-from node.proxy.body_framing import BodyReader
-from node.proxy.buffered_socket import BufferedSocket
 from node.proxy.errors import BadBodyError, RejectedRequestError, UpstreamLostError
+from node.proxy.http1.body_framing import BodyReader
+from node.proxy.transport.buffered_socket import BufferedSocket
 from orca.errors import NotAvailableError
 from orca.model.failover import WriteHold
 

@@ -14,33 +14,33 @@ import structlog
 import trio
 
 from node.core.trace_spans import Tracer
-from node.proxy.access_control import AuthAccess, ReadSecret
+from node.proxy.access.access_control import AuthAccess, ReadSecret
+from node.proxy.access.client_connection_limit import ClientConnectionLimiter
+from node.proxy.access.cluster_rate_limit import ClusterRates
+from node.proxy.access.rate_limit import client_key
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
-from node.proxy.buffered_socket import BufferedSocket, Connected, bare_socket, reset_socket
-from node.proxy.client_address import plain_address
-from node.proxy.client_connection_limit import ClientConnectionLimiter
-from node.proxy.cluster_rate_limit import ClusterRates
 from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
-from node.proxy.fast_path import FastPath
-from node.proxy.fast_path_upstream import EXPIRE_INTERVAL_S, FastPathProgress
-from node.proxy.idle_tracking import ServiceActivity
+from node.proxy.http1.client_address import plain_address
 from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import ConfirmWrites
-from node.proxy.proxy_protocol import read_proxy_header
-from node.proxy.rate_limit import client_key
 from node.proxy.request_metrics import ServiceTraffic
-from node.proxy.route_table import RouteTable, Target
+from node.proxy.routing.idle_tracking import ServiceActivity
+from node.proxy.routing.route_table import RouteTable, Target
+from node.proxy.routing.sni_table import CertificateTable
+from node.proxy.serving.fast_path import FastPath
+from node.proxy.serving.fast_path_upstream import EXPIRE_INTERVAL_S, FastPathProgress
+from node.proxy.serving.slow_path import ClientConnection
+from node.proxy.serving.tcp_passthrough import OpenDatagramPort, OpenPort, PassthroughPorts, TcpPassthrough
+from node.proxy.serving.tls_listener import TlsListener, receive_initial
+from node.proxy.serving.udp_passthrough import UdpPassthrough
 from node.proxy.shared_state import ProxyState, ProxyStats
-from node.proxy.slow_path import ClientConnection
-from node.proxy.sni_table import CertificateTable
-from node.proxy.socket_pairs import open_connection_pair
-from node.proxy.tcp_passthrough import OpenDatagramPort, OpenPort, PassthroughPorts, TcpPassthrough
-from node.proxy.tls_listener import TlsListener, receive_initial
-from node.proxy.tls_server_socket import HTTP2, TlsSocket, suppress_sni_tracebacks
-from node.proxy.udp_passthrough import UdpPassthrough
-from node.proxy.upstream_pool import Dial, dial_local, dial_through
-from node.proxy.wasm_direct_calls import InProcessReplicas
+from node.proxy.transport.buffered_socket import BufferedSocket, Connected, bare_socket, reset_socket
+from node.proxy.transport.proxy_protocol import read_proxy_header
+from node.proxy.transport.socket_pairs import open_connection_pair
+from node.proxy.transport.tls_server_socket import HTTP2, TlsSocket, suppress_sni_tracebacks
+from node.proxy.transport.upstream_pool import Dial, dial_local, dial_through
+from node.proxy.transport.wasm_direct_calls import InProcessReplicas
 from orca.clock_rng_ids import Clock, Rng
 from orca.model.ids import AllocationId, ServiceId
 

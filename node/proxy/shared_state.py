@@ -10,28 +10,28 @@ import msgspec
 import trio
 
 from node.core.trace_spans import Tracer
-from node.proxy.access_control import AccessControl
+from node.proxy.access.access_control import AccessControl
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
-from node.proxy.balancer import pick_near, pick_target
-from node.proxy.buffered_socket import Connected, is_secure
-from node.proxy.client_address import Origin, origin_of
 from node.proxy.errors import RejectedRequestError
-from node.proxy.header_parser import Field, RequestHead
-from node.proxy.idle_tracking import ServiceActivity
-from node.proxy.in_flight_tracking import InFlight
+from node.proxy.http1.client_address import Origin, origin_of
+from node.proxy.http1.header_parser import Field, RequestHead
+from node.proxy.http1.path_normalization import stays_below
 from node.proxy.limits import ProxyLimits
-from node.proxy.outlier_detection import BREAK_S_MAX, EJECT_S_MAX, OutlierDetector, RetryBudget
 from node.proxy.output_gate import ConfirmWrites, confirm_nothing
-from node.proxy.path_normalization import stays_below
 from node.proxy.request_metrics import RequestMetrics
-from node.proxy.request_queue import RequestQueue
-from node.proxy.route_policy import ELSEWHERE, Network, cookie_of
-from node.proxy.route_table import Relay, Relays, Route, RouteTable, Target, build_route_table, normalize_host
-from node.proxy.sni_table import build_certificate_table
-from node.proxy.upstream_pool import UpstreamPool
-from node.proxy.wasm_direct_calls import InProcessReplicas
-from node.proxy.weighted_round_robin import TurnCounter
+from node.proxy.routing.balancer import pick_near, pick_target
+from node.proxy.routing.idle_tracking import ServiceActivity
+from node.proxy.routing.in_flight_tracking import InFlight
+from node.proxy.routing.outlier_detection import BREAK_S_MAX, EJECT_S_MAX, OutlierDetector, RetryBudget
+from node.proxy.routing.request_queue import RequestQueue
+from node.proxy.routing.route_policy import ELSEWHERE, Network, cookie_of
+from node.proxy.routing.route_table import Relay, Relays, Route, RouteTable, Target, build_route_table, normalize_host
+from node.proxy.routing.sni_table import build_certificate_table
+from node.proxy.routing.weighted_round_robin import TurnCounter
+from node.proxy.transport.buffered_socket import Connected, is_secure
+from node.proxy.transport.upstream_pool import UpstreamPool
+from node.proxy.transport.wasm_direct_calls import InProcessReplicas
 from orca.clock_rng_ids import Clock, Rng
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant

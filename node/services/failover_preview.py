@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterator
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover_status import failover_views
-from consensus.scheduler.failover_volumes import FailoverProject, failover_projects
+from consensus.scheduler.failover.status import failover_views
+from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.cluster import ClusterState
 from orca.model.failover_view import FailoverView
 from orca.model.ids import ProjectName, ServiceId

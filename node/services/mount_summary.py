@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from consensus.scheduler.update_order import effective_order
+from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState
 from consensus.state.volume_queries import data_nodes, losses_of, slots_of
 from node.core.published_ports import public_ports

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from consensus.scheduler.feasible import check_node
 from consensus.scheduler.forecast import Forecast
+from consensus.scheduler.placement.feasible import check_node
 from consensus.state.commands import PutServices
 from consensus.state.host_ties import host_tie, uses_engine_socket
 from orca.model.core_api_view import ChangeAction

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
-from consensus.scheduler.failover_status import failover_views, uses_failover
+from consensus.scheduler.failover.status import failover_views, uses_failover
 from consensus.state.cluster import ServiceRecord
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.observed_state_watch import WatchedObservedTable

@@ -5,8 +5,8 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
-from consensus.scheduler.global_services import expected_replicas
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
+from consensus.scheduler.reconciliation.global_services import expected_replicas
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import group_of_service

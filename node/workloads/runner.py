@@ -6,7 +6,7 @@ from typing import assert_never
 
 import msgspec
 
-from consensus.scheduler.rollout_pacing import needs_probation
+from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
 from node.app_data.pool_members.start_gate import StartGate

@@ -12,7 +12,7 @@ from node.app_data.volumes.mounts import Mounts
 from node.app_data.volumes.previous_writers import PreviousWriters
 from node.cluster.replication.blob_sharing import BlobSharing
 from node.cluster.secrets import SecretValues
-from node.runtime.docker.image_inventory import ImageInventory
+from node.runtime.docker.image.inventory import ImageInventory
 from node.runtime.interface import Workload
 from node.runtime.workload_files import WorkloadFiles
 from node.store.node_identity import Identity

@@ -3,8 +3,8 @@
 import sys
 from collections.abc import Sequence
 
-from orca.cli.console import Console
-from orca.cli.text_layout import clean
+from orca.cli.output.console import Console
+from orca.cli.output.text_layout import clean
 from orca.errors import InvalidRequestError
 
 

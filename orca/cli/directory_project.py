@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from orca.cli.console import Console
+from orca.cli.output.console import Console
 from orca.errors import OrcaError
 from orca.specs.file_loader import FILE_NAMES, projects_in
 

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from orca.cli.console import Console
-from orca.cli.deploy_input import load_for_cluster
 from orca.cli.interrupt import run_until_interrupt
+from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
-from orca.cli.service_files import FileOptions
-from orca.cli.service_lifecycle import run_change
+from orca.cli.services.deploy_input import load_for_cluster
+from orca.cli.services.lifecycle import run_change
+from orca.cli.services.service_files import FileOptions
 from orca.commands.build_context import local_paths
 from orca.commands.compose_adoption import with_compose_warnings
 from orca.commands.deploy import DeployInput, DeployOptions, deploy_services

@@ -16,8 +16,8 @@ from typing import Final
 
 import trio
 
-from orca.cli.console import Console
 from orca.cli.interrupt import exit_on_interrupt
+from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
 from orca.client.retrying_caller import Caller
 from orca.client.ssh import MAY_PROMPT

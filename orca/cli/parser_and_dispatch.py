@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import asyncclick as click
 
-from orca.cli.console import Console, error_lines
 from orca.cli.context_completion import complete_context
 from orca.cli.interrupt import EXIT_INTERRUPTED, run_until_interrupt
+from orca.cli.output.console import Console, error_lines
 from orca.cli.piped_input import remedy_for, warn_of_unread_input
 from orca.cli.subcommands import HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text, standard_form
 from orca.version import VERSION

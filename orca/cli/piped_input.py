@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterable
 from typing import Final
 
-from orca.cli.console import Console
+from orca.cli.output.console import Console
 
 _REMEDIES: Final = {
     "deploy": "pass - as the path to deploy it",

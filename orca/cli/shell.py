@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from orca.cli.ask import CONVERSATION
+from orca.cli.alerting.ask import CONVERSATION
 from orca.cli.parser_and_dispatch import Session, make_group, option, report_error, run_without_loop, subcommand
 from orca.cli.subcommands import ALIASES, SUBCOMMANDS, command_list, is_read_only, standard_form
 

@@ -7,10 +7,10 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from orca.cli.drill_options import DRILL_OPTIONS, check_drill_options
-from orca.cli.node_options import NODE_OPTIONS, node_config
+from orca.cli.arguments.drill_options import DRILL_OPTIONS, check_drill_options
+from orca.cli.arguments.node_options import NODE_OPTIONS, node_config
+from orca.cli.arguments.time_option import BackupSelector
 from orca.cli.parser_and_dispatch import Session, argument, first_error, option, report_error, subcommand
-from orca.cli.time_option import BackupSelector
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -82,8 +82,8 @@ def up_command(
     config = node_config(values["config_file"], values)
     options = None
     if restore is not None:
+        from orca.cli.arguments.recovery_key_input import read_recovery_key
         from orca.cli.confirmation import agrees, can_ask
-        from orca.cli.recovery_key_input import read_recovery_key
         from orca.model.backup import RestoreOptions
 
         options = RestoreOptions(

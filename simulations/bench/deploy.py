@@ -22,7 +22,7 @@ from pathlib import Path
 from threading import local
 from typing import Any, Final
 
-from node.runtime.docker.create_request import create_body
+from node.runtime.docker.container.create_request import create_body
 from node.runtime.interface import Workload
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision
 from orca.model.spec import ContainerImage, PortSpec, PullPolicy, Resources, ServiceSpec

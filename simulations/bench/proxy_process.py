@@ -14,9 +14,9 @@ from typing import Final
 import trio
 
 from node.proxy.ingress_startup import make_proxy
-from node.proxy.listening_sockets import open_listeners
-from node.proxy.route_table import RoutedService, Target, build_route_table
-from node.proxy.sni_table import Chain, build_certificate_table
+from node.proxy.routing.route_table import RoutedService, Target, build_route_table
+from node.proxy.routing.sni_table import Chain, build_certificate_table
+from node.proxy.transport.listening_sockets import open_listeners
 from orca.config import NodeConfig, ProxySection
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.route_rules import RateSpec, RouteRules

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.commands import Command
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from orca.model.ids import ServiceId
 from simulations.checker_base import Checker
 from simulations.nodes.cluster import Cluster

@@ -1,7 +1,7 @@
 """Check that no serving replica is stopped before a healthy one replaces it."""
 
 from consensus.scheduler.observed_state import ObservedState
-from consensus.scheduler.update_order import effective_order
+from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import Command, CommitPlan
 from orca.model.allocation import Allocation, DesiredStatus

@@ -1,6 +1,6 @@
 """Check that proxies route only to replicas that respond: never to a drained one, or to another service."""
 
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from orca.model.ids import ServiceId
 from simulations.checkers.node_base import NodeChecker
 from simulations.nodes.container_engine import Container

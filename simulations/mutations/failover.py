@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from consensus import owner_election
 from consensus.failover import ownership
 from consensus.failover.ownership import Evidence, _check_owner, _supervise, _without_standby
-from consensus.scheduler import failover_controller
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover_controller import _stops
-from consensus.scheduler.failover_volumes import FailoverProject
+from consensus.scheduler.failover import controller as failover_controller
+from consensus.scheduler.failover.controller import _stops
+from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate

@@ -14,16 +14,16 @@ from consensus.pending_requests import PendingRequests
 from consensus.raft import Accepted
 from consensus.scheduler import planner as planning
 from consensus.scheduler.autoscaling import Load, Recommendation, Scaler
-from consensus.scheduler.capacity import NodeTable
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.preemption import plan_evictions
-from consensus.scheduler.reconcile import ReconcileResult, reconcile
+from consensus.scheduler.moves.preemption import plan_evictions
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.reconciliation.reconcile import ReconcileResult, reconcile
 from consensus.state.cluster import ClusterState, Outcome, ServiceRecord
 from consensus.state.commands import Eviction
 from consensus.state.handlers import leases
 from consensus.state.handlers import services as putting
 from consensus.state.records import LeaseRecord
-from node.proxy.drain_messages import DrainRequest
+from node.proxy.routing.drain_messages import DrainRequest
 from node.workloads.health.machine import BecameReady, HealthMonitor, HealthTransition
 from node.workloads.reconciler.machine import Reconciler
 from node.workloads.reconciler.replica_state import AllocationState

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.volume_moves import Runs, StartProgress
+from consensus.scheduler.moves.volume_moves import Runs, StartProgress
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers import volume_moves as move_handlers
 from consensus.state.handlers.volume_cleanup import add_leftovers

@@ -8,8 +8,8 @@ import msgspec
 from node.core.observed_state import ObservedTable
 from node.ingress.route_builder import routed_service
 from node.mesh.stream_purpose import Purpose
-from node.proxy.balancer import pick_target
-from node.proxy.drain_messages import (
+from node.proxy.routing.balancer import pick_target
+from node.proxy.routing.drain_messages import (
     DRAINED,
     UNROUTED,
     UNROUTED_S,
@@ -17,9 +17,9 @@ from node.proxy.drain_messages import (
     encode_drain_request,
     read_drain_request,
 )
-from node.proxy.in_flight_tracking import InFlight
-from node.proxy.route_table import Route, RouteTable, Target, build_route_table
-from node.proxy.weighted_round_robin import TurnCounter
+from node.proxy.routing.in_flight_tracking import InFlight
+from node.proxy.routing.route_table import Route, RouteTable, Target, build_route_table
+from node.proxy.routing.weighted_round_robin import TurnCounter
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId
 from orca.model.units import Instant
 from simulations.nodes.mesh import Connection, SimulatedMesh

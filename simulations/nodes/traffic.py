@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from orca.model.ids import ServiceId
 from simulations.nodes.cluster import Cluster
 from simulations.nodes.node import Daemon

@@ -40,7 +40,7 @@ from node.ingress.acme import ChallengeResponse, ChallengeType
 from node.ingress.certificates.signer import LeafRequest, LeafResponse
 from node.mesh.driver import MeshAddress
 from node.mesh.session import Abort, End, Leave, Ping, Priority, Send
-from node.proxy.drain_messages import DrainRequest
+from node.proxy.routing.drain_messages import DrainRequest
 from node.workloads.singletons import messages as leases
 from orca.errors import ForbiddenError, to_body
 from orca.model.allocation import AllocationStatus, Endpoint, Phase

@@ -24,7 +24,7 @@ from node.ingress.certificates import signer
 from node.ingress.certificates.challenge_broadcast import read_proof
 from node.mesh.message_decoder import reader
 from node.monitoring.doctor.driver import read_report
-from node.proxy.drain_messages import read_drain_request
+from node.proxy.routing.drain_messages import read_drain_request
 from node.workloads.singletons import messages as leases
 from orca.model.allocation import AllocationStatus
 from orca.model.core_api_view import ChangeReply, EventsReply, ServicesReply, StatusReply

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.proxy.socket_pairs import connection_pair
+from node.proxy.transport.socket_pairs import connection_pair
 from tests.support.paths import ROOT
 
 FILE_BYTES_MAX = 2**20

@@ -8,9 +8,9 @@ from consensus.postgres.group import GroupPhase
 from consensus.postgres.health import accepts_writes
 from consensus.raft import PeerProgress
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover_status import failover_view
-from consensus.scheduler.failover_switchover import fit_successors
-from consensus.scheduler.failover_volumes import failover_projects
+from consensus.scheduler.failover.status import failover_view
+from consensus.scheduler.failover.switchover import fit_successors
+from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverPhase
 from consensus.state.replicated_data.postgres_status import postgres_view

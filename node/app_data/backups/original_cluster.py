@@ -105,9 +105,9 @@ async def check_apart(config: NodeConfig, cluster: ClusterId) -> None:
 def _has_data_in_engine(config: NodeConfig, cluster: ClusterId) -> bool:
     from docker.errors import DockerException  # slow to import
 
-    from node.runtime.docker.engine_connection import engine_address
+    from node.runtime.docker.engine.connection import engine_address
+    from node.runtime.docker.engine.sdk_client import make_client
     from node.runtime.docker.ownership import LABEL_CLUSTER
-    from node.runtime.docker.sdk_client import make_client
 
     filters: dict[str, Any] = {"label": f"{LABEL_CLUSTER}={cluster}"}
     try:

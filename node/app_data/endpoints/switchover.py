@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_members
 from consensus.postgres.health import reports_of
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover_obstacles import describe_missing_standby
-from consensus.scheduler.failover_status import failover_view
-from consensus.scheduler.failover_switchover import fit_successors, move_obstacles
-from consensus.scheduler.failover_volumes import failover_projects
+from consensus.scheduler.failover.obstacles import describe_missing_standby
+from consensus.scheduler.failover.status import failover_view
+from consensus.scheduler.failover.switchover import fit_successors, move_obstacles
+from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary

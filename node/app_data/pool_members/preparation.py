@@ -7,7 +7,7 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.scheduler.failover_volumes import gathering_moves
+from consensus.scheduler.failover.volumes import gathering_moves
 from consensus.state.cluster import ClusterState
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.volume_operations import VolumeOperations

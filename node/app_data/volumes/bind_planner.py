@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from consensus.scheduler.capacity import NodeTable
-from consensus.scheduler.feasible import check_node, check_static_fit
-from consensus.scheduler.service_groups import Group, find_groups
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.placement.feasible import check_node, check_static_fit
+from consensus.scheduler.placement.service_groups import Group, find_groups
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
 from consensus.state.host_ties import home_of

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from consensus.scheduler.capacity import NodeTable
-from consensus.scheduler.feasible import check_static_fit
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Reservation
 from consensus.state.volume_records import VolumeRecord

@@ -3,8 +3,8 @@
 import math
 from collections.abc import Awaitable, Callable
 
-from consensus.scheduler.failover_status import failover_views
-from consensus.scheduler.volume_moves import choose_target, target_refusal
+from consensus.scheduler.failover.status import failover_views
+from consensus.scheduler.moves.volume_moves import choose_target, target_refusal
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.volume_transfers import (
     CancelMove,

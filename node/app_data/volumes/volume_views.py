@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.volume_moves import move_message
+from consensus.scheduler.moves.volume_moves import move_message
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
 from consensus.state.transfer_queries import active_moves, stale_at_ms, standbys_of

@@ -1,7 +1,7 @@
 """Tell a stopped daemon from a failed host, whose containers are gone too.
 
 Gossip reports both as a failed node. But the kernel of a running host still accepts or refuses a connection to the mesh
-port, so the scheduler can give a restarting daemon more time; see `consensus.scheduler.relocation_policy`.
+port, so the scheduler can give a restarting daemon more time; see `consensus.scheduler.placement.relocation_policy`.
 """
 
 from collections.abc import Callable
@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from consensus.scheduler.relocation_policy import RESTART_GRACE_MS
+from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
 from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import MeshAddress
 from orca.model.ids import NodeId

@@ -35,7 +35,7 @@ NAME_BYTES_MAX: Final = 1024
 
 
 class MovableImages(Protocol):
-    """Image export and import; implemented in `node.runtime.docker.image_transfer`."""
+    """Image export and import; implemented in `node.runtime.docker.image.transfer`."""
 
     async def platform(self) -> str:
         """Return the local platform, such as `linux/amd64`."""

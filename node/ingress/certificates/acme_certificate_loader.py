@@ -8,7 +8,7 @@ import structlog
 from consensus.state.cluster import ClusterState
 from node.ingress.certificates.key_pair_validation import Pair, read_pair
 from node.ingress.certificates.renewal_policy import public_domains
-from node.proxy.sni_table import Chain
+from node.proxy.routing.sni_table import Chain
 from orca.errors import InvalidRequestError, OrcaError
 from orca.model.ids import SecretId, StateRevision
 from orca.model.secrets import certificate_secret

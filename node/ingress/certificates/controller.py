@@ -22,7 +22,7 @@ from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.ingress.certificates.ingress_ca_domains import Leaf, own_names, served_domains
 from node.ingress.certificates.signer import LEAVES_MAX, LeafSigner, Names
-from node.proxy.sni_table import CertificateTable, Chain, build_certificate_table
+from node.proxy.routing.sni_table import CertificateTable, Chain, build_certificate_table
 from orca.clock_rng_ids import Clock, IdSource
 from orca.errors import OrcaError
 from orca.model.ids import RequestId

@@ -11,8 +11,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
 from node.cluster.pki.ingress_ca import can_be_certified
 from node.cluster.pki.renewal_policy import Lifetime
-from node.proxy.route_table import normalize_host
-from node.proxy.sni_table import Chain
+from node.proxy.routing.route_table import normalize_host
+from node.proxy.routing.sni_table import Chain
 from orca.model.units import WallMs
 
 LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")

@@ -19,8 +19,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from consensus.state.cluster import ClusterState
 from node.cluster.pki.cluster_ca import lifetime_of, show_time
-from node.proxy.route_table import normalize_host
-from node.proxy.sni_table import Chain
+from node.proxy.routing.route_table import normalize_host
+from node.proxy.routing.sni_table import Chain
 from orca.errors import InvalidRequestError, InvalidSpecError, Problem
 from orca.model.ids import SecretId
 from orca.model.secrets import find_secret, ingress_secrets_of

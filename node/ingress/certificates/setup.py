@@ -17,7 +17,7 @@ from node.ingress.certificates.user_provided import UserCertificates
 from node.ingress.managed_dns.challenges import ZoneChallenges
 from node.mesh.driver import Mesh
 from node.proxy.acme_challenges import AcmeChallenges
-from node.proxy.sni_table import CertificateTable
+from node.proxy.routing.sni_table import CertificateTable
 from orca.clock_rng_ids import Clock, IdSource
 from orca.model.ids import NodeId
 from orca.model.roles_and_ca_states import NodeRole

@@ -10,7 +10,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from node.cluster.pki.cluster_ca import DAY_MS, show_time
 from node.core.event_identity import Record
 from node.ingress.certificates.key_pair_validation import Pair, domains_of, read_pair, secrets_in_use
-from node.proxy.sni_table import Chain
+from node.proxy.routing.sni_table import Chain
 from orca.errors import InvalidRequestError, OrcaError
 from orca.model.event import EventKind, Severity
 from orca.model.ids import SecretId, ServiceId, display_name

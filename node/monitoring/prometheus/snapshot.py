@@ -7,8 +7,8 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
-from consensus.scheduler.global_services import expected_replicas
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
+from consensus.scheduler.reconciliation.global_services import expected_replicas
 from consensus.state.cluster import ServiceRecord
 from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import Mesh, MeshCounters, PeerStatus

@@ -14,13 +14,13 @@ import h2.exceptions
 import h2.settings
 import trio
 
-from node.proxy.buffered_socket import BufferedSocket, SecureSocket
 from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
 from node.proxy.http2.frame_limiter import frame_limiter
 from node.proxy.http2.send_queue import SendQueue
 from node.proxy.http2.stream import Stream
 from node.proxy.shared_state import ProxyState
-from node.proxy.tls_server_socket import TlsSocket
+from node.proxy.transport.buffered_socket import BufferedSocket, SecureSocket
+from node.proxy.transport.tls_server_socket import TlsSocket
 
 STREAMS_MAX: Final = 100
 WINDOW_BYTES: Final = 256 * 1024

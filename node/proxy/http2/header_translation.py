@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from node.proxy.errors import BadHeadError
-from node.proxy.header_forwarding_rules import HOP_BY_HOP
-from node.proxy.header_parser import FRAMING_FIELDS, Field, RequestHead, ResponseHead, check_host, parse_field
+from node.proxy.http1.header_forwarding_rules import HOP_BY_HOP
+from node.proxy.http1.header_parser import FRAMING_FIELDS, Field, RequestHead, ResponseHead, check_host, parse_field
 
 _METHOD: Final = re.compile(rb"[A-Z][A-Z_-]{0,31}")
 _PATH: Final = re.compile(rb"/[\x21-\x7e]*|\*")

@@ -6,7 +6,7 @@ from typing import Final
 import h2.connection
 import trio
 
-from node.proxy.buffered_socket import BufferedSocket
+from node.proxy.transport.buffered_socket import BufferedSocket
 
 UNSENT_MAX: Final = 256 * 1024
 

@@ -7,12 +7,12 @@ import h2.connection
 import h2.exceptions
 import trio
 
-from node.proxy.body_framing import LAST_CHUNK, BodyReader, encode_chunk, make_reader
-from node.proxy.buffered_socket import BufferedSocket
 from node.proxy.errors import BadBodyError, BadHeadError, TransportError
-from node.proxy.header_parser import Field, HeadScanner, ResponseHead, parse_response_head
+from node.proxy.http1.body_framing import LAST_CHUNK, BodyReader, encode_chunk, make_reader
+from node.proxy.http1.header_parser import Field, HeadScanner, ResponseHead, parse_response_head
 from node.proxy.http2.header_translation import request_bytes, response_fields
 from node.proxy.http2.send_queue import SendQueue
+from node.proxy.transport.buffered_socket import BufferedSocket
 
 _HEAD_BYTES_MAX: Final = 128 * 1024
 """Limit for response heads, which the proxy has already validated and extended only slightly."""

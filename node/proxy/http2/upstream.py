@@ -18,12 +18,12 @@ import h2.exceptions
 import h2.settings
 import trio
 
-from node.proxy.body_framing import encode_chunk, last_chunk, make_reader
-from node.proxy.buffered_socket import BufferedSocket
 from node.proxy.errors import BadBodyError, BadHeadError, TransportError
-from node.proxy.header_parser import Field, HeadScanner, RequestHead, parse_request_head
+from node.proxy.http1.body_framing import encode_chunk, last_chunk, make_reader
+from node.proxy.http1.header_parser import Field, HeadScanner, RequestHead, parse_request_head
 from node.proxy.http2.header_translation import has_no_body, request_fields, response_bytes, trailer_fields
 from node.proxy.http2.send_queue import SendQueue
+from node.proxy.transport.buffered_socket import BufferedSocket
 
 _HEAD_BYTES_MAX: Final = 128 * 1024
 _WINDOW_BYTES: Final = 256 * 1024

@@ -7,10 +7,10 @@ import msgspec
 from node.core.acme_challenge import ChallengeResponse
 from node.core.trace_spans import Span
 from node.proxy.request_metrics import ServiceTraffic
-from node.proxy.route_policy import ELSEWHERE
-from node.proxy.route_table import RoutedService, Target
+from node.proxy.routing.route_policy import ELSEWHERE
+from node.proxy.routing.route_table import RoutedService, Target
+from node.proxy.routing.sni_table import Chain
 from node.proxy.shared_state import ProxyStats
-from node.proxy.sni_table import Chain
 from orca.config import LogFormat, ProxySection
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId

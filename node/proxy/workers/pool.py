@@ -15,13 +15,13 @@ import trio
 
 from node.core.acme_challenge import ChallengeResponse
 from node.core.trace_spans import Tracer
-from node.proxy.buffered_socket import SecureSocket, bare_socket, reset_socket
 from node.proxy.request_metrics import NO_TRAFFIC, ServiceTraffic
-from node.proxy.route_table import RoutedService, RouteTable, Target
+from node.proxy.routing.route_table import RoutedService, RouteTable, Target
+from node.proxy.routing.sni_table import CertificateTable, Chain
 from node.proxy.server import ProxyServer
 from node.proxy.shared_state import ProxyStats
-from node.proxy.sni_table import CertificateTable, Chain
-from node.proxy.socket_handoff import socket_handoff
+from node.proxy.transport.buffered_socket import SecureSocket, bare_socket, reset_socket
+from node.proxy.transport.socket_handoff import socket_handoff
 from node.proxy.workers.accept_balancing import shared_counts
 from node.proxy.workers.ipc_channel import Channel
 from node.proxy.workers.messages import (

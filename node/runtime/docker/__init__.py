@@ -3,7 +3,7 @@
 Transport. Request-response calls (create, start, stop, remove, inspect, networks) use the `docker` SDK in worker
 threads (`sdk_threads`). It is imported on first use, so nodes without containers never load it. Streams, long waits and
 hijacked connections (events, logs, stats, exec, pull, build) and the ping use h11 on trio sockets
-(`engine_connection`). These cancel immediately, apply backpressure to the engine and leak no threads.
+(`engine.connection`). These cancel immediately, apply backpressure to the engine and leak no threads.
 
 Ownership. Containers, networks and volumes are identified by labels (`orca.cluster`, `orca.node`, `orca.allocation`,
 …), never by their names, which are only for display. A restarted node finds its containers by these labels.

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
+from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_CLUSTER, LABEL_PROJECT
 from node.runtime.docker.running_containers import running_with_mounts
-from node.runtime.docker.sdk_threads import SdkPool
 from orca.errors import OrcaError
 from orca.model.compose_project_view import ComposeContainer
 from orca.model.ids import ProjectName

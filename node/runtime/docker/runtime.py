@@ -12,34 +12,21 @@ import msgspec
 import structlog
 import trio
 
-from node.runtime.docker import container_operations, shared_namespaces
-from node.runtime.docker.attach import open_attachment
-from node.runtime.docker.client_session import client_session
 from node.runtime.docker.compose_projects import ComposeProjects
-from node.runtime.docker.container_addresses import ClusterNetwork, ContainerAddresses, ContainerDns, read_addresses
-from node.runtime.docker.container_files import ContainerFiles
+from node.runtime.docker.container import operations as container_operations
+from node.runtime.docker.container.create_request import create_body, endpoints_of, instance_filter, networks_of
+from node.runtime.docker.container.external_stop_detection import ExitHistory
+from node.runtime.docker.container.files import ContainerFiles
+from node.runtime.docker.container.hooks import POST_START_S, run_hooks
+from node.runtime.docker.container.kernel_oom_log import KernelOomLog
+from node.runtime.docker.container.leftover_processes import kill_leftover_processes
+from node.runtime.docker.container.sandbox import Sandbox
+from node.runtime.docker.container.static_addresses import StaticAddresses
+from node.runtime.docker.container.stats import StatsSampler
 from node.runtime.docker.container_state_record import Record
-from node.runtime.docker.create_request import create_body, endpoints_of, instance_filter, networks_of
-from node.runtime.docker.engine_connection import Engine, deadline, engine_address
-from node.runtime.docker.errors import DockerApiError, as_error
-from node.runtime.docker.event_watch import CONNECT_TIMEOUT_S, SLOW_PING_TIMEOUT_S, EngineLostError, EngineWatch
-from node.runtime.docker.exec import open_exec
-from node.runtime.docker.external_stop_detection import ExitHistory
-from node.runtime.docker.hooks import POST_START_S, run_hooks
-from node.runtime.docker.image_durability import ImageDurability
-from node.runtime.docker.image_inventory import ImageInventory
-from node.runtime.docker.image_transfer import ImageTransfer
-from node.runtime.docker.kernel_oom_log import KernelOomLog
-from node.runtime.docker.leftover_processes import kill_leftover_processes
-from node.runtime.docker.listening_sockets import read_listeners
-from node.runtime.docker.log_files import DockerLogFiles, readable_log_files
-from node.runtime.docker.logs import read_lines
-from node.runtime.docker.network_request import resolver_body
-from node.runtime.docker.networks import Networks
-from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP
-from node.runtime.docker.pull_and_build import FetchFromPeer, Images
-from node.runtime.docker.resolv_conf import ResolvConfFiles
-from node.runtime.docker.response_parser import (
+from node.runtime.docker.engine.connection import Engine, deadline, engine_address
+from node.runtime.docker.engine.event_watch import CONNECT_TIMEOUT_S, SLOW_PING_TIMEOUT_S, EngineLostError, EngineWatch
+from node.runtime.docker.engine.response_parser import (
     OUT_OF_MEMORY,
     EngineEvent,
     EngineVersion,
@@ -49,14 +36,28 @@ from node.runtime.docker.response_parser import (
     read_stats,
     read_version,
 )
+from node.runtime.docker.engine.sdk_threads import SdkPool
+from node.runtime.docker.errors import DockerApiError, as_error
+from node.runtime.docker.image.durability import ImageDurability
+from node.runtime.docker.image.inventory import ImageInventory
+from node.runtime.docker.image.pull_and_build import FetchFromPeer, Images
+from node.runtime.docker.image.transfer import ImageTransfer
+from node.runtime.docker.network import shared_namespaces
+from node.runtime.docker.network.addresses import ClusterNetwork, ContainerAddresses, ContainerDns, read_addresses
+from node.runtime.docker.network.listening_sockets import read_listeners
+from node.runtime.docker.network.networks import Networks
+from node.runtime.docker.network.request import resolver_body
+from node.runtime.docker.network.resolv_conf import ResolvConfFiles
+from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP
 from node.runtime.docker.running_containers import published_ports
-from node.runtime.docker.sandbox import Sandbox
-from node.runtime.docker.sdk_threads import SdkPool
-from node.runtime.docker.static_addresses import StaticAddresses
-from node.runtime.docker.stats import StatsSampler
-from node.runtime.docker.volume_backup import DockerVolumeData
-from node.runtime.docker.volume_paths import DockerVolumePaths
-from node.runtime.docker.volumes import EngineName, Volumes
+from node.runtime.docker.streams.attach import open_attachment
+from node.runtime.docker.streams.client_session import client_session
+from node.runtime.docker.streams.exec import open_exec
+from node.runtime.docker.streams.log_files import DockerLogFiles, readable_log_files
+from node.runtime.docker.streams.logs import read_lines
+from node.runtime.docker.volume.backup import DockerVolumeData
+from node.runtime.docker.volume.paths import DockerVolumePaths
+from node.runtime.docker.volume.volumes import EngineName, Volumes
 from node.runtime.image_identity import LocalImage
 from node.runtime.interface import (
     ExecRequest,

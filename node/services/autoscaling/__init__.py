@@ -8,7 +8,7 @@ Manual and automatic scaling do not conflict. `orca scale` sets a count within t
 continues from there: up immediately, down after five minutes. Deploys and rollbacks keep the count.
 
 A service that may scale to zero *sleeps* after an idle period; the proxies and the service-to-service relay track usage
-(`node.proxy.idle_tracking`). Any node that receives a request for a sleeping service wakes it
+(`node.proxy.routing.idle_tracking`). Any node that receives a request for a sleeping service wakes it
 (`scale_from_zero.py`), and the request waits for the first replica.
 
 A service held back by its maximum, a quota or node capacity raises the `scale-limit` alert.

@@ -9,7 +9,7 @@ from typing import Final
 import trio
 
 from node.core.egress_connector import Guard, connect
-from node.proxy.mesh_tunnels import pass_bytes
+from node.proxy.transport.mesh_tunnels import pass_bytes
 
 _CONNECT: Final = b"\x04\x01"
 _GRANTED: Final = b"\x00\x5a" + bytes(6)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.data_controller import REPAIR_FIX
 from consensus.scheduler.data_controllers import replication_advice
-from consensus.scheduler.failover_obstacles import failover_advice
+from consensus.scheduler.failover.obstacles import failover_advice
 from consensus.state.backup_queries import volume_backups
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import (

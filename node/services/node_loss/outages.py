@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.data_controller import NodeLoss
 from consensus.scheduler.data_controllers import controller_of
-from consensus.scheduler.feasible import misplacement
+from consensus.scheduler.placement.feasible import misplacement
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import home_of, host_tie
 from consensus.state.replicated_data.lookup import group_of_service, replicated_data

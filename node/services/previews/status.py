@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover_members import ownership_obstacle
-from consensus.scheduler.failover_status import failover_view
-from consensus.scheduler.failover_volumes import failover_projects
+from consensus.scheduler.failover.members import ownership_obstacle
+from consensus.scheduler.failover.status import failover_view
+from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.preview_queries import has_failed

@@ -9,7 +9,7 @@ from node.api.peer_client import describe_unreachable
 from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.query_param_types import FilesQuery
 from node.api.routing import RUNTIME_ERRORS, BodyKind, Call, NoBody, check_content_type, route
-from node.runtime.docker.container_files import ContainerFiles
+from node.runtime.docker.container.files import ContainerFiles
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.client.replica_files import ReplicaFileCalls

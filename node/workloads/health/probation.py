@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.scheduler.rollout_pacing import PROBATION_S
+from consensus.scheduler.reconciliation.rollout_pacing import PROBATION_S
 from node.runtime.interface import InstanceState, Runtime
 from orca.errors import OrcaError
 from orca.model.ids import AllocationId

@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from consensus.scheduler.update_order import effective_order
+from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.records import ServiceRecord
 from node.workloads.health.host_header import domains_of
 from node.workloads.health.machine import PortGate, StartPeriod

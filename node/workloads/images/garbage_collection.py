@@ -10,7 +10,7 @@ from node.workloads.images.retention import needed_images
 from orca.errors import OrcaError
 
 if TYPE_CHECKING:
-    from node.runtime.docker.image_inventory import ImageInventory
+    from node.runtime.docker.image.inventory import ImageInventory
 
 _log = structlog.get_logger("orca.images")
 KEPT_MIN_S: Final = 1.0

@@ -30,8 +30,8 @@ def make_singletons(
     directory = data / "leases" if in_memory is None else in_memory / f"{identity.node}-leases"
     engine, labels = "", list[str]()
     if config.docker:  # imported only when it is used
-        from node.runtime.docker.create_request import instance_filter
-        from node.runtime.docker.engine_connection import engine_address
+        from node.runtime.docker.container.create_request import instance_filter
+        from node.runtime.docker.engine.connection import engine_address
 
         engine, labels = engine_address(config.docker_url or None).url, instance_filter(identity.cluster, identity.node)
     rpc = LeaseRpc(replica, mesh, clock)

@@ -24,7 +24,7 @@ from orca.model.allocation import Endpoint
 from orca.model.spec import ExecCheck, ProbeSpec, ServiceSpec
 
 if TYPE_CHECKING:
-    from node.runtime.docker.sandbox import SandboxContainer
+    from node.runtime.docker.container.sandbox import SandboxContainer
 
 STAYS_UP_S: Final = 5.0
 """How long a service without a health check has to keep running."""

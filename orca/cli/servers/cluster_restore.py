@@ -6,13 +6,13 @@ from typing import Final
 
 from orca.backup.recovery_key import repository_access
 from orca.backup_times import format_time
+from orca.cli.arguments.recovery_key_input import KEY_ENV, read_recovery_key
 from orca.cli.confirmation import agrees, can_ask
-from orca.cli.console import Console
-from orca.cli.recovery_key_input import KEY_ENV, read_recovery_key
+from orca.cli.output.console import Console
+from orca.cli.output.text_layout import clean
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node
 from orca.cli.servers.remote import daemon, enrollment
-from orca.cli.text_layout import clean
 from orca.errors import ConflictError, NotAvailableError
 from orca.model._drill import TAKE_OVER, TAKE_OVER_HINT, take_over_question
 from orca.model.backup_repository import RepositoryReply

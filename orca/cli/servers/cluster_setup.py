@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
-from orca.cli.console import Console
-from orca.cli.node_options import apply_node_options, parse_node_arguments
+from orca.cli.arguments.node_options import apply_node_options, parse_node_arguments
+from orca.cli.output.console import Console
 from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_addresses
 from orca.cli.servers.cluster_restore import ClusterRestore
 from orca.cli.servers.connection import Connection, HostStepError

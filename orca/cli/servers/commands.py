@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from orca.cli.console import Console
+from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session, run_without_loop
 from orca.cli.servers.addresses import parse_advertised, parse_public_addresses
 from orca.cli.servers.cluster_restore import ClusterRestore

@@ -9,11 +9,11 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from orca.cli.console import Console
+from orca.cli.output.console import Console
+from orca.cli.output.text_layout import clean
 from orca.cli.servers.connection import Connection
 from orca.cli.servers.remote import daemon, session
 from orca.cli.servers.remote.daemon import NodeState
-from orca.cli.text_layout import clean
 from orca.client.ssh import SshDestination
 from orca.errors import ConflictError, InvalidRequestError
 

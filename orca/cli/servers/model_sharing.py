@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from orca.cli.console import Console
+from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session
 from orca.cli.servers.commands import ssh_members
 from orca.cli.servers.connection import Connection

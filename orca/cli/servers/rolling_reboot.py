@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import urlencode
 
-from orca.cli.console import Console
-from orca.cli.postgres_output import unreplicated_warnings
+from orca.cli.output.console import Console
+from orca.cli.output.postgres import unreplicated_warnings
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, on_each, take_over, wait_out
 from orca.cli.servers.reboot_plan import (

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from orca.cli.console import Console
+from orca.cli.output.console import Console
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, install_packages, on_each, read_state, take_over, wait_out
 from orca.cli.servers.prerequisites import btrfs_warning, packages_to_install

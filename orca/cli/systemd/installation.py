@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from orca.atomic_files import replace_file
-from orca.cli.node_options import node_arguments
+from orca.cli.arguments.node_options import node_arguments
 from orca.cli.systemd.installed_units import installed_units
 from orca.cli.systemd.systemctl import Systemd
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 import asyncclick as click
 
-from orca.cli.node_options import parse_node_arguments
+from orca.cli.arguments.node_options import parse_node_arguments
 from orca.cli.systemd.systemctl import Systemd
 from orca.cli.systemd.unit_file import parse_unit
 from orca.errors import InvalidRequestError

@@ -14,8 +14,8 @@ from typing import Final
 
 import psutil
 
-from orca.cli.console import Console
-from orca.cli.node_options import node_config, parse_node_arguments
+from orca.cli.arguments.node_options import node_config, parse_node_arguments
+from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import report_error
 from orca.cli.systemd.unit_status import ask_node
 from orca.client.node_discovery import default_data_dir

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from orca.cli.node_options import NODE_OPTIONS, node_arguments, node_config
+from orca.cli.arguments.node_options import NODE_OPTIONS, node_arguments, node_config
 from orca.cli.systemd.installed_units import InstalledUnit, installed_units, unit_name_of
 from orca.cli.systemd.systemctl import Systemd
 from orca.cli.systemd.unit_file import Unit, render_unit

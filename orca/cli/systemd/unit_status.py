@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from orca.cli.console import Console
+from orca.cli.output.console import Console
+from orca.cli.output.text_layout import clean
 from orca.cli.parser_and_dispatch import run_without_loop
 from orca.cli.systemd.systemctl import Systemd
-from orca.cli.text_layout import clean
 from orca.client import plain_reads
 from orca.client.node_discovery import SOCKET_NAME, NodeAddress, default_data_dir
 from orca.errors import OrcaError

@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from orca.cli.response_tables import service_state
+from orca.cli.output.response_tables import service_state
 from orca.cli.top.layout import Box, arrange
 from orca.cli.top.panes import Pane, PaneTable, Row, make_table, matching, panes_of, replicas_by_node
 from orca.cli.top.snapshot import TopSnapshot

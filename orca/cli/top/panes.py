@@ -5,10 +5,10 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from orca.cli import response_tables
-from orca.cli.nodes_and_gossip import STATE_STYLES, format_span
-from orca.cli.sparklines import bars
-from orca.cli.text_layout import Cell, Column, clean
+from orca.cli.cluster.nodes_and_gossip import STATE_STYLES, format_span
+from orca.cli.output import response_tables
+from orca.cli.output.sparklines import bars
+from orca.cli.output.text_layout import Cell, Column, clean
 from orca.cli.top.snapshot import POINTS, TopSnapshot, newest
 from orca.commands.name_resolution import current_replicas
 from orca.model.alert import AlertState, AlertView

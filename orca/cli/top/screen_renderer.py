@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from orca.cli import response_tables
-from orca.cli.console import unpainted
-from orca.cli.text_layout import clean, cut, paint, table, width_of, wrap
+from orca.cli.output import response_tables
+from orca.cli.output.console import unpainted
+from orca.cli.output.text_layout import clean, cut, paint, table, width_of, wrap
 from orca.cli.top.key_handling import ConfirmMode, InputMode, PagerMode, ScreenState
 from orca.cli.top.layout import COLUMNS_MIN, ROWS_MIN, Box, window
 from orca.cli.top.panes import Pane, firing

@@ -21,7 +21,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from node.runtime.docker.create_request import create_body
+from node.runtime.docker.container.create_request import create_body
 from node.runtime.interface import Workload
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId, ServiceName, SpecRevision

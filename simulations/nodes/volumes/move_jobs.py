@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from consensus.scheduler.volume_drain import next_drain_move
-from consensus.scheduler.volume_moves import start_progress, switch_delay, target_refusal
+from consensus.scheduler.moves.volume_drain import next_drain_move
+from consensus.scheduler.moves.volume_moves import start_progress, switch_delay, target_refusal
 from consensus.state.commands.volume_transfers import BeginSwitch, FailMove, FinishMove, MoveVolume, SwitchOwner
 from consensus.state.transfer_records import MoveRecord
 from consensus.state.volume_groups import group_of

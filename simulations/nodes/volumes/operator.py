@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.volume_moves import target_refusal
+from consensus.scheduler.moves.volume_moves import target_refusal
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import AcceptEmptyVolumes, DrainNode, PutServices, RestartService
 from consensus.state.commands.volume_transfers import (

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from consensus.scheduler.volume_moves import Runs, may_have_started, runs_of_users, unfinished_users
+from consensus.scheduler.moves.volume_moves import Runs, may_have_started, runs_of_users, unfinished_users
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.transfer_records import MoveRecord, StandbyRecord
 from consensus.state.volume_groups import owners

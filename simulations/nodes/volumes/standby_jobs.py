@@ -1,6 +1,6 @@
 """The simulated jobs of a standby's node: refresh the copy, and promote it."""
 
-from consensus.scheduler.volume_moves import finished_users
+from consensus.scheduler.moves.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import FailMove, ReportRefresh, SwitchOwner
 from consensus.state.transfer_records import MoveRecord, StandbyRecord
 from orca.errors import ConflictError, OrcaError

@@ -15,7 +15,7 @@ from orca.cli.main import main
 PROGRAM = ("tests.process.daemon.short_timers",)
 CONSTANTS = {
     "consensus.scheduler.autoscaling.UP_S": 2.0,
-    "consensus.scheduler.relocation_policy.UNHEARD_MS": 5000,
+    "consensus.scheduler.placement.relocation_policy.UNHEARD_MS": 5000,
     "node.alerts.notifications.backoff.INTERVAL_S": 1.0,
     "node.alerts.notifications.backoff.RETRY_S": 1.0,
     "node.services.autoscaling.driver.INTERVAL_S": 1.0,

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from node.runtime.docker.image_inventory import ImageInventory
+from node.runtime.docker.image.inventory import ImageInventory
 from tests.process.daemon.repository import Repository
 from tests.support.daemon import running_node
 from tests.support.http_client import fetch

@@ -20,7 +20,7 @@ NETWORKS = {
 }
 DIAL = f"""
 import sys, types, trio
-from node.proxy.upstream_pool import dial_local
+from node.proxy.transport.upstream_pool import dial_local
 async def main():
     with trio.move_on_after(2):
         await dial_local(types.SimpleNamespace(needs_mesh=False, host=sys.argv[1], host_port={PORT}))

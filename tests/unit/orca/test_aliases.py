@@ -6,7 +6,7 @@ import asyncclick as click
 import pytest
 
 from orca.cli.parser_and_dispatch import Invocation, make_group, run_without_loop
-from orca.cli.quotas import _request
+from orca.cli.services.quotas import _request
 from orca.config import decode_config
 from orca.errors import InvalidConfigError, InvalidRequestError, InvalidSpecError
 from orca.specs.alert_file import load_alert_rules

@@ -7,7 +7,7 @@ import tarfile
 import pytest
 
 from orca import safe_paths
-from orca.cli.service_files import FileOptions, load_files
+from orca.cli.services.service_files import FileOptions, load_files
 from orca.errors import InvalidRequestError
 from orca.safe_paths import Directory, UntrustedLinkError
 

@@ -95,7 +95,7 @@ BREACHES: tuple[tuple[Rule, str, str], ...] = (
     (tidy.impure_calls, "orca/config.py", "text = open('x').read()\n"),
     (tidy.stray_awaits, "consensus/replica.py", "async def f(x):\n    await x\n"),
     (tidy.stray_awaits, "orca/specs/parse_tree.py", "async def f(x):\n    async with x:\n        pass\n"),
-    (tidy.stray_awaits, "node/proxy/route_table.py", "async def f(x):\n    async for _ in x:\n        pass\n"),
+    (tidy.stray_awaits, "node/proxy/routing/route_table.py", "async def f(x):\n    async for _ in x:\n        pass\n"),
     (tidy.bare_set_iterations, "gossip/swim.py", "for x in {'a', 'b'}:\n    pass\n"),
     (tidy.bare_set_iterations, "gossip/swim.py", "def f(a: set[str]):\n    return [x for x in a]\n"),
     (tidy.bare_set_iterations, "gossip/swim.py", "def f(a: set[str] | None):\n    return list(a)\n"),
@@ -121,7 +121,7 @@ def test_rule_violation_is_detected(rule: Rule, path: str, text: str) -> None:
 HARMLESS: tuple[tuple[Rule, str, str], ...] = (
     (tidy.long_functions, "orca/long.py", "def f():\n" + "    x = 1\n" * 69),
     (tidy.missing_docstrings, "orca/cli/__init__.py", ""),
-    (tidy.impure_calls, "orca/cli/response_tables.py", "print('a table')\n"),
+    (tidy.impure_calls, "orca/cli/output/response_tables.py", "print('a table')\n"),
     (tidy.impure_calls, "gossip/driver.py", "print('io')\n"),
     (tidy.stray_awaits, "gossip/driver.py", "async def f(x):\n    await x\n"),
     (tidy.stray_awaits, "node/api/server.py", "async def f(x):\n    await x\n"),

@@ -6,8 +6,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.scheduler.feasible import check_static_fit
-from consensus.scheduler.node_snapshot import NodeSnapshot
+from consensus.scheduler.placement.feasible import check_static_fit
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
 from consensus.state.repository_records import RestoreItem, RestoreProgress

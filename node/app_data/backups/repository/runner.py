@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from consensus.scheduler.node_snapshot import NodeSnapshot
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.commands.backups import ClaimRepository
 from consensus.state.repository_records import RepositoryRecord, Verification
 from node.app_data.backups.archive_contents import PreparedBackup

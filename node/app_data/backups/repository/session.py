@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from consensus.scheduler.node_snapshot import NodeSnapshot
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.backups import RecordRepositoryStatus, RecordRestoreProgress
 from consensus.state.repository_records import RepositoryRecord, RestoreProgress

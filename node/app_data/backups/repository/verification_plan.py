@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from consensus.scheduler.feasible import check_static_fit
-from consensus.scheduler.node_snapshot import NodeSnapshot
+from consensus.scheduler.placement.feasible import check_static_fit
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.backup_queries import item_name
 from consensus.state.cluster import ClusterState
 from consensus.state.volume_queries import data_nodes

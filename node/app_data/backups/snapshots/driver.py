@@ -27,7 +27,7 @@ from orca.model.ids import AllocationId
 from orca.model.units import WallMs
 
 if TYPE_CHECKING:
-    from node.runtime.docker.volume_paths import ContainerMount
+    from node.runtime.docker.volume.paths import ContainerMount
 
 VolumeCopy: TypeAlias = FileCopy | ArchiveCopy
 _GUARD_S: Final = PAUSE_S_MAX + 5

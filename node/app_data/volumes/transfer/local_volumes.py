@@ -31,7 +31,7 @@ from orca.model.storage import local_volumes
 from orca.safe_paths import Directory
 
 if TYPE_CHECKING:
-    from node.runtime.docker.volume_paths import ContainerMount, DockerVolume, DockerVolumePaths
+    from node.runtime.docker.volume.paths import ContainerMount, DockerVolume, DockerVolumePaths
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -6,8 +6,8 @@ from typing import Final
 
 import trio
 
-from consensus.scheduler.volume_drain import next_drain_move
-from consensus.scheduler.volume_moves import start_progress, switch_delay, target_refusal
+from consensus.scheduler.moves.volume_drain import next_drain_move
+from consensus.scheduler.moves.volume_moves import start_progress, switch_delay, target_refusal
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     FailMove,

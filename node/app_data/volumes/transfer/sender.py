@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 import msgspec
 import trio
 
-from consensus.scheduler.volume_moves import Runs, may_have_started, runs_of_users, unfinished_users
+from consensus.scheduler.moves.volume_moves import Runs, may_have_started, runs_of_users, unfinished_users
 from consensus.state.transfer_queries import BEFORE_SWITCH
 from consensus.state.transfer_records import MoveRecord, StandbyRecord, VolumeRef
 from consensus.state.volume_groups import allocations_using, outermost, owners
@@ -43,7 +43,7 @@ from orca.model.spec import RuntimeKind
 from orca.model.volume_view import MovePhase
 
 if TYPE_CHECKING:
-    from node.runtime.docker.volume_paths import ContainerMount
+    from node.runtime.docker.volume.paths import ContainerMount
 
 STOP_TIMEOUT_S: Final = 600.0
 

@@ -5,7 +5,7 @@ from typing import Final
 
 import trio
 
-from consensus.scheduler.volume_moves import finished_users
+from consensus.scheduler.moves.volume_moves import finished_users
 from consensus.state.commands.volume_transfers import ExtendStandby, FailMove, ReportRefresh, SwitchOwner
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_records import MoveRecord, StandbyRecord

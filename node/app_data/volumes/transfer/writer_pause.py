@@ -15,7 +15,7 @@ from orca.errors import ConflictError
 from orca.model.units import format_duration
 
 if TYPE_CHECKING:
-    from node.runtime.docker.volume_paths import ContainerMount
+    from node.runtime.docker.volume.paths import ContainerMount
 
 
 class WriterPause:

@@ -10,9 +10,9 @@ import trio
 
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.stream_purpose import Purpose
-from node.proxy import cluster_drain
-from node.proxy.cluster_drain import ClusterDrain
-from node.proxy.route_table import RoutedService, Target, build_route_table
+from node.proxy.routing import cluster_drain
+from node.proxy.routing.cluster_drain import ClusterDrain
+from node.proxy.routing.route_table import RoutedService, Target, build_route_table
 from node.proxy.server import ProxyServer
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId
 from orca.model.spec import RouteSpec

@@ -23,7 +23,7 @@ from xml.etree import ElementTree
 import pytest
 import trio
 
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from orca.model.ids import AllocationId
 from orca.model.route_rules import RouteRules
 from tests.process.node.proxy.tls_world import show

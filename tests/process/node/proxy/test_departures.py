@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from node.proxy.buffered_socket import RESET_POLL_S, WATCH_AFTER_S
+from node.proxy.transport.buffered_socket import RESET_POLL_S, WATCH_AFTER_S
 from tests.support.node.proxy.proxy_world import OK, Peer, World, length_of, proxy_world, until
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from node.proxy.ingress_startup import open_ingress, open_port, open_udp_port
-from node.proxy.socket_handoff import socket_handoff
+from node.proxy.transport.socket_handoff import socket_handoff
 from orca.config import NodeConfig
 from tests.support.ports import free_port
 

@@ -72,7 +72,7 @@ async def test_long_body_is_copied_when_no_descriptors_are_left_for_a_pipe(monke
         await peer.head()
         await peer.send(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(BIG) + BIG)
 
-    monkeypatch.setattr("node.proxy.splice_pipes.os.pipe2", refuse)
+    monkeypatch.setattr("node.proxy.transport.splice_pipes.os.pipe2", refuse)
     async with proxy_world() as world:
         await world.serve_by(after_warming_up(big))
         client = await warm(world)
@@ -139,7 +139,7 @@ async def test_fast_path_rejections_match_the_slow_path(
             assert (await client.answer()).startswith(b"HTTP/1.1 200 ")
         for asked in (GET_BY_ID, GET_BY_ID.replace(b"\r\nX-", b"\r\nAccept: text/html\r\nX-")):
             with monkeypatch.context() as patch:
-                patch.setattr("node.proxy.fast_path.try_reject", lambda *_: False)
+                patch.setattr("node.proxy.serving.fast_path.try_reject", lambda *_: False)
                 await client.send(asked)
                 the_long_way = without_time(await client.answer())
             before = world.proxy.stats()
@@ -210,8 +210,8 @@ async def test_fast_path_compresses_like_the_slow_path(monkeypatch: pytest.Monke
                     if is_in_lane:
                         patch.setattr("node.proxy.server.ClientConnection", None)
                     else:
-                        patch.setattr("node.proxy.fast_path.FastConnection._may_pass", lambda *_: False)
-                        patch.setattr("node.proxy.fast_path.try_reject", lambda *_: False)
+                        patch.setattr("node.proxy.serving.fast_path.FastConnection._may_pass", lambda *_: False)
+                        patch.setattr("node.proxy.serving.fast_path.try_reject", lambda *_: False)
                     await client.send(asked)
                     head = await client.head()
                     heads.append(sorted(head.split(b"\r\n")))
@@ -310,7 +310,7 @@ async def test_post_avoids_a_connection_that_the_server_may_be_closing(rest, mon
             pass
         await peer.stream.aclose()
 
-    monkeypatch.setattr("node.proxy.upstream_pool.SAFE_IDLE_S", 0.0)
+    monkeypatch.setattr("node.proxy.transport.upstream_pool.SAFE_IDLE_S", 0.0)
     async with proxy_world() as world:
         upstream = await world.serve_by(closing_at_the_second_request)
         client = await world.client()

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from node.proxy.errors import BadHeadError
-from node.proxy.header_parser import Field
+from node.proxy.http1.header_parser import Field
 from node.proxy.http2.frame_limiter import FRAMES_MAX, FRAMES_PER_S, frame_limiter
 from node.proxy.http2.header_translation import request_bytes
 from node.proxy.limits import ProxyLimits

@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import pytest
 
 from node.proxy.ingress_startup import IngressListeners, open_ingress
-from orca.cli.demo_ports import PORTS
+from orca.cli.demos.ports import PORTS
 from orca.config import HTTPS_FALLBACK_PORT, HTTPS_PORT, NodeConfig, ProxySection
 from orca.errors import AddressInUseError
 from tests.support.ports import free_port

@@ -5,12 +5,12 @@ import random
 import pytest
 import trio
 
-from node.proxy.client_connection_limit import RECOUNT_S
-from node.proxy.fast_path_upstream import EXPIRE_INTERVAL_S
+from node.proxy.access.client_connection_limit import RECOUNT_S
 from node.proxy.limits import ProxyLimits
-from node.proxy.listening_sockets import open_listeners
-from node.proxy.route_table import RoutedService, build_route_table
+from node.proxy.routing.route_table import RoutedService, build_route_table
 from node.proxy.server import ProxyServer
+from node.proxy.serving.fast_path_upstream import EXPIRE_INTERVAL_S
+from node.proxy.transport.listening_sockets import open_listeners
 from orca.errors import AddressInUseError
 from orca.model.ids import ServiceId
 from orca.model.route_rules import RouteRules

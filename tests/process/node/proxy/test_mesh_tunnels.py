@@ -12,9 +12,9 @@ import trio
 
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.stream_purpose import Purpose
-from node.proxy.datagram_relay import datagram_pair, relay_datagrams
-from node.proxy.mesh_tunnels import RemoteReplicas
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
+from node.proxy.transport.datagram_relay import datagram_pair, relay_datagrams
+from node.proxy.transport.mesh_tunnels import RemoteReplicas
 from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import Protocol

@@ -12,7 +12,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from node.proxy.route_table import Preview
+from node.proxy.routing.route_table import Preview
 from node.runtime.wasm.http_server import Limits
 from orca.errors import NotAvailableError
 from orca.model.failover import HELD_METHODS, WriteHold

@@ -4,7 +4,7 @@ import pytest
 import trio
 import trio.testing
 
-from node.proxy.outlier_detection import STREAK
+from node.proxy.routing.outlier_detection import STREAK
 from tests.process.node.proxy.test_server import CLOSING_GET, GET, refused_target
 from tests.support.node.proxy.proxy_world import OK, Peer, proxy_world, until
 
@@ -146,7 +146,7 @@ async def test_failing_service_opens_the_breaker_and_is_reported(monkeypatch: py
         while await peer.head():
             await peer.send(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n" % status)
 
-    monkeypatch.setattr("node.proxy.outlier_detection.EJECT_S", 0.3)
+    monkeypatch.setattr("node.proxy.routing.outlier_detection.EJECT_S", 0.3)
     async with proxy_world() as world:
         world.proxy.set_breaker_callback(lambda _service, is_open: heard.append(is_open))
         upstream = await world.upstream(work)

@@ -12,8 +12,8 @@ import pytest
 import trio
 
 from node.core.tls_key_loading import load_chain
-from node.proxy.basic_auth import matches
-from node.proxy.route_policy import cookie_of
+from node.proxy.access.basic_auth import matches
+from node.proxy.routing.route_policy import cookie_of
 from orca.errors import NotAvailableError
 from orca.model.ids import ServiceId
 from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from node.proxy.limits import ProxyLimits
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RouteSpec
 from tests.support.node.proxy.proxy_world import OK, Handler, Peer, length_of, proxy_world, until

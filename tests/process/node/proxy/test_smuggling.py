@@ -13,9 +13,9 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.proxy.body_framing import ChunkedReader
 from node.proxy.errors import BadBodyError, BadHeadError
-from node.proxy.header_parser import HeadScanner, parse_request_head
+from node.proxy.http1.body_framing import ChunkedReader
+from node.proxy.http1.header_parser import HeadScanner, parse_request_head
 from tests.support.example_counts import examples
 from tests.support.node.proxy.proxy_world import Peer, length_of, proxy_world
 from tests.support.node.proxy.smuggling import Recorder, Verdict, cases

@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from node.proxy import socket_pairs
+from node.proxy.transport import socket_pairs
 
 
 @pytest.fixture

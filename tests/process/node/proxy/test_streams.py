@@ -9,7 +9,7 @@ import trio
 from trio_websocket import ConnectionClosed, WebSocketRequest, open_websocket_url, serve_websocket
 
 from node.proxy.limits import ProxyLimits
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from orca.model.ids import AllocationId
 from tests.support.node.proxy.proxy_world import Peer, proxy_world, until
 

@@ -9,8 +9,8 @@ import trio
 
 from node.core.tls_key_loading import chain_file
 from node.proxy.limits import ProxyLimits
-from node.proxy.proxy_protocol import make_proxy_header, read_proxy_header
-from node.proxy.route_table import RoutedService, Target, build_route_table
+from node.proxy.routing.route_table import RoutedService, Target, build_route_table
+from node.proxy.transport.proxy_protocol import make_proxy_header, read_proxy_header
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.ingress import RelayedPort
 from orca.model.spec import RouteSpec

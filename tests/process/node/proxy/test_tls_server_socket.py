@@ -14,7 +14,7 @@ import trio
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from node.proxy.limits import ProxyLimits
-from node.proxy.sni_table import Chain, build_certificate_table
+from node.proxy.routing.sni_table import Chain, build_certificate_table
 from tests.process.node.proxy.tls_world import CLOSING_GET, GET, connect, show
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import Peer, length_of, proxy_world, until

@@ -8,9 +8,9 @@ import pytest
 import trio
 import trio.testing
 
-from node.proxy import udp_passthrough
-from node.proxy.datagram_relay import datagram_pair, relay_datagrams
-from node.proxy.route_table import RoutedService, Target, build_route_table
+from node.proxy.routing.route_table import RoutedService, Target, build_route_table
+from node.proxy.serving import udp_passthrough
+from node.proxy.transport.datagram_relay import datagram_pair, relay_datagrams
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.ingress import RelayedPort
 from orca.model.spec import Protocol

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from node.runtime.wasm.guest_output_channel import Sink
 from node.runtime.wasm.guest_threads import Call, Outcome, Pool, Ticker
 from node.runtime.wasm.http_server import Limits, Listener

@@ -22,9 +22,9 @@ from node.core.acme_challenge import ChallengeResponse, ChallengeType
 from node.core.trace_spans import Span, Tracer
 from node.proxy.acme_challenges import FILE_PATH, PROTOCOL
 from node.proxy.ingress_startup import make_proxy
-from node.proxy.listening_sockets import open_listeners
-from node.proxy.route_table import Target
+from node.proxy.routing.route_table import Target
 from node.proxy.server import ProxyServer
+from node.proxy.transport.listening_sockets import open_listeners
 from node.proxy.workers import pool
 from node.proxy.workers.__main__ import WorkerProcess
 from node.proxy.workers.accept_balancing import shared_counts

@@ -4,7 +4,7 @@ import ssl
 
 import trio
 
-from node.proxy.sni_table import Chain, build_certificate_table
+from node.proxy.routing.sni_table import Chain, build_certificate_table
 from tests.support.certificates import TestAuthority
 from tests.support.node.proxy.proxy_world import Peer, World
 

@@ -17,9 +17,9 @@ import trio
 import trio.testing
 
 from node.runtime.docker import DockerRuntime
+from node.runtime.docker.container.leftover_processes import kill_leftover_processes
+from node.runtime.docker.engine.event_watch import PING_TIMEOUT_S
 from node.runtime.docker.errors import DockerApiError
-from node.runtime.docker.event_watch import PING_TIMEOUT_S
-from node.runtime.docker.leftover_processes import kill_leftover_processes
 from node.runtime.interface import InstanceExited, InstanceState, RuntimeStateChanged
 from orca.errors import InvalidConfigError, RuntimeFailedError, RuntimeUnavailableError
 from orca.model.ids import ClusterId, NodeId

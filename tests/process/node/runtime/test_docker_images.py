@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.runtime.docker import image_durability
+from node.runtime.docker.image import durability as image_durability
 from node.runtime.interface import Workload
 from orca.errors import ImageNotFoundError, RuntimeFailedError
 from orca.model.core_api_view import ImageBuild

@@ -4,8 +4,8 @@ import os
 import socket
 from pathlib import Path
 
-from node.runtime.docker import listening_sockets
-from node.runtime.docker.listening_sockets import read_listeners
+from node.runtime.docker.network import listening_sockets
+from node.runtime.docker.network.listening_sockets import read_listeners
 from orca.model.listener import Listener, listeners_note, noted_listeners
 
 

@@ -10,8 +10,8 @@ import pytest
 from node.runtime import bind_source_inspection
 from node.runtime.bind_source_inspection import PathInfo, PathKind
 from node.runtime.docker import DockerRuntime
-from node.runtime.docker.legacy_anonymous_volumes import LABEL_ALIAS
-from node.runtime.docker.volumes import Volumes
+from node.runtime.docker.volume.legacy_anonymous import LABEL_ALIAS
+from node.runtime.docker.volume.volumes import Volumes
 from node.runtime.volume_identity import is_same_volume
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.ids import ProjectName

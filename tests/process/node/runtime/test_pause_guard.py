@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from node.runtime.docker import pause_guard
-from node.runtime.docker.engine_connection import engine_address
+from node.runtime.docker.engine.connection import engine_address
 from tests.support.images import docker, ensure_image
 
 pytestmark = pytest.mark.docker

@@ -99,7 +99,7 @@ while True:
 
 PATIENT_COMPLETION = """
 import runpy
-from orca.cli import name_completion
+from orca.cli.arguments import name_completion
 
 name_completion.RESPONSE_S_MAX = 30.0
 runpy.run_module("orca", run_name="__main__")

@@ -14,9 +14,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from orca.cli.demo_http_binary import make_server
-from orca.cli.demo_multi_node import DemoCluster
-from orca.cli.demo_ports import free_port
+from orca.cli.demos.http_binary import make_server
+from orca.cli.demos.multi_node import DemoCluster
+from orca.cli.demos.ports import free_port
 from orca.errors import AddressInUseError
 from tests.support.orca.commands.views import allocation_view, service, status
 from tests.support.paths import ROOT
@@ -191,7 +191,7 @@ def test_port_that_is_not_bound_yet_is_not_chosen_twice() -> None:
 def test_joining_node_that_cannot_start_is_shown_with_its_reason_and_log() -> None:
     script = """
 import runpy
-from orca.cli.demo_node import DemoNode
+from orca.cli.demos.node import DemoNode
 join = DemoNode.join
 def join_on_a_taken_port(node, peer, token):
     node.http_port = peer.http_port

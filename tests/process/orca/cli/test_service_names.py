@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from orca.cli.arguments.name_completion import complete_resource, complete_service, complete_target
 from orca.cli.command_group import CommandGroup
-from orca.cli.name_completion import complete_resource, complete_service, complete_target
 from orca.cli.shell import complete
 from orca.commands import name_resolution
 from orca.errors import AmbiguousNameError

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from orca.cli.arguments.node_options import NODE_OPTIONS, node_arguments, parse_node_arguments
 from orca.cli.main import run
-from orca.cli.node_options import NODE_OPTIONS, node_arguments, parse_node_arguments
 from orca.cli.systemd.unit_file import parse_unit
 
 ODD = 'a b %h %% $HOME ${HOME} "it\'s" \\n ; # é'

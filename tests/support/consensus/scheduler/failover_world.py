@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from consensus.scheduler.failover_status import failover_views
+from consensus.scheduler.failover.status import failover_views
 from consensus.scheduler.planner import make_plan
 from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.failover_records import FailoverPhase

@@ -5,14 +5,14 @@ from typing import Any
 
 import msgspec
 
-from consensus.scheduler.allocation_health import healthy_after_ms, is_healthy
-from consensus.scheduler.capacity import NodeTable, build_node_table
-from consensus.scheduler.colocation import Colocation
-from consensus.scheduler.feasible import misplacement
 from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.placement.capacity import NodeTable, build_node_table
+from consensus.scheduler.placement.colocation import Colocation
+from consensus.scheduler.placement.feasible import misplacement
 from consensus.scheduler.planner import Plan, Planner, make_plan
-from consensus.scheduler.staged_rollout import desired_new_replicas
-from consensus.scheduler.update_order import effective_order
+from consensus.scheduler.reconciliation.allocation_health import healthy_after_ms, is_healthy
+from consensus.scheduler.reconciliation.staged_rollout import desired_new_replicas
+from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.transfer_queries import switching_volumes
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.core_api_view import RolloutState

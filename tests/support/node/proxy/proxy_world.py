@@ -11,10 +11,10 @@ import trio
 
 from node.proxy.access_log import AccessLog
 from node.proxy.limits import ProxyLimits
-from node.proxy.listening_sockets import open_listeners
-from node.proxy.route_table import RoutedService, Target, build_route_table
+from node.proxy.routing.route_table import RoutedService, Target, build_route_table
 from node.proxy.server import ProxyServer
-from node.proxy.udp_port import DatagramPort, open_datagram_ports
+from node.proxy.transport.listening_sockets import open_listeners
+from node.proxy.transport.udp_port import DatagramPort, open_datagram_ports
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.spec import RouteSpec
 from orca.model.units import Instant, WallMs

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from consensus.scheduler.relocation_policy import RESTART_GRACE_MS
+from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
 from orca.model.allocation import Phase
 from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId

@@ -3,7 +3,7 @@
 import pytest
 
 from consensus.failover.ownership import RETRY_MS, STEP_DOWN_MS
-from consensus.scheduler.failover_status import failover_views, uses_failover
+from consensus.scheduler.failover.status import failover_views, uses_failover
 from consensus.state.commands.failover import SwitchProject
 from orca.model.failover import ChangeReport, CopyFault, FailoverSpec
 from orca.model.failover_view import FailoverState, TakeoverView

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.scheduler.failover_volumes import failover_projects
+from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.commands import ConfirmVolume, RemoveService, ReportMissingVolume
 from consensus.state.commands.failover import RecordSetAside
 from consensus.state.commands.volume_transfers import RemoveVolume

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.scheduler.failover_obstacles import failover_advice
-from consensus.scheduler.failover_switchover import switchovers_left
+from consensus.scheduler.failover.obstacles import failover_advice
+from consensus.scheduler.failover.switchover import switchovers_left
 from consensus.state.commands import DrainNode
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.restores import ForgetReplacedData
@@ -13,7 +13,7 @@ from node.app_data.endpoints.switchover import choose_owner
 from node.app_data.failover_events import FailoverEvents
 from node.app_data.pool.member_record import MemberRecord
 from node.services.deploy_warnings import protection_warnings
-from orca.cli.failover_output import summary_line
+from orca.cli.output.failover import summary_line
 from orca.errors import ConflictError
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import CopyFault, FailoverSpec, HistorySpec

@@ -5,10 +5,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from consensus.scheduler.capacity import build_node_table
 from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.placement.capacity import build_node_table
 from consensus.scheduler.planner import make_plan, preview
-from consensus.scheduler.rollout_progress import CRASH_LOOP_RESTARTS
+from consensus.scheduler.reconciliation.rollout_progress import CRASH_LOOP_RESTARTS
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.rollout_settings import UpdateOrder

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from consensus.scheduler.moves.preemption import find_preemption
 from consensus.scheduler.planner import preview
-from consensus.scheduler.preemption import find_preemption
 from consensus.state.commands import Eviction
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState

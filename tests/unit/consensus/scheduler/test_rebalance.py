@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.scheduler.rebalance import HOLD_MS
+from consensus.scheduler.moves.rebalance import HOLD_MS
 from consensus.state.commands import ChangeSettings
 from orca.model.allocation import DesiredStatus
 from orca.model.rebalance_view import Rebalancing

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from consensus.scheduler.relocation_policy import UNHEARD_MS
+from consensus.scheduler.placement.relocation_policy import UNHEARD_MS
 from consensus.state.commands import AcquireLease, CordonNode, DrainNode, LabelNode, RemoveNode, UndrainNode
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.gpu import GpuRequest

@@ -7,12 +7,12 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.scheduler.capacity import NodeTable
-from consensus.scheduler.feasible import AllowedNodes, check_node, check_static_fit
-from consensus.scheduler.node_snapshot import snapshot_nodes
 from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.placement.capacity import NodeTable
+from consensus.scheduler.placement.feasible import AllowedNodes, check_node, check_static_fit
+from consensus.scheduler.placement.node_snapshot import snapshot_nodes
+from consensus.scheduler.placement.rank import choose_nodes
 from consensus.scheduler.planner import make_plan
-from consensus.scheduler.rank import choose_nodes
 from consensus.state.allocation_table import AllocationTable
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CommitPlan

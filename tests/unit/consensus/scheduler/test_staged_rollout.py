@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from consensus.scheduler import staged_rollout
+from consensus.scheduler.reconciliation import staged_rollout
 from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.rollout_settings import DeployStrategy

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.scheduler.volume_drain import next_drain_move, volumes_left
+from consensus.scheduler.moves.volume_drain import next_drain_move, volumes_left
 from consensus.state.commands import ConfirmVolume, DrainNode, ReportMissingVolume, UndrainNode
 from consensus.state.commands.volume_transfers import BeginSwitch, FailMove, FinishMove
 from orca.model.connectivity import following, with_network, with_options

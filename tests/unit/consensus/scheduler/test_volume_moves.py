@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.scheduler.volume_moves import (
+from consensus.scheduler.moves.volume_moves import (
     choose_target,
     describe_move,
     finished_users,

@@ -16,7 +16,7 @@ from consensus.state.records import WebhookRecord
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.monitoring.doctor.project_checks import project_findings
-from node.proxy.route_table import RoutedService, build_route_table
+from node.proxy.routing.route_table import RoutedService, build_route_table
 from orca.model.core_api_view import RolloutState
 from orca.model.ingress import IngressSpec, RelayedPort
 from orca.model.roles_and_ca_states import ApiRole

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 import pytest
 from msgspec.structs import replace
 
-from consensus.scheduler.volume_drain import next_drain_move
+from consensus.scheduler.moves.volume_drain import next_drain_move
 from consensus.state.commands import (
     AcceptEmptyVolumes,
     AdmitNode,

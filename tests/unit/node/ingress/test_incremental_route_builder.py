@@ -10,7 +10,7 @@ from consensus.state.failover_records import FailoverGroup
 from consensus.state.transfer_records import VolumeRef
 from node.core.observed_state import ObservedTable
 from node.ingress.incremental_route_builder import RouteCache
-from node.proxy.route_table import RouteTable, build_route_table
+from node.proxy.routing.route_table import RouteTable, build_route_table
 from orca.model.allocation import Endpoint, Phase
 from orca.model.failover import FailoverSpec
 from orca.model.ids import NodeId, ProjectName

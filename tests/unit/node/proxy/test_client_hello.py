@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.proxy.client_hello import ClientHello, read_hello
+from node.proxy.transport.client_hello import ClientHello, read_hello
 
 
 def said(name: str | None = "shop.example", protocols: tuple[str, ...] = ()) -> bytes:

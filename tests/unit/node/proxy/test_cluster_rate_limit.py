@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.proxy.cluster_rate_limit import KEYS_MAX, REPORTED_KEYS_MAX, SPAN_S, ClusterRates, key_hash
-from node.proxy.rate_limit import RateLimiter
+from node.proxy.access.cluster_rate_limit import KEYS_MAX, REPORTED_KEYS_MAX, SPAN_S, ClusterRates, key_hash
+from node.proxy.access.rate_limit import RateLimiter
 from orca.model.ids import NodeId
 from orca.model.route_rules import RateSpec
 

@@ -9,12 +9,12 @@ from collections.abc import Iterator, Sequence
 
 import h11
 
-from node.proxy.client_address import Origin, origin_of
-from node.proxy.fast_parser import LINES_KEPT, PlainReader, PlainRequest, PlainResponse
-from node.proxy.header_forwarding_rules import request_fields, response_fields, sane_request_id
-from node.proxy.header_parser import Field, parse_request_head, parse_response_head
-from node.proxy.route_policy import RoutePolicy, compile_policy
-from node.proxy.route_table import normalize_host
+from node.proxy.http1.client_address import Origin, origin_of
+from node.proxy.http1.header_forwarding_rules import request_fields, response_fields, sane_request_id
+from node.proxy.http1.header_parser import Field, parse_request_head, parse_response_head
+from node.proxy.routing.route_policy import RoutePolicy, compile_policy
+from node.proxy.routing.route_table import normalize_host
+from node.proxy.serving.fast_parser import LINES_KEPT, PlainReader, PlainRequest, PlainResponse
 from orca.model.route_rules import RouteRules
 
 LINES = (

@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.proxy.outlier_detection import EJECT_S, EJECT_S_MAX, STREAK, TRIAL_S, OutlierDetector, RetryBudget
-from node.proxy.route_table import Target
+from node.proxy.routing.outlier_detection import EJECT_S, EJECT_S_MAX, STREAK, TRIAL_S, OutlierDetector, RetryBudget
+from node.proxy.routing.route_table import Target
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
 

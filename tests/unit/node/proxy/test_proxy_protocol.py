@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.proxy.errors import BadHeadError
-from node.proxy.proxy_protocol import SIGNATURE, ProxyHeader, make_proxy_header, read_proxy_header
+from node.proxy.transport.proxy_protocol import SIGNATURE, ProxyHeader, make_proxy_header, read_proxy_header
 
 LINE = b"PROXY TCP4 192.168.0.1 192.168.0.11 56324 443\r\n"
 LOCAL = SIGNATURE + b"\x20\x00\x00\x00"

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.proxy.balancer import HOP, pick_near, pick_target
-from node.proxy.header_parser import parse_request_head
-from node.proxy.in_flight_tracking import InFlight
-from node.proxy.route_table import (
+from node.proxy.http1.header_parser import parse_request_head
+from node.proxy.routing.balancer import HOP, pick_near, pick_target
+from node.proxy.routing.in_flight_tracking import InFlight
+from node.proxy.routing.route_table import (
     Preview,
     RoutedService,
     RouteTable,
@@ -19,7 +19,7 @@ from node.proxy.route_table import (
     normalize_host,
     normalize_prefix,
 )
-from node.proxy.weighted_round_robin import turns_of
+from node.proxy.routing.weighted_round_robin import turns_of
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.spec import RouteSpec
 from orca.model.units import Instant

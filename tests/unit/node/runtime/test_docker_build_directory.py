@@ -8,7 +8,7 @@ import tempfile
 import pytest
 import trio
 
-from node.runtime.docker.build_directory import BuildDirectory, unpack
+from node.runtime.docker.image.build_directory import BuildDirectory, unpack
 from orca.errors import InvalidRequestError, PayloadTooLargeError
 
 FILE, DIRECTORY, LINK, HARD_LINK = tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.LNKTYPE

@@ -6,10 +6,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from node.runtime.docker import DockerRuntime, kernel_oom_log
-from node.runtime.docker.kernel_oom_log import KernelOomLog
+from node.runtime.docker import DockerRuntime
+from node.runtime.docker.container import kernel_oom_log
+from node.runtime.docker.container.kernel_oom_log import KernelOomLog
+from node.runtime.docker.engine.response_parser import EngineEvent
 from node.runtime.docker.ownership import LABEL_ALLOCATION
-from node.runtime.docker.response_parser import EngineEvent
 from orca.model.ids import AllocationId, ClusterId, NodeId
 
 CONTAINER, OTHER = "a1" * 32, "b2" * 32

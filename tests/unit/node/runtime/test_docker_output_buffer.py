@@ -5,7 +5,7 @@ import math
 import pytest
 import trio
 
-from node.runtime.docker.output_buffer import OutputBuffer
+from node.runtime.docker.streams.output_buffer import OutputBuffer
 from node.runtime.interface import LogStream
 from orca.errors import RuntimeFailedError
 

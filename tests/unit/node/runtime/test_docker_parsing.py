@@ -6,9 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.runtime.docker.create_request import container_name, create_body, networks_of, normalised_image, split_image
-from node.runtime.docker.errors import DockerApiError, as_error
-from node.runtime.docker.response_parser import (
+from node.runtime.docker.container.create_request import (
+    container_name,
+    create_body,
+    networks_of,
+    normalised_image,
+    split_image,
+)
+from node.runtime.docker.engine.response_parser import (
     PullState,
     read_endpoints,
     read_event,
@@ -17,7 +22,8 @@ from node.runtime.docker.response_parser import (
     read_version,
     time_ns,
 )
-from node.runtime.docker.stream_frames import EngineStreamError, FrameReader, JsonLines, LogReader
+from node.runtime.docker.engine.stream_frames import EngineStreamError, FrameReader, JsonLines, LogReader
+from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.interface import InstanceState, LogStream, Workload
 from orca.errors import (
     ImageNotFoundError,

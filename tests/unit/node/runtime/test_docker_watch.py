@@ -8,13 +8,13 @@ import pytest
 import trio
 import trio.testing
 
-from node.runtime.docker.engine_connection import Engine, engine_address
-from node.runtime.docker.event_watch import EngineLostError, EngineWatch
-from node.runtime.docker.image_durability import ImageDurability
-from node.runtime.docker.pull_and_build import Images
-from node.runtime.docker.response_parser import EngineEvent, ListedContainer
-from node.runtime.docker.sdk_threads import SdkPool
-from node.runtime.docker.stats import StatsSampler
+from node.runtime.docker.container.stats import StatsSampler
+from node.runtime.docker.engine.connection import Engine, engine_address
+from node.runtime.docker.engine.event_watch import EngineLostError, EngineWatch
+from node.runtime.docker.engine.response_parser import EngineEvent, ListedContainer
+from node.runtime.docker.engine.sdk_threads import SdkPool
+from node.runtime.docker.image.durability import ImageDurability
+from node.runtime.docker.image.pull_and_build import Images
 from node.workloads.local_logs_exec import STATS_DEADLINE_S
 from orca.errors import InstanceNotFoundError, RuntimeUnavailableError
 from orca.model.image_pin import ImagePin

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from node.runtime.docker.engine_detection import read_engine, require_reachable
+from node.runtime.docker.engine.detection import read_engine, require_reachable
 from orca.errors import RuntimeFailedError
 from orca.model.container_engine import ContainerEngine
 from orca.model.spec import ExecCheck, ProbeSpec, RouteSpec, TcpCheck

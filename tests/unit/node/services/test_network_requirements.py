@@ -2,8 +2,8 @@
 
 import pytest
 
-from consensus.scheduler.feasible import check_availability
-from consensus.scheduler.node_snapshot import snapshot_node
+from consensus.scheduler.placement.feasible import check_availability
+from consensus.scheduler.placement.node_snapshot import snapshot_node
 from consensus.state.cluster import ClusterState
 from node.services.network_requirements import check_cluster_addresses
 from orca.errors import ConflictError

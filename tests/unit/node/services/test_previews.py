@@ -20,7 +20,7 @@ from node.services.previews.controller import PATIENCE_S, PreviewController
 from node.services.previews.data import with_data
 from node.services.previews.preparation import prepare_deploy
 from node.services.previews.status import preview_views
-from orca.cli.preview_output import preview_line
+from orca.cli.output.previews import preview_line
 from orca.errors import ConflictError, OrcaError
 from orca.model._copy import Allowance, CopyRequest
 from orca.model._restore import RestorePhase, RestorePlan, SourceKind, VolumeSource

@@ -11,14 +11,14 @@ from datetime import datetime
 import asyncclick as click
 import pytest
 
+from orca.cli.arguments.time_option import BackupSelector
 from orca.cli.command_group import CommandGroup
 from orca.cli.confirmation import confirm
-from orca.cli.console import Console
 from orca.cli.main import run
+from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Command, make_group
 from orca.cli.shell import complete
 from orca.cli.subcommands import ALIASES, SUBCOMMANDS, is_read_only
-from orca.cli.time_option import BackupSelector
 from orca.repl.cluster_cache import ClusterCache
 from tests.support.orca.cli.in_process import parse
 from tests.unit.docs.cli_reference import commands

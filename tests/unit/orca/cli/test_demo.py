@@ -4,9 +4,9 @@ import struct
 
 import pytest
 
-from orca.cli.demo_http_binary import make_server
-from orca.cli.demo_oom_binary import make_hog
-from orca.cli.demo_steps import docker_unavailable_reason
+from orca.cli.demos.http_binary import make_server
+from orca.cli.demos.oom_binary import make_hog
+from orca.cli.demos.steps import docker_unavailable_reason
 from orca.errors import InvalidRequestError
 from tests.support.orca.commands.views import status
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from orca.cli.deploy_input import load_for_cluster
-from orca.cli.service_files import FileOptions
+from orca.cli.services.deploy_input import load_for_cluster
+from orca.cli.services.service_files import FileOptions
 from tests.support.docker_compose import write_files
 
 WEB, DB = "services: {web: {image: a}}\n", "services: {my_db: {image: '${UNSET:?}'}}\n"

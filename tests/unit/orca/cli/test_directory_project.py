@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from orca.cli.console import Console
 from orca.cli.directory_project import choose
+from orca.cli.output.console import Console
 from orca.commands.ambiguous_names import CHOOSER
 from orca.commands.name_resolution import is_listing_word, named_project, resolve_service
 from orca.errors import AmbiguousNameError

@@ -5,9 +5,9 @@ import io
 import msgspec
 
 from node.monitoring.doctor.checks import fault_tolerance, find_problems
-from orca.cli.console import Console
-from orca.cli.doctor import show
-from orca.cli.text_layout import width_of
+from orca.cli.monitoring.doctor import show
+from orca.cli.output.console import Console
+from orca.cli.output.text_layout import width_of
 from orca.model.core_api_view import Observation
 from orca.model.doctor import DoctorReply, LinkKind, NodeExamination
 from orca.model.ids import StateRevision

@@ -9,9 +9,10 @@ from node.alerts.ask.fact_types import Facts
 from node.api.caller import Caller
 from node.app_data.volumes.volume_views import volume_views
 from node.workloads.stale_status import seen_by
-from orca.cli import plan_diff, response_tables
-from orca.cli.failover_output import show_protection
-from orca.cli.volume_output import volumes_table
+from orca.cli.output import response_tables
+from orca.cli.output.failover import show_protection
+from orca.cli.output.volumes import volumes_table
+from orca.cli.services import plan_diff
 from orca.commands.plan import with_sizes
 from orca.commands.progress import SpecWarning
 from orca.commands.protection_waiter import wait_for_protection

@@ -5,9 +5,10 @@ import io
 import msgspec
 import pytest
 
-from orca.cli import plan_diff, progress, response_tables
-from orca.cli.console import Console, cut_painted, error_lines
-from orca.cli.text_layout import width_of
+from orca.cli.output import progress, response_tables
+from orca.cli.output.console import Console, cut_painted, error_lines
+from orca.cli.output.text_layout import width_of
+from orca.cli.services import plan_diff
 from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.progress import Accepted, BuildLine, Reconnecting, Waiting
 from orca.commands.ps import ReplicaList, replicas_of

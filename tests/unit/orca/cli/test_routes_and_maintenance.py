@@ -2,8 +2,8 @@
 
 import io
 
-from orca.cli import routes_and_maintenance
-from orca.cli.console import Console
+from orca.cli.ingress import routes_and_maintenance
+from orca.cli.output.console import Console
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
 from orca.model.route_view import RouteCopyView, RoutesReply, RouteView
 from tests.support.orca.commands.views import NODE, OBSERVATION

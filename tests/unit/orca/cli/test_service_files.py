@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from orca.cli.service_files import FileOptions, load_files, read_environment
+from orca.cli.services.service_files import FileOptions, load_files, read_environment
 from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError
 
 

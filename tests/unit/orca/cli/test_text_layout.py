@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from orca.cli.text_layout import Cell, Column, clean, cut, paint, table, width_of, wrap
+from orca.cli.output.text_layout import Cell, Column, clean, cut, paint, table, width_of, wrap
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_width_counts_graphemes(text: str, width: int) -> None:
 
 def test_ascii_output_does_not_import_wcwidth() -> None:
     code = (
-        "import sys; import orca.cli.parser_and_dispatch; from orca.cli.text_layout import Column, table, wrap;"
+        "import sys; import orca.cli.parser_and_dispatch; from orca.cli.output.text_layout import Column, table, wrap;"
         "table([Column('A', shrinks_to=3)], [['truncated text']], width=5); wrap('x' * 50, 20);"
         "assert 'wcwidth' not in sys.modules"
     )

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from orca.cli.node_options import node_config
+from orca.cli.arguments.node_options import node_config
 from orca.config import GossipBackend, LogFormat, NodeConfig
 from orca.errors import InvalidConfigError, InvalidRequestError
 

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from orca.cli import service_files
-from orca.cli.secret_import import read_secrets
+from orca.cli.services import service_files
+from orca.cli.services.secret_import import read_secrets
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError
 from orca.specs import budget
 from orca.specs.file_loader import load_path

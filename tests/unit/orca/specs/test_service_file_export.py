@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orca.cli.service_files import FileOptions, load_files
+from orca.cli.services.service_files import FileOptions, load_files
 from orca.errors import InvalidSpecError
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.specs.service_file_export import export_specs, inexact_fields

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from orca.cli.secret_import import read_secrets
+from orca.cli.services.secret_import import read_secrets
 from orca.errors import InvalidRequestError, InvalidSpecError
 from orca.specs import named_pipe
 from orca.specs.file_loader import ComposeOptions, load_path

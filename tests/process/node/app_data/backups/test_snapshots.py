@@ -18,7 +18,7 @@ from node.app_data.backups.omissions import Servers
 from node.app_data.backups.snapshots import file_copy, pass_policy
 from node.app_data.backups.snapshots.driver import Containers, Snapshots, Source
 from node.app_data.backups.volume_reader import SnapshotReader
-from node.runtime.docker.volume_paths import ContainerMount
+from node.runtime.docker.volume.paths import ContainerMount
 from node.runtime.volume_place import VolumePlace
 from node.runtime.wasm.volume_backup import WasmVolumeData
 from orca.errors import OrcaError

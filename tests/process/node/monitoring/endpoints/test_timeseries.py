@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from node.monitoring.timeseries.series_names import replica_subject, service_subject
-from orca.cli.sparklines import sparkline
+from orca.cli.output.sparklines import sparkline
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.roles_and_ca_states import ApiRole, Author

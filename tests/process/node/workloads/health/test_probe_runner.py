@@ -9,7 +9,7 @@ import trio
 from trio.testing import MockClock
 
 from node.core.clock_and_ids import SystemClock
-from node.runtime.docker import listening_sockets
+from node.runtime.docker.network import listening_sockets
 from node.workloads.health.host_header import HostHeaders
 from node.workloads.health.machine import BecameReady, BecameUnready, PortGate
 from node.workloads.health.probe_runner import AcceptCheck, CheckResult, HealthDriver, run_check

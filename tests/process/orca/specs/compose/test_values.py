@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from orca.cli.secret_import import read_secrets
+from orca.cli.services.secret_import import read_secrets
 from orca.errors import InvalidRequestError, InvalidSpecError
 from orca.specs.file_loader import load_path
 from tests.support.docker_compose import compose_config, write_files

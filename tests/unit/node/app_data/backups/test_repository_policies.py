@@ -34,8 +34,8 @@ from node.app_data.backups.schedule import due_ms, verification_due_ms
 from node.app_data.restores.backup_choice import named_backup
 from orca.backup.recovery_key import make_recovery_key, repository_access
 from orca.backup_times import format_end
-from orca.cli.backup_repository_output import print_advice
-from orca.cli.console import Console
+from orca.cli.data.backup_repository_output import print_advice
+from orca.cli.output.console import Console
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.repository_address import parse_repository
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.postgres.group import PostgresGroup
-from consensus.scheduler.node_snapshot import snapshot_node
+from consensus.scheduler.placement.node_snapshot import snapshot_node
 from consensus.state.backup_queries import item_name
 from consensus.state.commands import AdmitNode, ConfirmVolume, RaiseSchema, RemoveNode
 from consensus.state.commands.backups import (

@@ -18,7 +18,7 @@ from node.ingress.certificates.ingress_ca_domains import LOOPBACK, own_names, se
 from node.ingress.certificates.signer import LeafSigner
 from node.ingress.certificates.user_provided import UserCertificates
 from node.mesh.driver import Mesh
-from node.proxy.sni_table import CertificateTable
+from node.proxy.routing.sni_table import CertificateTable
 from orca.errors import NotAvailableError
 from orca.model.event import EventKind, Severity
 from orca.model.ids import NodeId, RequestId, SecretId, ServiceId

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node.monitoring.prometheus.exposition import _gpus
-from node.runtime.docker.create_request import create_body
+from node.runtime.docker.container.create_request import create_body
 from node.runtime.gpu.driver import GpuWatch, find_nvml
 from node.runtime.gpu.fault_messages import fault_message
 from node.runtime.gpu.nvml import GpuFault, GpuSession, _address

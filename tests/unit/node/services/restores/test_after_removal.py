@@ -6,7 +6,7 @@ from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.commands.services_and_plans import RemoveServices
 from node.app_data.history.snapshot_restore import pool_work
 from node.app_data.restores.repository_driver import next_work
-from orca.cli.failover_output import summary_line
+from orca.cli.output.failover import summary_line
 from orca.errors import NotFoundError
 from orca.model.allocation import Phase
 from tests.support.consensus.scheduler.failover_world import app

@@ -6,7 +6,7 @@ from consensus.state.commands.services_and_plans import RollbackProject
 from node.monitoring.doctor.project_checks import project_findings
 from node.services.restores import undone_warnings
 from node.services.restores.undone_warnings import undone_by_deploy
-from orca.cli.response_tables import service_state
+from orca.cli.output.response_tables import service_state
 from orca.commands.ps import replicas_of
 from tests.support.consensus.desired_state import template
 from tests.support.consensus.scheduler.failover_world import app

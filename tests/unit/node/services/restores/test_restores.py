@@ -13,7 +13,7 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.app_data.history.snapshot_restore import pool_work
 from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import next_work
-from orca.cli.restore_output import failure_of
+from orca.cli.data.restore_output import failure_of
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
 from orca.model._restore import UNDO_MS, RestorePhase, SourceKind
 from orca.model.allocation import Phase

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.runtime.docker.response_parser import read_image
+from node.runtime.docker.engine.response_parser import read_image
 from node.workloads.images.pin_policy import (
     Candidate,
     Evidence,

@@ -4,7 +4,7 @@ import json
 from datetime import UTC, datetime
 
 from node.api.query_param_types import LogsQuery
-from node.runtime.docker.log_files import DockerLogFiles
+from node.runtime.docker.streams.log_files import DockerLogFiles
 from node.runtime.log_files import Lines
 from node.workloads.log_archive import missing_periods
 from node.workloads.log_archive.blocks import Batch, Cursor, pack

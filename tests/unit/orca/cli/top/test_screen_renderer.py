@@ -4,8 +4,8 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orca.cli.console import unpainted
-from orca.cli.text_layout import width_of
+from orca.cli.output.console import unpainted
+from orca.cli.output.text_layout import width_of
 from orca.cli.top.key_handling import ScreenState
 from orca.cli.top.screen_renderer import draw
 from orca.cli.top.snapshot import TopSnapshot, newest, trends_of

@@ -5,7 +5,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from orca.cli.service_files import FileOptions, load_input, read_environment
+from orca.cli.services.service_files import FileOptions, load_input, read_environment
 from orca.errors import InvalidRequestError, InvalidSpecError, NotFoundError
 from orca.specs.file_loader import ComposeOptions, load_path
 from orca.specs.text_loader import load_text

@@ -1,0 +1,264 @@
+"""Plan the next change to each project that fails over, by the rules of `consensus.failover`.
+
+The ordinary reconciliation places the replicas: `volumes` keeps those that mount a pooled volume on its owner, where
+they wait while the volume is closed.
+"""
+
+from collections.abc import Collection, Iterator
+from typing import Final, NamedTuple
+
+from consensus.failover.ownership import (
+    Evidence,
+    advance,
+    in_quorum,
+    is_pausing,
+    wake_at_ms,
+    with_settings,
+    working_owner,
+)
+from consensus.failover.reports import following_standbys, reports_of
+from consensus.failover.volume_changes import advance_change
+from consensus.scheduler.context import SchedulingContext, earliest
+from consensus.scheduler.failover.members import (
+    adjust_members,
+    first_owner,
+    leaving_members,
+    ownership_obstacle,
+    rebuild_times,
+)
+from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
+from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
+from consensus.scheduler.reconciliation.allocation_health import has_finished, is_terminal
+from consensus.state.backup_queries import cluster_restore_hold, running_restore
+from consensus.state.commands import CommitPlan
+from consensus.state.failover_records import FailoverGroup, FailoverPhase, VolumeChange
+from consensus.state.restore_records import ProjectRestore
+from consensus.state.returning_volumes import earlier_specs, may_return_to_pool, returning_volume
+from consensus.state.transfer_queries import barred_nodes
+from consensus.state.volume_groups import allocations_using
+from orca.clock_rng_ids import IdSource
+from orca.model.allocation import Allocation, DesiredStatus, Phase
+from orca.model.failover import CopyFault, FailoverSpec
+from orca.model.ids import AllocationId, NodeId, ProjectName
+from orca.model.replication import replicates_itself
+from orca.model.spec import RuntimeKind
+from orca.model.units import WallMs
+
+TAKEOVER_AFTER_MS: Final = 5_000
+"""How long the owner's host must have been given up by gossip. A takeover restarts the app, which a blip must not."""
+
+
+class FailoverPlan(NamedTuple):
+    """A plan that only changes groups, because that changes where volumes are; or else when to look again."""
+
+    command: CommitPlan | None
+    wake_at_ms: WallMs | None
+
+
+def plan_failover(situation: SchedulingContext, ids: IdSource) -> FailoverPlan:
+    """Return the next step of all groups."""
+    state, now_ms = situation.state, situation.now_ms
+    groups: dict[ProjectName, FailoverGroup | None] = {}
+    stops: list[AllocationId] = []
+    forgets: list[AllocationId] = []
+    wakes: list[WallMs | None] = []
+    for name, project in failover_projects(state).items():
+        before = state.failover.get(name)
+        if before is None:
+            after = _new_group(situation, name, project, ids)
+        else:
+            evidence = gather_evidence(situation, project, before)
+            after = _step(situation, project, before, evidence, ids)
+            wakes += [wake_at_ms(before, now_ms), _owner_lost_at_ms(situation, project, before)]
+            wakes.append(None if before.deletion is None else before.deletion.until_ms)
+            wakes += [at_ms for _, at_ms in rebuild_times(situation, before, evidence.reports)]
+        if after != before:
+            groups[name] = after
+            stops += [] if after is None else _stops(situation, project, before, after)
+            forgets += [] if after is None or before is None else _forgets(situation, before, after)
+    command = CommitPlan(base=state.revision, at_ms=now_ms, stops=tuple(stops), forgets=tuple(forgets), failover=groups)
+    return FailoverPlan(command if groups else None, earliest(*(at for at in wakes if at is not None and at > now_ms)))
+
+
+def gather_evidence(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> Evidence:
+    """Return what is known about a group's members."""
+    state, places = situation.state, situation.places
+    reports = reports_of(group, {node: places.sites[node].facts for node in group.members if node in places.sites})
+    lost_at_ms = _owner_lost_at_ms(situation, project, group)
+    is_lost = lost_at_ms is not None and situation.now_ms >= lost_at_ms
+    volumes = group.volume_ids if group.change is None else group.change.volume_ids
+    return Evidence(
+        reports=reports,
+        now_ms=situation.now_ms,
+        owner_name=state.nodes[group.owner].name if group.owner in state.nodes else "a removed node",
+        owner_failed_at_ms=places.away.get(group.owner, lost_at_ms) if is_lost else None,
+        leaving=leaving_members(situation, project, group, reports),
+        may_stop=not any(_is_running_job(situation, one) for one in _unfinished(situation, group.owner, volumes)),
+    )
+
+
+def _owner_lost_at_ms(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> WallMs | None:
+    """Containers outlive their daemon, so a host that still responds gets the time for a restart."""
+    places = situation.places
+    if group.owner not in situation.state.nodes:
+        return situation.now_ms
+    if (since_ms := places.away.get(group.owner)) is not None:
+        responded_at_ms = max(since_ms, places.host_responses.get(group.owner, since_ms))
+        return WallMs(min(responded_at_ms + TAKEOVER_AFTER_MS, since_ms + RESTART_GRACE_MS))
+    needs_engine = any(spec.runtime is RuntimeKind.DOCKER for spec in project.users(group.volume_ids))
+    since_ms = places.runtime_outages.get((group.owner, RuntimeKind.DOCKER)) if needs_engine else None
+    return None if since_ms is None else WallMs(since_ms + RESTART_GRACE_MS)
+
+
+def _new_group(
+    situation: SchedulingContext, name: ProjectName, project: FailoverProject, ids: IdSource
+) -> FailoverGroup | None:
+    if project.settings is None or (owner := first_owner(situation, project)) is None:
+        return None
+    if _goes_without_pool(situation, project.settings, owner):
+        return None
+    group = FailoverGroup(id=_fresh(ids), project=name, settings=project.settings, members=(owner,), owner=owner)
+    group = _begin_change(situation, project, in_quorum(group, situation.state.epoch, situation.now_ms), ids)
+    return None if group.change is None else group
+
+
+def _goes_without_pool(situation: SchedulingContext, settings: FailoverSpec, node: NodeId) -> bool:
+    """Return whether a project runs on plain volumes because `node` can have no pool. One that fails over waits."""
+    if settings.fails_over:
+        return False
+    site = situation.places.sites.get(node)
+    return site is not None and site.facts.pool is not None and bool(site.facts.pool.problem)
+
+
+def _step(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, evidence: Evidence, ids: IdSource
+) -> FailoverGroup | None:
+    if (recovered := in_quorum(group, situation.state.epoch, situation.now_ms)) != group:
+        return recovered
+    if _is_over(situation, project, group, evidence):
+        return None
+    if project.settings is not None and project.settings != group.settings:
+        return with_settings(group, project.settings)
+    change = group.change if group.phase is FailoverPhase.SERVING else None
+    if change is not None and (changed := advance_change(group, change, evidence)) != group:
+        return changed
+    if (advanced := advance(group, evidence)) != group:
+        return advanced
+    if group.phase is not FailoverPhase.SERVING or working_owner(group, evidence) is None:
+        return group
+    if group.change is None and not is_pausing(group, situation.now_ms):
+        can_confirm = group.is_asynchronous or bool(following_standbys(group, evidence.reports))
+        if (begun := _begin_change(situation, project, group, ids, may_add=can_confirm)) != group:
+            return begun
+    return adjust_members(situation, project, group, evidence.reports) if group.claimed_ids else group
+
+
+def _is_over(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, evidence: Evidence) -> bool:
+    """Return whether the group has no purpose left, or no member has its data."""
+    nodes, reports = situation.state.nodes, evidence.reports
+    is_missing = group.owner in reports and reports[group.owner].fault is CopyFault.MISSING
+    if not group.volumes and not _keeps_history(situation, group):
+        if evidence.owner_failed_at_ms is not None or is_missing:  # the originals are still in their places
+            return True
+        if _goes_without_pool(situation, group.settings, group.owner):
+            return True
+        has_told_all = all(report.version == group.version for report in reports.values())
+        is_idle = group.change is None and (project.settings is None or not is_pausing(group, situation.now_ms))
+        return is_idle and has_told_all and not any(project.is_at(one.id, group.owner) for one in project.candidates())
+    return (is_missing or group.owner not in nodes) and all(
+        node in reports and not reports[node].has_data and reports[node].fault in {CopyFault.NONE, CopyFault.MISSING}
+        for node in group.members
+        if node in nodes
+    )
+
+
+def _keeps_history(situation: SchedulingContext, group: FailoverGroup) -> bool:
+    """Return whether the snapshots of removed volumes are still wanted. They are deleted when their group ends."""
+    if group.deletion is None:
+        return False
+    is_restoring = running_restore(situation.state, group.project) is not None
+    return is_restoring or group.recent_deletion(situation.now_ms) is not None
+
+
+def _begin_return(
+    situation: SchedulingContext, group: FailoverGroup, restore: ProjectRestore, ids: IdSource
+) -> FailoverGroup:
+    """Put the volumes that have left the pool back, so that `restore` can fill them from its snapshot."""
+    state = situation.state
+    names = sorted({source.volume for source in restore.pending if source.group == group.id})
+    names = [name for name in names if may_return_to_pool(state, group, name)]
+    # A member that has yet to delete the removed volume would do so to the restored data.
+    if not names or any(not barred_nodes(state, name).keys().isdisjoint(group.members) for name in names):
+        return group
+
+    earlier = FailoverProject(state, earlier_specs(state, group))
+    wasm_volumes = tuple(sorted({*group.wasm_volumes, *filter(earlier.is_wasm, names)}))
+    volumes = tuple(returning_volume(state, name) for name in names)
+    return group.revised(
+        change=VolumeChange(id=_fresh(ids), volumes=volumes, is_switching=True), wasm_volumes=wasm_volumes
+    )
+
+
+def _begin_change(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, ids: IdSource, *, may_add: bool = True
+) -> FailoverGroup:
+    """A volume that is not in use needs no first copy, and so its replicas never start outside the pool."""
+    state, site = situation.state, situation.places.sites.get(group.owner)
+    if (restore := running_restore(state, group.project)) is not None and not restore.is_copy:
+        return _begin_return(situation, group, restore, ids) if may_add else group
+    volumes = project.unwanted(group)
+    is_removal = bool(volumes)
+    if not volumes and may_add and site is not None:
+        candidates = project.candidates(group.volumes)
+        future = group.volume_ids.union(volume.id for volume in candidates)
+        if not ownership_obstacle(state, project, future, site):
+            present = (volume for volume in candidates if project.is_at(volume.id, group.owner))
+            # A member that has yet to clean up an old copy could, as the next owner, do so to the pooled data.
+            volumes = [volume for volume in present if barred_nodes(state, volume.id).keys().isdisjoint(group.members)]
+    names = {volume.id for volume in volumes}
+    if not volumes or any(cluster_restore_hold(state, spec.id) for spec in project.users(names)):
+        return group
+    is_unused = not any(_unfinished(situation, group.owner, names))
+    change = VolumeChange(id=_fresh(ids), volumes=tuple(volumes), is_removal=is_removal, is_switching=is_unused)
+    kept = (name for name in group.wasm_volumes if name in group.volume_ids)
+    wasm_volumes = tuple(sorted({*kept, *filter(project.is_wasm, sorted(names))}))
+    return group.revised(change=change, wasm_volumes=wasm_volumes)
+
+
+def _stops(
+    situation: SchedulingContext, project: FailoverProject, before: FailoverGroup | None, after: FailoverGroup
+) -> Iterator[AllocationId]:
+    state = situation.state
+    closing = after.closed_ids - (frozenset() if before is None else before.closed_ids)
+    doomed = list(_unfinished(situation, after.owner, closing))
+    if before is not None and before.owner != after.owner and not before.is_switching_over:
+        # These may have connections to the former owner, and nothing that they write there must be confirmed.
+        clients = (spec for spec in project.specs if spec.fails_over and not replicates_itself(spec))
+        doomed += (one for spec in clients for one in state.allocations_of(spec.id) if _is_unfinished(situation, one))
+    yield from (one.id for one in doomed if not state.spec_of(one).is_job)
+
+
+def _forgets(situation: SchedulingContext, before: FailoverGroup, after: FailoverGroup) -> Iterator[AllocationId]:
+    """The former owner's replicas have stopped, or it cannot tell. What has finished there does not run again."""
+    users = allocations_using(situation.state, before.owner, before.volume_ids) if before.owner != after.owner else ()
+    yield from (one.id for one in users if one.desired is DesiredStatus.STOPPED or _is_unfinished(situation, one))
+
+
+def _unfinished(situation: SchedulingContext, node: NodeId, volumes: Collection[str]) -> Iterator[Allocation]:
+    users = allocations_using(situation.state, node, volumes) if volumes else ()
+    return (one for one in users if _is_unfinished(situation, one))
+
+
+def _is_unfinished(situation: SchedulingContext, allocation: Allocation) -> bool:
+    status, spec = situation.statuses.get(allocation.id), situation.state.spec_of(allocation)
+    has_ended = is_terminal(status) if spec.is_job else has_finished(status, spec)
+    return allocation.desired is DesiredStatus.RUNNING and not has_ended
+
+
+def _is_running_job(situation: SchedulingContext, allocation: Allocation) -> bool:
+    status = situation.statuses.get(allocation.id)
+    return situation.state.spec_of(allocation).is_job and (status is None or status.phase is not Phase.BACKOFF)
+
+
+def _fresh(ids: IdSource) -> str:
+    return "".join(filter(str.isalnum, ids.fresh()))

@@ -1,0 +1,212 @@
+"""Choose the nodes that are the members of a project's group."""
+
+from collections.abc import Collection, Iterator, Set
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus.failover.ownership import RETRY_MS, is_pausing
+from consensus.failover.reports import Reports, following_standbys
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover.volumes import FailoverProject
+from consensus.scheduler.placement.feasible import check_availability, check_node, check_static_fit
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot
+from consensus.state.backup_queries import needed_sources
+from consensus.state.cluster import ClusterState
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.host_ties import home_of, host_tie
+from consensus.state.postgres_deploy_checks import machine_of
+from consensus.state.replicated_data.lookup import failover_group_of
+from consensus.state.transfer_queries import barred_nodes
+from consensus.state.volume_groups import owners
+from consensus.state.volume_queries import data_nodes
+from orca.model.failover import CopyFault
+from orca.model.ids import NodeId
+from orca.model.storage import local_volumes
+from orca.model.units import WallMs
+
+URGENT_REBUILD_MS: Final = 15_000
+"""The longest wait for a standby while responses wait for it too."""
+
+
+def ownership_obstacle(
+    state: ClusterState, project: FailoverProject, volumes: Collection[str], site: NodeSnapshot
+) -> str:
+    """Return why the services that mount `volumes` could not all run on `site` if it had these; empty if they could."""
+    for spec in project.users(volumes):
+        if misfit := check_static_fit(spec, site):
+            return f"{misfit.reason}, for {spec.name}"
+        tie = host_tie(spec)
+        if tie is not None and tie.is_strict and home_of(state, spec) not in {None, site.id}:
+            return f"is not the node where {spec.name} {tie.reason}"
+        for volume in local_volumes(spec):
+            if volume.id not in volumes and site.id not in (data_nodes(state, spec, 0, volume) or {site.id}):
+                return f"does not have volume {volume.label}, which {spec.name} needs too"
+    return ""
+
+
+def pool_obstacle(site: NodeSnapshot) -> str:
+    """Return why `site` cannot be a member; empty if it can."""
+    return "has yet to report whether it can have a pool" if site.facts.pool is None else site.facts.pool.problem
+
+
+def first_owner(situation: SchedulingContext, project: FailoverProject) -> NodeId | None:
+    """Return the node that has the most of the project's data, or else the least work; None if no node suits it."""
+    state, fleet = situation.state, situation.places.fleet
+    volumes = [volume.id for volume in project.candidates()]
+    specs = project.users(volumes)
+
+    def rank(site: NodeSnapshot) -> tuple[int, int, bool, int, int, NodeId]:
+        usage = fleet.usage(site.id)
+        return (
+            -sum(site.id in owners(state.volumes.get(name)) for name in volumes),
+            -sum(project.is_at(name, site.id) for name in volumes),
+            bool(pool_obstacle(site)) or any(check_node(spec, site, usage) for spec in specs),
+            sum(group.owner == site.id for group in state.failover.values()),
+            usage.replicas,
+            site.id,
+        )
+
+    sites = [
+        site for site in fleet.sites if site.id in state.nodes and any(project.is_at(one, site.id) for one in volumes)
+    ]
+    sites = [site for site in sites if not ownership_obstacle(state, project, volumes, site)]
+    preview = state.project_copies.get(specs[0].project) if specs else None
+    if preview is not None and not preview.has_data:  # only there can it begin as a snapshot of its source
+        sites = [site for site in sites if site.id == preview.pool_node]
+    return min(sites, key=rank).id if sites else None
+
+
+def leaving_members(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, reports: Reports
+) -> frozenset[NodeId]:
+    """Return the members that are draining or cannot run the services, and the least useful beyond the count."""
+    state, sites, following = situation.state, situation.places.sites, following_standbys(group, reports)
+    volumes = _future_volumes(project, group)
+    misplaced = {
+        node
+        for node in group.members
+        if (site := sites.get(node)) is not None
+        if site.is_draining
+        or (site.facts.store_problem and group.holds_responses)
+        or ownership_obstacle(state, project, volumes, site)
+    }
+    staying = (node for node in group.standbys if node not in misplaced)
+    if group.has_standby_only_to_move and group.successor is not None:
+        return frozenset(misplaced).union(node for node in staying if node != group.successor)
+    ranked = sorted(staying, key=lambda node: (node not in following, group.members.index(node)))
+    return frozenset(misplaced).union(ranked[group.settings.standbys or int(group.owner in misplaced) :])
+
+
+def rebuild_times(
+    situation: SchedulingContext, group: FailoverGroup, reports: Reports
+) -> Iterator[tuple[NodeId, WallMs]]:
+    """Yield each standby that is out of order, with the time at which another node takes its place."""
+    wait_ms = round(group.settings.rebuild_after_s * 1000)
+    if not following_standbys(group, reports):
+        wait_ms = min(wait_ms, URGENT_REBUILD_MS)
+    for node in group.standbys:
+        if node in situation.places.away:
+            yield node, WallMs(situation.places.away[node] + wait_ms)
+        elif node in reports and reports[node].fault in {CopyFault.FULL, CopyFault.UNAVAILABLE}:
+            yield node, situation.now_ms
+
+
+def adjust_members(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, reports: Reports
+) -> FailoverGroup:
+    """Add standbys for those that are leaving or gone, and drop one once nothing depends on its data."""
+    overdue = {node for node, at_ms in rebuild_times(situation, group, reports) if situation.now_ms >= at_ms}
+    removed = {node for node in group.standbys if node not in situation.state.nodes}
+    going = leaving_members(situation, project, group, reports) | overdue | removed
+    if group.has_standby_only_to_move:
+        return _adjust_for_move(situation, project, group, going, overdue | removed)
+    staying = [node for node in group.standbys if node not in going]
+    is_complete = group.is_protected and sum(node in group.synchronous for node in staying) >= group.settings.standbys
+    dropped = (going if is_complete else removed) - {group.owner, *group.witnesses}
+    if dropped:
+        return group.revised(members=tuple(node for node in group.members if node not in dropped))
+    if len(staying) < group.settings.standbys and (node := _next_standby(situation, project, group)) is not None:
+        return group.revised(members=(*group.members, node))
+    return group
+
+
+def _adjust_for_move(
+    situation: SchedulingContext,
+    project: FailoverProject,
+    group: FailoverGroup,
+    going: Set[NodeId],
+    broken: Set[NodeId],
+) -> FailoverGroup:
+    """Without failover, no write depends on a standby. One is needed only while the owner has to leave."""
+    if dropped := going - {group.owner}:
+        synchronous = tuple(node for node in group.synchronous if node not in dropped)
+        if group.successor in dropped or (broken and group.owner in going):
+            failure = "the move was called off: its target is unreachable, full or unsuitable"
+            group = replace(group, successor=None, failure=failure, retry_at_ms=WallMs(situation.now_ms + RETRY_MS))
+        return group.revised(
+            members=tuple(node for node in group.members if node not in dropped),
+            synchronous=synchronous,
+            witnesses=synchronous,
+            is_protected=False,
+            is_asynchronous=not synchronous,
+        )
+    is_wanted = group.owner in going and not group.standbys and not is_pausing(group, situation.now_ms)
+    node = _next_standby(situation, project, group) if is_wanted else None
+    return group if node is None else group.revised(members=(*group.members, node))
+
+
+def standby_obstacles(
+    situation: SchedulingContext, project: FailoverProject, members: Collection[NodeId], volumes: Collection[str]
+) -> dict[NodeId, str]:
+    """Return for each live node other than `members` why it can have no standby of `volumes`; empty if it can."""
+    state = situation.state
+    machines = {machine_of(state.nodes[node]) for node in members if node in state.nodes}
+    barred = {
+        node: f"{why} (volume {name})" for name in sorted(volumes) for node, why in barred_nodes(state, name).items()
+    }
+    found, needed = {}, _needed_snapshots(situation, volumes)
+    for site in situation.places.fleet.sites:
+        if site.record is not None and site.id not in members:
+            unavailable = filter(None, (check_availability(spec, site) for spec in project.users(volumes)))
+            found[site.id] = (
+                ("is on the same host as another copy" if machine_of(site.record) in machines else "")
+                or needed
+                or site.ineligible_reason
+                or pool_obstacle(site)
+                or barred.get(site.id)
+                or ownership_obstacle(state, project, volumes, site)
+                or next((one.reason for one in unavailable), "")
+            )
+    return found
+
+
+def _needed_snapshots(situation: SchedulingContext, volumes: Collection[str]) -> str:
+    """A project that only keeps history moves without its snapshots, so it stays while one of them is needed."""
+    state = situation.state
+    group = failover_group_of(state, sorted(volumes))
+    if group is None or not group.has_standby_only_to_move:
+        return ""
+    if all(source.group != group.id for source in needed_sources(state, situation.now_ms)):
+        return ""
+    return (
+        "would lack a snapshot that a restore or a copy needs; wait until that has ended, and give up its undoing with "
+        f"`orca restore {group.project} --forget`"
+    )
+
+
+def _next_standby(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> NodeId | None:
+    state, sites = situation.state, situation.places.sites
+    obstacles = standby_obstacles(situation, project, group.members, _future_volumes(project, group))
+    suitable = [sites[node] for node, obstacle in obstacles.items() if not obstacle]
+    zones = [sites[node].labels.get("zone") for node in group.members if node in sites]
+
+    def rank(site: NodeSnapshot) -> tuple[int, int, NodeId]:
+        copies = sum(site.id in other.members for other in state.failover.values())
+        return zones.count(site.labels.get("zone")), copies, site.id
+
+    return min(suitable, key=rank).id if suitable else None
+
+
+def _future_volumes(project: FailoverProject, group: FailoverGroup) -> frozenset[str]:
+    return group.claimed_ids.union(volume.id for volume in project.candidates(group.volumes))

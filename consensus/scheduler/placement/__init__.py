@@ -1,0 +1,1 @@
+"""Decide where an allocation can run, and rank those nodes."""

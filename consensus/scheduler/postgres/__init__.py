@@ -1,0 +1,1 @@
+"""Plan the members and the replicas of replicated Postgres databases."""

@@ -1,0 +1,1 @@
+"""Find the route and the replica for a request, and drain a replica before it stops."""

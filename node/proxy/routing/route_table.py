@@ -1,0 +1,447 @@
+"""The immutable route table, built from services and replaced atomically. No I/O."""
+
+import ipaddress
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from node.proxy.http1.header_parser import Field, RequestHead
+from node.proxy.http1.path_normalization import segments_of
+from node.proxy.routing.route_policy import RoutePolicy, compile_policy
+from node.proxy.routing.weighted_round_robin import turns_of
+from orca.model.domains import covering
+from orca.model.failover import WriteHold
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, SpecRevision, split_service_id
+from orca.model.ingress import RelayedPort
+from orca.model.route_rules import NO_RULES, RouteRules
+from orca.model.spec import Protocol, RouteSpec
+
+
+class Target(msgspec.Struct, frozen=True, kw_only=True):
+    """A ready replica of `revision`, whose `port` is published at `host`:`host_port` on `node` (None: this node).
+
+    `is_direct`: `host` is its address in the cluster network, which this node can reach although it is on another.
+    `speaks_http2`: it only supports HTTP/2.
+    `distance`: 0 on this node, 1 in the same zone, 2 in another; nearer targets are preferred.
+    """
+
+    allocation: AllocationId
+    revision: SpecRevision = SpecRevision(0)
+    node: NodeId | None = None
+    port: int
+    host: str
+    host_port: int
+    speaks_http2: bool = False
+    distance: int = 0
+    protocol: Protocol = Protocol.TCP
+    is_direct: bool = False
+
+    @property
+    def needs_mesh(self) -> bool:
+        """Whether connections go through the daemon of its node."""
+        return self.node is not None and not self.is_direct
+
+
+class Preview(msgspec.Struct, frozen=True):
+    """Sends requests with the lower-case header `field` to `revision`, regardless of its weight."""
+
+    field: str
+    revision: SpecRevision
+
+
+class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
+    """A service's routes and its ready replicas.
+
+    `rules` is the default for routes without their own. While `maintenance` is set, requests get the maintenance page.
+    `pages` holds custom error pages, keyed by status or `maintenance`. `is_even` ignores distance when balancing.
+    `main_port` is the default port for routes, or None if there is none. `weights` is the percentage of requests per
+    revision; if empty, all targets are equal. While no replica is ready, up to `queue_max` requests wait for
+    `queue_timeout_s` each. `to_https` redirects plaintext requests for domains that have a certificate. Activity is
+    tracked if the service `may_sleep`. For `copy_max`, `has_breaker`, `tcp`, `udp`, `passes_tls` and `proxy_protocol`,
+    see `IngressSpec`. `hold` is set if the service fails over, and comes from the same state as `targets`.
+    """
+
+    service: ServiceId
+    routes: tuple[RouteSpec, ...]
+    main_port: int | None
+    targets: tuple[Target, ...] = ()
+    weights: dict[SpecRevision, int] = {}
+    drain_timeout_s: float = 10.0
+    queue_timeout_s: float = 0.0
+    queue_max: int = 0
+    to_https: bool = False
+    tcp: tuple[RelayedPort, ...] = ()
+    udp: tuple[RelayedPort, ...] = ()
+    passes_tls: bool = False
+    proxy_protocol: int = 0
+    rules: RouteRules = NO_RULES
+    maintenance: str | None = None
+    pages: dict[str, str] = {}
+    slow_start_s: float = 0.0
+    is_even: bool = False
+    copy_max: int = 0
+    has_breaker: bool = False
+    preview: Preview | None = None
+    may_sleep: bool = False
+    hold: WriteHold | None = None
+
+
+class Relay(msgspec.Struct, frozen=True, kw_only=True):
+    """Targets for passthrough traffic; `proxy_protocol` is the PROXY header version to send, or 0.
+
+    `is_spread`: the targets are at different distances.
+    """
+
+    service: ServiceId
+    targets: tuple[Target, ...]
+    queue_timeout_s: float = 0.0
+    proxy_protocol: int = 0
+    is_spread: bool = False
+
+
+class Route(msgspec.Struct, frozen=True, kw_only=True):
+    """The destination of one domain and path prefix. Empty `targets` means that no replica is ready.
+
+    `prefix` has no trailing slash; the root is the empty string. If revisions have weights, `turns` is their
+    round-robin order and `of_revision` holds their targets. `is_spread`: the targets are at different distances. A new
+    replica ramps up to its full share over `slow_start_s`. `care` is the route's policy. A *fork* also matches on
+    methods or headers: it has no targets, and the first of its `branches` that matches takes the request.
+    Responses to the `held_methods` are released only when their writes are confirmed under `hold`.
+    """
+
+    service: ServiceId
+    prefix: str
+    name: str = ""
+    """Domain and path, used as the metrics key."""
+    strip_path: bool = False
+    targets: tuple[Target, ...] = ()
+    turns: tuple[SpecRevision, ...] = ()
+    of_revision: dict[SpecRevision, tuple[Target, ...]] = {}
+    drain_timeout_s: float = 10.0
+    queue_timeout_s: float = 0.0
+    queue_max: int = 0
+    to_https: bool = False
+    new_path: str = ""
+    care: RoutePolicy | None = None
+    branches: tuple["Route", ...] = ()
+    pages: dict[str, str] = {}
+    is_spread: bool = False
+    slow_start_s: float = 0.0
+    copy_max: int = 0
+    has_breaker: bool = False
+    methods: frozenset[bytes] = frozenset()
+    fields: tuple[Field, ...] = ()
+    hold: WriteHold | None = None
+    held_methods: frozenset[bytes] = frozenset()
+
+    def hold_for(self, method: bytes) -> WriteHold | None:
+        """Return the hold of a request, or None if it is not held."""
+        return self.hold if method in self.held_methods else None
+
+    def matches(self, head: RequestHead) -> bool:
+        """Return whether `head` meets the method and header conditions; an empty header value matches any."""
+        if self.methods and head.method not in self.methods:
+            return False
+        return all(
+            any(name == key.lower() and (not wanted or wanted == value) for key, value in head.fields)
+            for name, wanted in self.fields
+        )
+
+    def forwarded_target(self, target: str) -> str:
+        """Return the origin-form `target` as the workload sees it, after any prefix stripping."""
+        if not self.strip_path or not target.startswith(self.prefix or "/"):
+            return target
+        rest = target[len(self.prefix) :]
+        if self.new_path and (not rest or rest[0] == "?"):
+            return self.new_path + rest
+        return self.new_path + (rest if rest.startswith("/") else "/" + rest)
+
+
+class Relays(msgspec.Struct, frozen=True, kw_only=True):
+    """Passthrough relays by TCP port, UDP port and TLS server name. `projects` are those with a route for a name."""
+
+    ports: dict[int, Relay] = {}
+    datagrams: dict[int, Relay] = {}
+    names: dict[str, Relay] = {}
+    projects: dict[str, set[ProjectName]] = {}
+
+    def all(self) -> tuple[Relay, ...]:
+        """Return all relays."""
+        return (*self.ports.values(), *self.datagrams.values(), *self.names.values())
+
+    def find(self, name: str) -> Relay | None:
+        """Return the TLS passthrough relay for `name`: an exact match, else the closest `*.domain`.
+
+        A wildcard does not take a name that only other projects serve more specifically.
+        """
+        owners: set[ProjectName] | None = None
+        for pattern in covering(name):
+            if (found := self.names.get(pattern)) is not None:
+                return found if owners is None or split_service_id(found.service)[0] in owners else None
+            owners = owners or self.projects.get(pattern)
+        return None
+
+
+class _Segment:
+    """A node in the path tree: its route, if any, and its children."""
+
+    __slots__ = ("children", "route")
+
+    def __init__(self) -> None:
+        self.route: Route | None = None
+        self.children: dict[str, _Segment] = {}
+
+
+class RouteTable:
+    """All routes of the node; immutable once `build_route_table` has built it."""
+
+    __slots__ = ("_any_domain", "_domains", "_has_wildcards", "_targets", "relays", "revision", "services")
+
+    def __init__(
+        self,
+        revision: int,
+        domains: dict[str, _Segment],
+        any_domain: _Segment,
+        relays: Relays,
+        services: tuple[RoutedService, ...],
+    ) -> None:
+        self.revision = revision
+        self.services = services
+        """The services that the table was built from."""
+        self.relays = relays
+        self._domains = domains
+        self._has_wildcards = any(name.startswith("*.") for name in domains)
+        self._any_domain = any_domain
+        found = {target for route in self.routes() for target in route.targets}
+        found.update(*(relay.targets for relay in relays.all()))
+        self._targets = tuple(sorted(found, key=_target_order))
+
+    def match(self, host: str, path: str, head: RequestHead | None = None) -> Route | None:
+        """Return the route for a Host header and a `path` without query, or None; `head` resolves forks.
+
+        An exact domain beats the closest `*.domain`, which beats routes for any domain. Then the longest prefix of
+        whole segments wins. The cost is linear in the length of host and path, independent of the number of routes.
+        """
+        name = normalize_host(host)
+        found = self.find(name, path)
+        if found is None or not found.branches or head is None:
+            return found
+        return next((one for fork in self._reaching(name, path) for one in fork.branches if one.matches(head)), None)
+
+    def _reaching(self, host: str, path: str) -> Iterator[Route]:
+        """Yield every route that covers `host` and `path` as a fork, best match first."""
+        names = [host]
+        while (parent := names[-1].removeprefix("*.").partition(".")[2]) != "":
+            names.append(f"*.{parent}")
+        trees = [self._domains[name] for name in names if name in self._domains]
+        for tree in (*trees, self._any_domain):
+            for route in reversed(_all_along(tree, segments_of(path))):
+                yield route if route.branches else msgspec.structs.replace(route, branches=(route,))
+
+    def find(self, host: str, path: str) -> Route | None:
+        """Like `match`, for an already normalized `host` and without resolving forks."""
+        segments = segments_of(path)
+        tree = self._domains.get(host)
+        found = None if tree is None else _longest(tree, segments)
+        if found is None and self._has_wildcards:
+            found = self._find_wildcard(host, segments)
+        return found if found is not None else _longest(self._any_domain, segments)
+
+    def _find_wildcard(self, host: str, segments: list[str]) -> Route | None:
+        """Return the route of the closest `*.domain` that covers the path."""
+        _, dot, parent = host.partition(".")
+        while dot:
+            tree = self._domains.get(f"*.{parent}")
+            found = None if tree is None else _longest(tree, segments)
+            if found is not None:
+                return found
+            _, dot, parent = parent.partition(".")
+        return None
+
+    def targets(self) -> tuple[Target, ...]:
+        """Return the distinct targets of all routes, in a stable order."""
+        return self._targets
+
+    def routes(self) -> tuple[Route, ...]:
+        """Return all routes, sorted by domain, with those for any domain last."""
+        found: list[Route] = []
+        pending = [self._any_domain, *(self._domains[name] for name in sorted(self._domains, reverse=True))]
+        while pending:
+            segment = pending.pop()
+            if segment.route is not None:
+                found.extend(segment.route.branches or (segment.route,))
+            pending.extend(segment.children[name] for name in sorted(segment.children, reverse=True))
+        return tuple(found)
+
+
+def _target_order(target: Target) -> tuple[int, str, int, str, int, str]:
+    return (target.distance, target.allocation, target.port, target.host, target.host_port, target.protocol.value)
+
+
+def _all_along(tree: _Segment, segments: list[str]) -> list[Route]:
+    """Return every route along `segments`, shortest prefix first."""
+    found = [] if tree.route is None else [tree.route]
+    for segment in segments:
+        child = tree.children.get(segment)
+        if child is None:
+            break
+        tree = child
+        if tree.route is not None:
+            found.append(tree.route)
+    return found
+
+
+def _longest(tree: _Segment, segments: list[str]) -> Route | None:
+    found = tree.route
+    for segment in segments:
+        child = tree.children.get(segment)
+        if child is None:
+            break
+        tree = child
+        if tree.route is not None:
+            found = tree.route
+    return found
+
+
+def normalize_host(host: str) -> str:
+    """Normalize `host` for lookup: lower case, no port, no trailing dot.
+
+    IPv6 literals keep their brackets and use the RFC 5952 short form.
+    """
+    name = host.strip().lower()
+    if name.startswith("["):
+        literal, _, _ = name[1:].partition("]")
+        return _ipv6_name(literal)
+    if name.count(":") > 1:
+        return _ipv6_name(name)
+    return name.partition(":")[0].removesuffix(".")
+
+
+def _ipv6_name(literal: str) -> str:
+    try:
+        return f"[{ipaddress.IPv6Address(literal).compressed}]"
+    except ValueError:
+        return f"[{literal}]"
+
+
+def normalize_prefix(path: str) -> str:
+    """Strip `/*` and trailing slashes from a route path: `/api/*` and `/api/` become `/api`."""
+    trimmed = path.strip()
+    if trimmed.endswith("/*") or trimmed == "*":
+        trimmed = trimmed[:-1]
+    trimmed = trimmed.strip("/")
+    return f"/{trimmed}" if trimmed else ""
+
+
+def build_route_table(services: Iterable[RoutedService], revision: int = 0) -> RouteTable:
+    """Build the table for `services`, independent of their order.
+
+    If two services claim the same domain and path, the lower service id wins on every node. The API normally rejects
+    such specs.
+    """
+    domains: dict[str, _Segment] = {}
+    any_domain = _Segment()
+    ordered = sorted(services, key=lambda one: one.service)
+    for service in ordered:
+        for spec in service.routes:
+            is_any = spec.domain is None
+            tree = any_domain if is_any else domains.setdefault(normalize_host(spec.domain or ""), _Segment())
+            _insert(tree, _route_of(service, spec))
+            if service.preview is not None and spec.redirect is None:
+                _insert(tree, _preview_of(service, service.preview, spec))
+    return RouteTable(revision, domains, any_domain, _relays_of(ordered), tuple(ordered))
+
+
+def _relays_of(services: Iterable[RoutedService]) -> Relays:
+    ports: dict[int, Relay] = {}
+    datagrams: dict[int, Relay] = {}
+    names: dict[str, Relay] = {}
+    projects: dict[str, set[ProjectName]] = {}
+    for service in services:
+        for one in service.tcp:
+            ports.setdefault(one.listen, _relay_of(service, one.port))
+        for one in service.udp:
+            datagrams.setdefault(one.listen, _relay_of(service, one.port, Protocol.UDP))
+        for route in service.routes:
+            if route.domain is None:
+                continue
+            projects.setdefault(normalize_host(route.domain), set()).add(split_service_id(service.service)[0])
+            if service.passes_tls:
+                relay = _relay_of(service, service.main_port if route.port is None else route.port)
+                names.setdefault(normalize_host(route.domain), relay)
+    return Relays(ports=ports, datagrams=datagrams, names=names, projects=projects)
+
+
+def _relay_of(service: RoutedService, port: int | None, protocol: Protocol = Protocol.TCP) -> Relay:
+    found = [one for one in service.targets if one.port == port and one.protocol is protocol]
+    targets = [msgspec.structs.replace(one, speaks_http2=False) for one in found]
+    return Relay(
+        service=service.service,
+        targets=tuple(sorted(targets, key=_target_order)),  # passthrough ignores the application protocol
+        queue_timeout_s=service.queue_timeout_s,
+        proxy_protocol=service.proxy_protocol,
+        is_spread=not service.is_even and len({one.distance for one in targets}) > 1,
+    )
+
+
+def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
+    port = spec.port if spec.port is not None else service.main_port
+    reachable = (one for one in service.targets if one.port == port and one.protocol is Protocol.TCP)
+    targets = tuple(sorted(reachable, key=_target_order))
+    sharing = {t.revision for t in targets if service.weights.get(t.revision, 0) > 0}
+    turns = turns_of({revision: service.weights[revision] for revision in sorted(sharing)}) if sharing else ()
+    held = () if service.hold is None else (spec.rules or service.rules).held_methods
+    return Route(
+        service=service.service,
+        prefix=normalize_prefix(spec.path),
+        name=(spec.domain or "*") + (normalize_prefix(spec.path) or "/"),
+        strip_path=spec.strip_path,
+        targets=targets,
+        turns=turns,
+        of_revision={revision: tuple(t for t in targets if t.revision == revision) for revision in sorted(sharing)},
+        drain_timeout_s=service.drain_timeout_s,
+        queue_timeout_s=service.queue_timeout_s,
+        queue_max=service.queue_max,
+        to_https=service.to_https,
+        new_path=spec.new_path,
+        care=_policy_of(service, spec),
+        pages=service.pages,
+        is_spread=not service.is_even and len({one.distance for one in targets}) > 1,
+        slow_start_s=service.slow_start_s,
+        copy_max=service.copy_max,
+        has_breaker=service.has_breaker,
+        methods=frozenset(method.encode("ascii") for method in spec.methods),
+        fields=tuple((name.encode("ascii"), value.encode("ascii")) for name, value in sorted(spec.headers.items())),
+        hold=service.hold,
+        held_methods=frozenset(method.encode("ascii") for method in held),
+    )
+
+
+def _preview_of(service: RoutedService, preview: Preview, spec: RouteSpec) -> Route:
+    """Build the variant of a route that serves the preview revision."""
+    shown = msgspec.structs.replace(
+        service, weights={}, targets=tuple(one for one in service.targets if one.revision == preview.revision)
+    )
+    return _route_of(shown, msgspec.structs.replace(spec, headers={**spec.headers, preview.field: ""}))
+
+
+def _policy_of(service: RoutedService, spec: RouteSpec) -> RoutePolicy | None:
+    if spec.rules is None and spec.redirect is None and service.rules is NO_RULES and service.maintenance is None:
+        return None
+    own = "" if spec.rules is None else f" {spec.domain or '*'}{spec.path}"
+    return compile_policy(service.service + own, spec.rules or service.rules, spec.redirect, service.maintenance)
+
+
+def _insert(tree: _Segment, route: Route) -> None:
+    for segment in segments_of(route.prefix):
+        tree = tree.children.setdefault(segment, _Segment())
+    present = tree.route
+    if present is None and not (route.methods or route.fields):
+        tree.route = route
+        return
+    branches = () if present is None else present.branches or (present,)
+    if any((one.methods, one.fields) == (route.methods, route.fields) for one in branches):
+        return
+    # Most specific first; the unconditional route is the fallback.
+    ordered = sorted((*branches, route), key=lambda one: (-len(one.fields), not one.methods))
+    tree.route = Route(service=route.service, prefix=route.prefix, branches=tuple(ordered))

@@ -1,0 +1,507 @@
+"""Forward one plain request and relay its response on the fast path, using callbacks."""
+
+import enum
+import socket
+from typing import Final, Protocol, TypeAlias
+
+import msgspec
+import trio
+
+from node.proxy.access.access_control import Admission
+from node.proxy.access_log_format import CLIENT_LEFT, AccessRecord
+from node.proxy.errors import BadBodyError
+from node.proxy.http1.body_framing import LAST_CHUNK, ChunkedReader, encode_chunk
+from node.proxy.http1.client_address import Origin
+from node.proxy.http1.compression import GzipChunks, accepts_gzip, compressed_fields, is_compressible
+from node.proxy.http1.header_parser import Framing
+from node.proxy.limits import ProxyLimits
+from node.proxy.routing.route_policy import RoutePolicy, fields_of
+from node.proxy.routing.route_table import Route, Target
+from node.proxy.serving.fast_parser import PlainReader, PlainRequest, PlainResponse
+from node.proxy.shared_state import ProxyState
+from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket, Connected, is_secure
+from node.proxy.transport.epoll_reactor import BROKEN, READABLE, WRITABLE, Reactor
+from node.proxy.transport.splice_pipes import Pipe, PipePool
+
+SPLICE_FROM_BYTES: Final = 64 * 1024
+"""Minimum body size for splicing; below it, the two extra system calls cost more than copying."""
+EXPIRE_INTERVAL_S: Final = 1.0
+"""Interval between deadline checks."""
+
+
+class Handover(msgspec.Struct, kw_only=True):
+    """A request passed to the slow path after sending began: its upstream, id and unsent bytes.
+
+    `visit` counts towards the client's concurrency limit until it is released.
+    """
+
+    wire: BufferedSocket
+    route: Route
+    target: Target
+    request_id: bytes
+    visit: Admission | None = None
+    unsent: bytes = b""
+    waited_s: float = 0.0
+
+
+FastPathProgress: TypeAlias = Handover | Target | None
+"""A request's progress on the fast path: already sent, target chosen but not connected, or neither."""
+
+
+class FastPathContext(msgspec.Struct, frozen=True, kw_only=True):
+    """Dependencies shared by all fast path connections of one proxy."""
+
+    traffic: ProxyState
+    reactor: Reactor
+    reader: PlainReader
+    pipes: PipePool
+    limits: ProxyLimits
+
+
+class Client(Protocol):
+    """The client side of an exchange. Exactly one of the three callbacks is called, or none after `drop`."""
+
+    @property
+    def socket(self) -> Connected:
+        """The socket that receives the response."""
+        ...
+
+    @property
+    def origin(self) -> Origin:
+        """The origin of the request."""
+        ...
+
+    def on_complete(self, *, is_last: bool) -> None:
+        """Handle a fully sent response; `is_last` if it announced that the connection closes."""
+        ...
+
+    def on_handover(self, handover: Handover) -> None:
+        """Pass the request to the slow path; no response bytes have been sent."""
+        ...
+
+    def on_aborted(self) -> None:
+        """Handle a response that was started but cannot be completed."""
+        ...
+
+
+class _State(enum.Enum):
+    WAITING = enum.auto()
+    RELAYING = enum.auto()
+    OVER = enum.auto()
+
+
+_WAITING, _RELAYING, _OVER = _State  # enum member lookup costs 0.1 us, a dozen times per request
+
+
+class FastExchange:
+    """Forwards `request` to `target` over `wire` and relays the response to `client`.
+
+    If the route has a policy, set `visit` (released when the request ends) and the sticky `cookie` before `start`.
+    """
+
+    __slots__ = (
+        *(
+            "_answer",
+            "_chunks",
+            "_client",
+            "_gzip",
+            "_is_last",
+            "_is_reusable",
+            "_left",
+            "_may_hold_more",
+            "_output",
+            "_pipe",
+        ),
+        *("_asked", "_begun", "_length", "_request", "_route", "_since", "_state", "_status", "_target", "_tools"),
+        *("_unsent", "_wire", "cookie", "visit"),
+    )
+
+    def __init__(
+        self,
+        tools: FastPathContext,
+        client: Client,
+        request: PlainRequest,
+        route: Route,
+        target: Target,
+        wire: BufferedSocket,
+    ) -> None:
+        self._tools = tools
+        self._client = client
+        self._request = request
+        self._asked = request.target
+        self._route = route
+        self._target = target
+        self._wire = wire
+        self._state = _WAITING
+        self._since = self._begun = tools.reactor.now
+        self._status = self._length = 0
+        self._unsent: bytes = b""
+        self._answer = b""
+        self._output: bytes | memoryview = b""
+        self._left = 0
+        self._chunks: ChunkedReader | None = None
+        self._pipe: Pipe | None = None
+        self._is_last = request.is_last
+        self._is_reusable = self._may_hold_more = False
+        self._gzip: GzipChunks | None = None
+        self.visit: Admission | None = None
+        self.cookie = b""
+
+    def start(self, forwarded: bytes, body: bytes) -> None:
+        """Send the request; `forwarded` holds the forwarding header lines."""
+        traffic = self._tools.traffic
+        traffic.counters.requests += 1
+        traffic.begin(self._target.allocation, self)
+        self._wire.user = self.on_upstream
+        request, route = self._request, self._route
+        if route.strip_path:
+            request.target = route.forwarded_target(request.target)
+            if route.prefix:
+                request.lines.append(b"X-Forwarded-Prefix: " + route.prefix.encode("ascii", "ignore"))
+        head = request.forwarded_bytes(forwarded)
+        if route.care is not None and route.care.request_changes is not None:
+            head = route.care.request_changes.apply_to_head(head)
+        self._unsent = head + body
+        if request.has_length or not self._wire.may_be_kept:
+            self._send_request()  # send now, while the liveness or capacity check is still valid
+        else:
+            self._tools.reactor.defer(self._send_request)
+
+    def _send_request(self) -> None:
+        if self._state is not _WAITING or not self._unsent:
+            return
+        try:
+            sent = self._wire.socket.send(self._unsent)
+        except BlockingIOError:
+            return
+        except OSError:
+            self._hand_over()
+            return
+        self._unsent = self._unsent[sent:] if sent < len(self._unsent) else b""
+
+    # ------------------------------------------------------------------ events
+
+    def on_upstream(self, mask: int) -> None:
+        """Handle an epoll event on the upstream socket."""
+        if self._state is _RELAYING:
+            if mask & (READABLE | BROKEN):
+                self._relay()
+        elif self._state is _WAITING:
+            if self._unsent and mask & WRITABLE:
+                self._send_request()
+            if mask & (READABLE | BROKEN):
+                self._read_response()
+
+    def on_client_writable(self) -> None:
+        """Resume relaying when the client socket becomes writable."""
+        if self._state is _RELAYING:
+            self._relay()
+
+    def expire(self, now: float) -> None:
+        """Enforce deadlines; `now` is trio time."""
+        waited_s = now - self._since
+        if self._state is _WAITING:
+            if waited_s > (self._route_timeout_s() or self._tools.limits.response_timeout_s) - EXPIRE_INTERVAL_S:
+                self._hand_over()  # the slow path waits out the rest precisely
+        elif self._state is _RELAYING and waited_s > max(self._tools.limits.stall_timeout_s, self._route_timeout_s()):
+            self._abort_response()
+
+    def _route_timeout_s(self) -> float:
+        """Return 0 if the route sets none."""
+        care = self._route.care
+        return 0.0 if care is None else care.rules.timeout_s or 0.0
+
+    def cancel(self) -> None:
+        """Abort the request because the target's drain timed out."""
+        if self._state is _WAITING:
+            self._wire.socket.shutdown(socket.SHUT_RDWR)
+            self._hand_over()
+        elif self._state is _RELAYING:
+            self._abort_response()
+
+    # ------------------------------------------------------------------ response head
+
+    def _read_response(self) -> None:
+        # Edge-triggered: unread data is not reported again, so read until the socket is empty.
+        while self._state is _WAITING:
+            try:
+                received = self._wire.socket.recv(READ_BYTES)
+            except BlockingIOError:
+                return
+            except OSError:
+                received = b""
+            if not received:
+                self._hand_over()
+                return
+            self._may_hold_more = len(received) == READ_BYTES
+            self._answer = self._answer + received if self._answer else received
+            self._parse_response(self._answer)
+
+    def _parse_response(self, answer: bytes) -> None:
+        end = answer.find(b"\r\n\r\n")
+        size = end + 4 if end >= 0 else len(answer)
+        if size > self._tools.limits.head_bytes_max or self._unsent:
+            self._hand_over()
+        elif end >= 0:
+            head = self._tools.reader.read_response(answer[:end], self._request.method)
+            if head is None:
+                self._hand_over()
+            else:
+                self._begin_response(head, answer[size:])
+
+    def _begin_response(self, head: PlainResponse, body: bytes) -> None:
+        care = self._route.care
+        may_press = (
+            care is not None
+            and care.rules.compress
+            and is_compressible(head.status, fields_of(head.lines), head.length)
+        )
+        if may_press and accepts_gzip(self._request.values(b"accept-encoding: "), self._request.method, 1):
+            self._gzip = GzipChunks()
+        self._tools.traffic.record_response(
+            self._route, self._target.allocation, head.status, self._tools.reactor.now - self._since
+        )
+        lines = head.lines
+        if not head.has_request_id:
+            lines.append(b"X-Request-Id: " + self._request.request_id)
+        if may_press:
+            fields = compressed_fields(fields_of(lines), is_pressed=self._gzip is not None)
+            lines = [lines[0], *(b"%b: %b" % field for field in fields)]
+        if care is not None:
+            lines = self._apply_response_policy(care, lines)
+        if self._is_last or self._tools.traffic.shutting_down.is_set():
+            self._is_last = True
+            lines.append(b"Connection: close")
+        lines.append(b"\r\n")
+        self._is_reusable = not head.is_last
+        self._status, self._length = head.status, head.length
+        self._answer = b""
+        self._state, self._since = _RELAYING, self._tools.reactor.now
+        if head.framing is Framing.CHUNKED:
+            self._chunks = ChunkedReader()
+            self._output = b"\r\n".join(lines)
+            self._relay(body)
+        else:
+            if len(body) > head.length:
+                # Discard extra bytes after the response.
+                body, self._is_reusable = body[: head.length], False
+            self._left = head.length - len(body)
+            self._output = b"\r\n".join(lines) + self._compress(body)
+            self._tools.reactor.defer(self._send_response)
+
+    def _send_response(self) -> None:
+        """Send the first part of the response, usually all of it; bookkeeping waits until the batch has sent."""
+        if self._state is _RELAYING and self._output and self._flush():
+            self._tools.reactor.defer(self.on_client_writable)
+
+    def _apply_response_policy(self, care: RoutePolicy, lines: list[bytes]) -> list[bytes]:
+        """Apply the route's policy to the response head."""
+        by_tls = self._client.origin.is_secure
+        lines = care.response_lines(lines, is_secure=by_tls)
+        cookie = care.cookie_for(self._target.allocation, self.cookie, is_secure=by_tls)
+        return lines if cookie is None else [*lines, b"%b: %b" % cookie]
+
+    # ------------------------------------------------------------------ response body
+
+    def _relay(self, chunks: bytes = b"") -> None:
+        """Relay body data until it would block. `chunks` is chunked data that arrived with the head."""
+        try:
+            if chunks:
+                self._take_chunks(chunks)
+            has_moved = False
+            while True:
+                if self._output and not self._flush():
+                    return
+                if self._is_complete():
+                    self._finish()
+                    return
+                if has_moved and not self._tools.reactor.has_time():
+                    break
+                has_moved = True
+                if not self._move_some():
+                    if self._gzip is None or not (held := self._gzip.flush()):
+                        return
+                    self._output = held  # flush before waiting for more
+        except BadBodyError:
+            self._abort_response()
+            return
+        self._tools.reactor.call_again(self.on_client_writable)
+
+    def _is_complete(self) -> bool:
+        if self._chunks is not None:
+            return self._chunks.is_over
+        return self._left == 0 and (self._pipe is None or self._pipe.held == 0)
+
+    def _flush(self) -> bool:
+        """Write pending output to the client; return whether all of it was written."""
+        try:
+            sent = self._client.socket.send(self._output)
+        except BlockingIOError:
+            return False
+        except OSError:
+            self._lose_client()
+            return False
+        self._since = self._tools.reactor.now
+        if sent == len(self._output):
+            self._output = b""
+            return True
+        self._output = memoryview(self._output)[sent:]
+        return False
+
+    def _move_some(self) -> bool:
+        """Read some of the body from the upstream; return False if it would block. Raises BadBodyError."""
+        if self._pipe is None and self._left > SPLICE_FROM_BYTES and self._may_splice():
+            self._pipe = self._tools.pipes.take()
+            self._may_hold_more = True
+        if self._pipe is not None:
+            return self._splice(self._pipe)
+        try:
+            received = self._wire.socket.recv(READ_BYTES)
+        except BlockingIOError:
+            return False
+        except OSError:
+            received = b""
+        if not received:
+            raise BadBodyError("upstream closed mid-response")
+        self._since = self._tools.reactor.now
+        self._may_hold_more = len(received) == READ_BYTES
+        if self._chunks is not None:
+            self._take_chunks(received)
+            return True
+        if len(received) > self._left:
+            received, self._is_reusable = received[: self._left], False
+        self._left -= len(received)
+        self._output = self._compress(received)
+        return True
+
+    def _compress(self, piece: bytes) -> bytes:
+        """Compress part of a fixed-length body, if compression is on."""
+        return piece if self._gzip is None else self._gzip.add(piece, is_last=self._left == 0)
+
+    def _may_splice(self) -> bool:
+        """Return whether the body passes through unchanged: not chunked, compressed or encrypted."""
+        return self._chunks is None and self._gzip is None and isinstance(self._client.socket, socket.socket)
+
+    def _take_chunks(self, received: bytes) -> None:
+        """Decode chunks strictly and re-encode them. Raises BadBodyError."""
+        assert self._chunks is not None, "response is not chunked"
+        buffer = bytearray(self._answer + received)
+        try:
+            piece = self._chunks.take(buffer)
+        finally:
+            self._answer = bytes(buffer)
+        self._length += len(piece)
+        output = bytes(self._output)
+        if self._gzip is not None:
+            output += self._gzip.add(piece, is_last=self._chunks.is_over)
+        elif piece:
+            output += encode_chunk(piece)
+        if self._chunks.is_over:
+            output += LAST_CHUNK if self._gzip is None else b""
+            self._is_reusable = self._is_reusable and not self._answer
+        self._output = output
+
+    def _splice(self, pipe: Pipe) -> bool:
+        """Splice bytes from the upstream to the client. Raises BadBodyError."""
+        if not pipe.held:
+            try:
+                taken = pipe.fill_from(self._wire.socket.fileno(), self._left)
+            except BlockingIOError:
+                return False
+            except OSError:
+                taken = 0
+            if not taken:
+                raise BadBodyError("upstream closed mid-response")
+            self._left -= taken
+        try:
+            pipe.empty_into(self._client.socket.fileno())
+        except BlockingIOError:
+            return False
+        except OSError:
+            self._lose_client()
+            return False
+        self._since = self._tools.reactor.now
+        return True
+
+    # ------------------------------------------------------------------ completion
+
+    def _end(self) -> None:
+        self._state = _OVER
+        if self.visit is not None:
+            self.visit.release()
+        self._tools.traffic.end(self._target.allocation, self)
+
+    def _finish(self) -> None:
+        """Complete the exchange and pool the upstream connection if it has no unread data."""
+        self._end()
+        if (log := self._tools.traffic.access_log) is not None:
+            log.add(self._access_record())
+        if self._pipe is not None:
+            self._tools.pipes.put(self._pipe)
+        if self._is_reusable and not (self._may_hold_more and not self._wire.is_quiet()):
+            self._tools.traffic.pool.put(self._target, self._wire)
+        else:
+            self._tools.traffic.pool.discard(self._wire)
+        self._client.on_complete(is_last=self._is_last)
+
+    def _hand_over(self) -> None:
+        """Hand the request to the slow path, which waits for the response."""
+        visit, self.visit = self.visit, None
+        self._end()
+        wire = self._wire
+        self._tools.traffic.counters.requests -= 1  # the slow path counts it again
+        self._tools.traffic.pool.unwatch(wire)
+        wire.buffer += self._answer
+        wire.has_received = bool(self._answer)
+        handover = Handover(
+            wire=wire,
+            route=self._route,
+            target=self._target,
+            request_id=self._request.request_id,
+            visit=visit,
+            unsent=self._unsent,
+            waited_s=trio.current_time() - self._begun,
+        )
+        self._client.on_handover(handover)
+
+    def _abort_response(self) -> None:
+        """Reset the client to signal a truncated response."""
+        self._tools.traffic.counters.broken += 1
+        self._lose_client()
+
+    def _lose_client(self) -> None:
+        self.drop()
+        self._client.on_aborted()
+
+    def drop(self) -> None:
+        """Reset the upstream connection after the client has disconnected."""
+        if not self._status:
+            waited_s = self._tools.reactor.now - self._begun
+            self._tools.traffic.metrics.unanswered(self._route.service, self._route.name, waited_s)
+            self._tools.traffic.metrics.abandoned(self._route.service, self._route.name, waited_s)
+        self._end()
+        if (log := self._tools.traffic.access_log) is not None:
+            log.add(self._access_record())
+        self._tools.traffic.pool.unwatch(self._wire)
+        self._wire.reset()
+        if self._pipe is not None:
+            self._pipe.close()
+
+    def _access_record(self) -> AccessRecord:
+        request, traffic = self._request, self._tools.traffic
+        return AccessRecord(
+            ended_at_ms=traffic.clock.wall(),
+            client=self._client.origin.client,
+            scheme="https" if is_secure(self._client.socket) else "http",
+            method=request.method,
+            host=request.host,
+            target=self._asked,
+            minor=1,
+            lines=request.lines,
+            status=self._status or CLIENT_LEFT,
+            sent=self._length - self._left if self._gzip is None else self._gzip.sent,
+            seconds=self._tools.reactor.now - self._begun,
+            request_id=request.request_id,
+            service=self._route.service,
+            copy=self._target.allocation,
+        )

@@ -1,0 +1,1 @@
+"""Move bytes between clients and replicas: sockets, TLS, pipes, and tunnels to other nodes."""

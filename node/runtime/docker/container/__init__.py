@@ -1,0 +1,1 @@
+"""Create, start and stop containers, and find out how they ended."""

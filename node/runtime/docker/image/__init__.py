@@ -1,0 +1,1 @@
+"""Pull, build, transfer and release images."""

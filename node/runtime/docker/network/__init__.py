@@ -1,0 +1,1 @@
+"""The networks, addresses and name resolution of containers."""

@@ -1,0 +1,1 @@
+"""The standard streams of containers: exec, attach and logs."""

@@ -1,0 +1,1 @@
+"""Docker's volumes: their names, their places on the host, and their backups."""

@@ -1,0 +1,1 @@
+"""The commands about alerts, questions and the language model."""

@@ -1,0 +1,136 @@
+"""`orca alerts notify`: manage notification channels."""
+
+import sys
+from typing import TYPE_CHECKING
+
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument, option
+
+if TYPE_CHECKING:
+    from orca.cli.output.console import Console
+    from orca.model.notification_channel_view import ChannelRequest, ChannelsReply
+
+notify_command = CommandGroup(
+    "alerts notify", more="Manage channels notified when alerts fire, worsen or resolve.", default="ls"
+)
+
+
+@notify_command.subcommand("ls", examples=["orca alerts notify ls"])
+async def _ls(session: Session) -> None:
+    """List the channels, without their addresses."""
+    async with session.client() as client:
+        show(await client.channels(), session.console)
+
+
+@notify_command.subcommand(
+    "add",
+    argument("name"),
+    argument("address", default="-", metavar="[ADDRESS|@FILE|-]"),
+    option("--severity", metavar="SEVERITY", help="Minimum severity: info, warning (default) or error."),
+    option("--project", metavar="PROJECT", help="Notify only of this project's alerts."),
+    examples=["orca alerts notify add ops json://hooks.example.com/orca --severity error"],
+)
+async def _add(session: Session, name: str, address: str, severity: str | None, project: str | None) -> None:
+    """Add or replace a channel.
+
+    ADDRESS is an Apprise URL (json://host/path, slack://…, mailto://…) and is stored as a secret. By default it is read
+    from standard input or a hidden prompt.
+    """
+    from orca.model.ids import ChannelName
+
+    async with session.client() as client:
+        reply = await client.about_alerts.put_channel(ChannelName(name), _request(name, address, severity, project))
+    show(reply, session.console)
+    session.console.note(f"send a test notification with: orca alerts notify test {name}")
+
+
+@notify_command.subcommand(
+    "rm", argument("name"), confirm="Remove channel {name} and its address?", examples=["orca alerts notify rm ops"]
+)
+async def _rm(session: Session, name: str) -> None:
+    """Remove a channel."""
+    from orca.model.ids import ChannelName
+
+    async with session.client() as client:
+        session.console.result(await client.about_alerts.remove_channel(ChannelName(name)), f"removed channel {name}")
+
+
+@notify_command.subcommand("test", argument("name"), examples=["orca alerts notify test ops"])
+async def _test(session: Session, name: str) -> None:
+    """Send a test notification."""
+    from orca.model.ids import ChannelName
+
+    async with session.client() as client:
+        reply = await client.about_alerts.test_channel(ChannelName(name))
+    session.console.result(reply, f"{name}: test notification delivered")
+
+
+def _request(name: str, address: str, severity: str | None, project: str | None) -> "ChannelRequest":
+    from orca.errors import InvalidRequestError
+    from orca.model.event import Severity
+    from orca.model.ids import ProjectName
+    from orca.model.notification_channel_view import ChannelRequest
+
+    known = {one.value: one for one in Severity}
+    if severity is not None and severity not in known:
+        raise InvalidRequestError(f"unknown severity {severity[:40]!r}: must be one of {', '.join(known)}")
+    return ChannelRequest(
+        address=read_address(name, address),
+        severity=Severity.WARNING if severity is None else known[severity],
+        project=None if project is None else ProjectName(project),
+    )
+
+
+def read_address(name: str, text: str) -> str:
+    """Resolve `text` to an address: a literal, `@FILE`, or `-` for stdin. Blocks. Raises InvalidRequestError."""
+    from getpass import getpass
+    from pathlib import Path
+
+    from orca.errors import InvalidRequestError
+
+    if text.startswith("@"):
+        try:
+            found = Path(text[1:]).read_text("utf-8-sig").strip()
+        except (OSError, UnicodeDecodeError) as error:
+            raise InvalidRequestError(f"cannot read {text[1:]}: {error}") from error
+    elif text != "-":
+        found = text
+    elif sys.stdin.isatty():
+        found = getpass(f"Address for {name} (hidden): ").strip()
+    else:
+        found = sys.stdin.readline().strip()
+    if not found:
+        raise InvalidRequestError("the address is empty", hint="pass it as an argument, on stdin, or as @FILE")
+    return found
+
+
+def show(reply: "ChannelsReply", console: "Console") -> None:
+    """Print the channel table."""
+    from orca.cli.output.text_layout import Cell, Column, clean
+
+    if console.as_json:
+        console.data(reply)
+        return
+    if not reply.channels:
+        console.line("no notification channels; add one with `orca alerts notify add NAME ADDRESS`", "dim")
+        return
+    columns = (
+        Column("CHANNEL"),
+        Column("SEVERITY"),
+        Column("PROJECT", shrinks_to=8),
+        Column("FIRING", is_number=True),
+        Column("PENDING", is_number=True),
+        Column("BY", shrinks_to=8),
+    )
+    rows: list[list[Cell | str]] = [
+        [
+            clean(one.name),
+            one.severity.value,
+            clean(one.project or "all"),
+            str(one.firing),
+            Cell(str(one.waiting), "yellow" if one.waiting else ""),
+            clean(one.created_by),
+        ]
+        for one in reply.channels
+    ]
+    console.table(columns, rows)

@@ -1,0 +1,1 @@
+"""The commands about the data of applications: volumes, backups, restores and switchovers."""

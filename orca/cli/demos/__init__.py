@@ -1,0 +1,1 @@
+"""`orca demo` and its scenarios."""

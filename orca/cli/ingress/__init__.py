@@ -1,0 +1,1 @@
+"""The commands about routes, domains, certificates and the public address."""

@@ -1,0 +1,77 @@
+"""`orca domain`: share a domain between projects."""
+
+from typing import TYPE_CHECKING, Final
+
+from orca.cli.arguments.name_completion import complete_project
+from orca.cli.command_group import CommandGroup, non_empty
+from orca.cli.parser_and_dispatch import Session, argument
+
+if TYPE_CHECKING:
+    from orca.cli.output.console import Console
+    from orca.model.domains import SharedDomainsReply
+
+_DOMAIN: Final = argument("domain", callback=non_empty)
+
+domain_command = CommandGroup(
+    "domain",
+    default="ls",
+    more=(
+        "A project-limited token cannot route a domain that another project serves, unless the domain is shared with "
+        "its project. DOMAIN may be '*.example.com', or '*' for routes without a domain."
+    ),
+)
+
+
+@domain_command.subcommand("ls", examples=["orca domain ls"])
+async def _ls(session: Session) -> None:
+    """List the shared domains and their projects."""
+    async with session.client() as client:
+        _show(await client.about_domains.list(), session.console)
+
+
+@domain_command.subcommand(
+    "share",
+    _DOMAIN,
+    argument("projects", nargs=-1, required=True, metavar="PROJECT...", shell_complete=complete_project),
+    examples=["orca domain share example.com shop blog"],
+)
+async def _share(session: Session, domain: str, projects: tuple[str, ...]) -> None:
+    """Let projects route a domain.
+
+    Each of them can then take any of the domain's requests.
+    """
+    from orca.model.ids import ProjectName
+
+    async with session.client() as client:
+        _show(await client.about_domains.share(domain, [ProjectName(name) for name in projects]), session.console)
+
+
+@domain_command.subcommand(
+    "unshare",
+    _DOMAIN,
+    argument("projects", nargs=-1, metavar="[PROJECT...]", shell_complete=complete_project),
+    examples=["orca domain unshare example.com blog"],
+)
+async def _unshare(session: Session, domain: str, projects: tuple[str, ...]) -> None:
+    """Stop sharing a domain with some projects, or with all.
+
+    The routes that exist are kept.
+    """
+    from orca.model.ids import ProjectName
+
+    async with session.client() as client:
+        reply = await client.about_domains.unshare(domain, [ProjectName(name) for name in projects])
+    session.console.note("existing routes stay; `orca doctor` lists those that overlap")
+    _show(reply, session.console)
+
+
+def _show(reply: "SharedDomainsReply", console: "Console") -> None:
+    from orca.cli.output.text_layout import Column, clean
+
+    if console.as_json:
+        console.data(reply)
+    elif reply.domains:
+        rows = [[clean(one.domain), clean(", ".join(one.projects))] for one in reply.domains]
+        console.table((Column("DOMAIN", shrinks_to=16), Column("SHARED WITH", shrinks_to=16)), rows)
+    else:
+        console.line("no domain is shared", "dim")

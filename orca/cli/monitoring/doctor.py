@@ -1,0 +1,159 @@
+"""`orca doctor`: diagnose the cluster and suggest fixes."""
+
+from typing import TYPE_CHECKING, Final
+
+import asyncclick as click
+
+from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
+
+if TYPE_CHECKING:
+    from orca.cli.output.console import Console
+    from orca.cli.output.text_layout import Cell
+    from orca.model.doctor import DoctorReply, NodeExamination
+    from orca.model.ids import NodeId
+
+LINKS_MAX: Final = 60
+"""With more links than this, only broken ones are shown."""
+EXIT_FOUND: Final = 1
+
+
+@subcommand(
+    "doctor",
+    argument("lost", metavar="[NODE]", required=False),
+    option("--if-lost", "predicts_loss", is_flag=True, help="Predict what losing NODE, or each node, would cause."),
+    option("--links", "shows_links", is_flag=True, help="Show all links, even in large clusters."),
+    more=(
+        "Checks every node's connectivity on each port and protocol, and its clock, runtimes, disk and certificate. "
+        "Exits with code 1 if it finds an error. With --if-lost, it reports instead what would be down and for how "
+        "long, which data would be lost, and how to prevent that; a lasting outage or lost data is an error."
+    ),
+    examples=["orca doctor", "orca doctor n2 --if-lost"],
+)
+async def doctor_command(session: Session, lost: str | None, predicts_loss: bool, shows_links: bool) -> int:
+    """Diagnose the cluster."""
+    from orca.model.event import Severity
+
+    if lost is not None and not predicts_loss:
+        raise click.UsageError("NODE needs --if-lost; without it, `orca doctor` checks all nodes")
+    if predicts_loss and shows_links:
+        raise click.UsageError("--links cannot be combined with --if-lost")
+    if predicts_loss:
+        return await _predict_loss(session, lost or "")
+    console = session.console
+    async with session.client() as client:
+        reply = await client.doctor()
+    if console.as_json:
+        console.data(reply)
+    else:
+        show(reply, console, shows_links=shows_links)
+    return EXIT_FOUND if any(one.severity is Severity.ERROR for one in reply.findings) else 0
+
+
+async def _predict_loss(session: Session, node: str) -> int:
+    from orca.cli.monitoring.node_loss_output import show_losses
+    from orca.model.event import Severity
+
+    async with session.client() as client:
+        reply = await client.node_loss(node)
+    if session.console.as_json:
+        session.console.data(reply)
+    else:
+        show_losses(reply, session.console)
+    return EXIT_FOUND if any(one.severity is Severity.ERROR for one in reply.nodes) else 0
+
+
+def show(reply: "DoctorReply", console: "Console", *, shows_links: bool = False) -> None:
+    """Print nodes, links, findings with their fixes, and the fault tolerance outlook."""
+    from orca.cli.output.text_layout import Cell, Column, clean
+    from orca.model.event import Severity
+
+    _show_nodes(reply, console)
+    rows = _link_rows(reply.nodes)
+    if len(rows) > LINKS_MAX and not shows_links:
+        console.line(f"{len(rows)} node pairs; showing only broken links:", "dim")
+        rows = [row for row in rows if any(isinstance(cell, Cell) and cell.style == "red" for cell in row)]
+    if rows:
+        columns = (
+            Column("FROM", shrinks_to=8),
+            Column("TO", shrinks_to=8),
+            *(Column(name, is_number=True) for name in ("UDP", "TCP", "MESH")),
+            Column("PATH"),
+        )
+        console.line("")
+        console.table(columns, rows)
+    console.line("")
+    styles = {Severity.ERROR: "red bold", Severity.WARNING: "yellow", Severity.INFO: ""}
+    for one in reply.findings:
+        console.line(f"{one.severity.value}: {clean(one.subject)} {clean(one.message)}", styles[one.severity])
+        if one.mend:
+            console.line(f"  fix: {clean(one.mend)}")
+    if not reply.findings:
+        console.line("no problems found", "green")
+    console.line("")
+    for line in reply.outlook:
+        console.line(clean(line), "dim")
+    console.line("`orca doctor --if-lost` shows which services and data depend on each node.", "dim")
+
+
+def _show_nodes(reply: "DoctorReply", console: "Console") -> None:
+    from orca.cli.cluster.nodes_and_gossip import format_span
+    from orca.cli.output.text_layout import Cell, Column, clean
+
+    columns = (
+        Column("NODE", shrinks_to=8),
+        Column("REPORT"),
+        Column("VOTER"),
+        Column("CLOCK", is_number=True),
+        Column("DISK FREE", is_number=True),
+        Column("CERTIFICATE", is_number=True),
+        Column("VERSION", shrinks_to=6),
+    )
+    rows: list[list[Cell | str]] = []
+    for one in reply.nodes:
+        report = one.report
+        name = clean(one.name) + (" *" if one.node == reply.observation.observer else "")
+        can_store = one.report is None or not one.report.store_problem
+        votes = ("yes" if can_store else "unable") if one.is_voter else "-"
+        if report is None:
+            age = "never seen" if one.heard_age_ms is None else f"seen {format_span(one.heard_age_ms)} ago"
+            rows.append([name, Cell(f"none, {age}", "red"), votes, "-", "-", "-", "-"])
+            continue
+        free = min((disk.free_bytes / disk.total_bytes for disk in report.disks if disk.total_bytes), default=None)
+        ends = report.certificate_ends_at_ms
+        rows.append(
+            [
+                name,
+                Cell("now", "green"),
+                votes,
+                "=" if abs(one.clock_offset_ms) <= one.clock_error_ms else f"{one.clock_offset_ms / 1000:+.1f} s",
+                "-" if free is None else f"{free:.0%}",
+                "-" if ends is None else f"{format_span(max(0, ends - report.at_ms))} left",
+                clean(report.version),
+            ]
+        )
+    console.table(columns, rows)
+
+
+def _link_rows(nodes: "tuple[NodeExamination, ...]") -> "list[list[Cell | str]]":
+    from orca.cli.output.text_layout import Cell, clean
+    from orca.model.doctor import LinkKind, PathKind
+
+    names = {one.node: clean(one.name) for one in nodes}
+    rows: list[list[Cell | str]] = []
+    for one in nodes:
+        found: dict[NodeId, dict[LinkKind, Cell]] = {}
+        for link in [] if one.report is None else one.report.links:
+            cell = (
+                Cell("closed", "red")
+                if link.rtt_ms is None
+                else Cell(f"{link.rtt_ms:.1f} ms", "yellow" if link.problem else "")
+            )
+            found.setdefault(link.peer, {})[link.kind] = cell
+        tunnel = None if one.report is None else one.report.tunnel
+        paths = {
+            path.peer: Cell(path.kind.value, "yellow" if path.fix else "") for path in (tunnel.paths if tunnel else ())
+        }
+        for peer, cells in found.items():
+            links = (cells.get(kind, Cell("?", "yellow")) for kind in LinkKind)
+            rows.append([names[one.node], names.get(peer, peer), *links, paths.get(peer, PathKind.RELAY.value)])
+    return rows

@@ -1,0 +1,100 @@
+"""Describe the projects whose volumes fail over."""
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from orca.backup_times import format_time
+from orca.cli.output.text_layout import clean, wrap
+from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView
+from orca.model.units import format_duration
+
+if TYPE_CHECKING:
+    from orca.cli.output.console import Console
+
+TAKEOVER_SHOWN_MS: Final = 7 * 86_400_000
+_NEEDS_NOTHING: Final = frozenset({FailoverState.PROTECTED, FailoverState.UNNEEDED, FailoverState.HISTORY})
+
+
+def lag_text(standby: FailoverStandbyView, now_ms: int) -> str:
+    """Say in a word or two how current a standby is."""
+    if not standby.is_alive or standby.fault:
+        return standby.fault or "unreachable"
+    if not standby.has_data:
+        return "no copy yet"
+    if standby.behind_since_ms is not None:
+        return f"{format_duration(max(1, round((now_ms - standby.behind_since_ms) / 1000)))} behind"
+    return "current" if standby.is_following else "not following"
+
+
+def standbys_text(view: FailoverView, now_ms: int) -> str:
+    """Format the standbys as `n2 (current), n3 (12s behind)`."""
+    return clean(", ".join(f"{one.node_name} ({lag_text(one, now_ms)})" for one in view.standbys))
+
+
+def summary_line(view: FailoverView, now_ms: int) -> str:
+    """Format a project as `shop: failover protected; owner n1; standbys n2 (current)`."""
+    if view.restore and not view.services:  # a removed project has no service that could say so
+        return clean(view.restore)
+    if view.history_until_ms is not None and not (view.volumes or view.services):
+        return clean(f"{view.project}: no volumes; their history is kept until {format_time(view.history_until_ms)}")
+    if view.is_history_only:
+        return _history_line(view)
+    if view.state is FailoverState.UNNEEDED:
+        return clean(f"{view.project}: failover has no volumes to protect")
+    standbys = standbys_text(view, now_ms)
+    parts = (
+        f"failover {view.state.value}",
+        view.owner_name and f"owner {view.owner_name}",
+        standbys and f"standby{'s' * (len(view.standbys) > 1)} {standbys}",
+        view.change,
+    )
+    return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
+
+
+def _history_line(view: FailoverView) -> str:
+    if not view.volumes:
+        return clean(
+            f"{view.project}: no history" + (f" yet; {view.change}" if view.change else ", and no volumes in a pool")
+        )
+    copying = view.standbys and f"copying it to {', '.join(one.node_name for one in view.standbys)}"
+    parts = (f"history on {view.owner_name}, without failover", view.change or copying or "")
+    return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
+
+
+def show_protection(views: Iterable[FailoverView], console: "Console") -> None:
+    """Say at the end of a deploy whether each project is protected."""
+    for view in views:
+        console.line(_protection_line(view), "green" if view.state in _NEEDS_NOTHING else "yellow")
+
+
+def _protection_line(view: FailoverView) -> str:
+    if view.is_history_only:
+        return _history_line(view)
+    if view.state is FailoverState.UNNEEDED:
+        return clean(f"{view.project} has no volumes that need failover")
+    if view.state not in {FailoverState.PROTECTED, FailoverState.PARTIAL}:
+        yet = " yet" if view.state is FailoverState.PREPARING else ""
+        return clean(f"{view.project} is not protected{yet}" + (f": {view.change}" if view.change else ""))
+    standbys = " or ".join(one.node_name for one in view.standbys if one.is_synchronous)
+    partly = "only partly " if view.state is FailoverState.PARTIAL else ""
+    return clean(f"{view.project} is {partly}protected: if {view.owner_name} fails, {standbys} takes over")
+
+
+def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console") -> None:
+    """Print each project's copies, problems and last takeover."""
+    for view in views:
+        _print(summary_line(view, now_ms), "dim", console)
+        for text in view.concerns:
+            _print(f"! {view.project}: {text}", "red" if view.state is FailoverState.DOWN else "yellow", console)
+        if (last := view.takeover) is not None and not last.is_planned and now_ms - last.at_ms < TAKEOVER_SHOWN_MS:
+            from orca.takeover_window import describe_window  # `orca status` must start fast
+
+            age = format_duration(max(1, (now_ms - last.at_ms) // 1000))
+            text = f"{view.project}: {view.owner_name} took over from {last.source} {age} ago; {describe_window(last)}"
+            _print(text, "dim", console)
+
+
+def _print(text: str, style: str, console: "Console") -> None:
+    """Text with a command is not wrapped, so that the command can be copied."""
+    for line in [clean(text)] if "`orca " in text else wrap(clean(text), console.width):
+        console.line(line, style)

@@ -1,0 +1,135 @@
+"""`orca webhook`: deploy Git branches when they change."""
+
+from typing import TYPE_CHECKING
+
+from orca.cli.command_group import CommandGroup
+from orca.cli.parser_and_dispatch import Session, argument, option
+
+if TYPE_CHECKING:
+    from orca.cli.output.console import Console
+    from orca.model.webhook_view import WebhooksReply
+
+webhook_command = CommandGroup(
+    "webhook",
+    default="ls",
+    more=(
+        "The node that receives a request fetches the branch and deploys it like `orca deploy`; see `orca events` for "
+        "the result."
+    ),
+)
+
+
+@webhook_command.subcommand("ls", examples=["orca webhook ls"])
+async def _ls(session: Session) -> None:
+    """List webhooks and the commits that they deployed."""
+    async with session.client() as client:
+        _show(await client.about_webhooks.list(), session.console)
+
+
+@webhook_command.subcommand(
+    "create",
+    argument("repository", metavar="URL"),
+    option("--domain", metavar="DOMAIN", help="Service domain at which the Git host reaches this cluster."),
+    option("--branch", metavar="NAME", help="Branch to deploy (default: main)."),
+    option("--project", metavar="NAME", help="Project for files that do not set one (default: default)."),
+    option("--name", metavar="NAME", help="Webhook name (default: the repository name)."),
+    option("--credentials", metavar="SECRET", help="Secret with a token or user:password for fetching."),
+    option("--prune", is_flag=True, help="Remove services of the project that are not in the files."),
+    examples=["orca webhook create https://git.example.com/shop --domain shop.example.com"],
+)
+async def _create(session: Session, repository: str, prune: bool, **values: str | None) -> None:
+    """Create a webhook for a Git repository.
+
+    Prints the URL and secret to enter in the repository settings on GitHub, Gitea, Forgejo or GitLab. Requests must be
+    signed with that secret.
+    """
+    import re
+    import secrets
+
+    from orca.errors import InvalidRequestError
+    from orca.model.ids import DEFAULT_PROJECT, ProjectName, WebhookId
+    from orca.model.webhook_view import WebhookRequest, webhook_secret
+
+    domain = values["domain"]
+    if not domain:
+        raise InvalidRequestError(
+            "--domain is required: the Git host must reach this cluster at a service's domain",
+            hint="list domains with `orca routes`",
+        )
+    last = repository.rstrip("/").removesuffix(".git").rstrip("/").rpartition("/")[2]
+    name = values["name"] or re.sub(r"[^a-z0-9]+", "-", last.lower()).strip("-") or "webhook"
+    secret = secrets.token_urlsafe(32)
+    request = WebhookRequest(
+        project=ProjectName(values["project"] or DEFAULT_PROJECT),
+        repository=repository,
+        domain=domain,
+        secret=secret,
+        branch=values["branch"] or "main",
+        credentials=values["credentials"],
+        prune=prune,
+    )
+    async with session.client() as client:
+        reply = await client.about_webhooks.create(WebhookId(name), request)
+    (made,) = reply.webhooks
+    console = session.console
+    if console.as_json:
+        console.data({"webhook": made, "secret": secret})
+        return
+    console.line(f"address  {made.address}")
+    console.line(f"secret   {secret}")
+    console.note("Use content type application/json and only push events. The secret will not be shown again.", "dim")
+    console.note(
+        f"to use a GitLab signing token instead: orca secrets set {webhook_secret(made.project, made.id)}", "dim"
+    )
+    console.note(f"deploy it now: orca webhook run {name}", "dim")
+
+
+@webhook_command.subcommand("run", argument("name"), examples=["orca webhook run shop"])
+async def _run(session: Session, name: str) -> None:
+    """Trigger a webhook's deploy without a push."""
+    from orca.model.ids import WebhookId
+
+    async with session.client() as client:
+        reply = await client.about_webhooks.run(WebhookId(name))
+    session.console.result(reply, f"triggered {name}; it deploys if the branch has changed (see `orca events`)")
+
+
+@webhook_command.subcommand("rm", argument("name"), confirm="Remove webhook {name}?", examples=["orca webhook rm shop"])
+async def _rm(session: Session, name: str) -> None:
+    """Remove a webhook. Its services keep running."""
+    from orca.model.ids import WebhookId
+
+    async with session.client() as client:
+        session.console.result(await client.about_webhooks.remove(WebhookId(name)), f"removed webhook {name}")
+
+
+def _show(reply: "WebhooksReply", console: "Console") -> None:
+    """Print the webhook table."""
+    from orca.cli.output.text_layout import Column
+
+    if console.as_json:
+        console.data(reply)
+        return
+    if not reply.webhooks:
+        console.line("no webhooks; create one with `orca webhook create URL`", "dim")
+        return
+    columns = [
+        Column(name, shrinks_to=8)
+        for name in ("NAME", "PROJECT", "BRANCH", "REPOSITORY", "DEPLOYED", "ADDRESS", "STATE")
+    ]
+    rows = [
+        [
+            one.id,
+            one.project,
+            one.branch,
+            one.repository,
+            one.commit[:12] or "never",
+            one.address,
+            "disabled" if one.is_disabled else "active",
+        ]
+        for one in reply.webhooks
+    ]
+    console.table(columns, rows)
+    for one in reply.webhooks:
+        if one.is_disabled:
+            console.note(f"{one.id} is disabled because {one.created_by} was revoked; remove it and create it again")
