@@ -7,8 +7,8 @@ from consensus.state.replicated_data.lookup import group_of_volumes
 from consensus.state.repository_records import Verification
 from consensus.state.restore_records import ProjectRestore
 from consensus.state.volume_records import VolumeRecord
-from orca.model._restore import RESTORE_STEPS, RestorePhase, VolumeSource
 from orca.model.ids import NodeId, ProjectName, ServiceId, split_service_id
+from orca.model.restore import RESTORE_STEPS, RestorePhase, VolumeSource
 from orca.model.units import WallMs
 
 

@@ -10,9 +10,9 @@ from consensus.state.commands.previews import PreviewEntry
 from consensus.state.preview_records import PreviewRecord
 from consensus.state.traffic_claims import DomainIndex, held_specs, is_shared
 from consensus.state.transfer_records import Cleanup
-from orca.model._copy import Allowance
 from orca.model.domains import ANY_DOMAIN, pattern_of
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId, display_name
+from orca.model.preview import Allowance
 from orca.model.registry_credentials import LOGIN_PREFIX
 from orca.model.spec import ServiceSpec
 

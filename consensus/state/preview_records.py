@@ -3,8 +3,8 @@
 import msgspec
 
 from consensus.state.records import Record
-from orca.model._copy import Allowance
 from orca.model.ids import NodeId, ProjectName, SecretId
+from orca.model.preview import Allowance
 from orca.model.units import WallMs
 
 

@@ -10,7 +10,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.state.preview_records import PreviewRecord
-from orca.model._copy import Allowance
 from orca.model.connectivity import definition_of, network_of, options_of, with_network, with_options
 from orca.model.failover import FailoverSpec
 from orca.model.ids import ProjectName
@@ -18,6 +17,7 @@ from orca.model.ingress import why_not_public
 from orca.model.job_derivation import is_run
 from orca.model.mount_options import MountOptions
 from orca.model.network_options import NetworkAttachment, NetworkDefinition
+from orca.model.preview import Allowance
 from orca.model.spec import MountKind, MountSpec, PortSpec, RouteSpec, ServiceSpec, WasmModule
 
 _HISTORY: Final = FailoverSpec(standbys=0)

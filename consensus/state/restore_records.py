@@ -3,8 +3,8 @@
 import msgspec
 
 from consensus.state.records import Record, RevisionRecord
-from orca.model._restore import UNDO_MS, RestorePhase, SourceKind, VolumeSource
 from orca.model.ids import NodeId, ServiceId, SpecRevision
+from orca.model.restore import UNDO_MS, RestorePhase, SourceKind, VolumeSource
 from orca.model.units import WallMs
 
 

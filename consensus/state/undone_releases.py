@@ -6,9 +6,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.former_services import find_revision, former_revisions
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import release_number, services_of
-from orca.model._restore import RestorePhase
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.image_pin import pin_of
+from orca.model.restore import RestorePhase
 from orca.model.spec import ServiceSpec
 
 

@@ -14,9 +14,9 @@ from node.alerts.summaries.accounts import Accounts
 from node.api.caller import Caller
 from node.api.query_param_types import AlertCausesQuery
 from orca.errors import ForbiddenError
-from orca.model._incident_report import IncidentReport
 from orca.model.alert import AlertCausesReply, AlertState, DiagnosisReply
 from orca.model.ids import ServiceId, split_service_id
+from orca.model.incident_report import IncidentReport
 
 MODEL_WAIT_S: Final = 25.0
 """Afterwards the response says that the summary is pending, and the model goes on."""

@@ -10,14 +10,13 @@ from typing import Any, Final, TypeVar, cast
 import msgspec
 from msgspec.structs import replace
 
-from orca._release import Release, release_of
 from orca.errors import ConflictError
 from orca.http import Request
-from orca.model._open_enum import OpenEnum, is_known
 from orca.model.alert import AlertRule, CauseKind, EvidenceKind, RulesReply
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
 from orca.model.job_derivation import job_of
+from orca.model.open_enum import OpenEnum, is_known
 from orca.model.options_for_older_nodes import for_released_client
 from orca.model.rollout_settings import DeploySpec
 from orca.model.route_rules import RouteRules
@@ -32,6 +31,7 @@ from orca.model.spec import (
     ServiceSpec,
     WasmModule,
 )
+from orca.release import Release, release_of
 from orca.version import VERSION
 
 T = TypeVar("T")

@@ -15,8 +15,8 @@ import trio
 from node.api.caller import Caller
 from node.api.forwarded_identity import encode_identity
 from node.core.state_freshness import StateReader
-from orca.client._liveness import WatchedStream
 from orca.client.api import NodeClient
+from orca.client.liveness import WatchedStream
 from orca.client.node_discovery import NodeAddress
 from orca.errors import NodeUnreachableError, OrcaError
 from orca.http import Connect

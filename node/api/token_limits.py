@@ -12,7 +12,6 @@ from typing import Any, Final
 
 import msgspec
 
-from orca.model._copy import CopyRequest
 from orca.model.allowed_hosts import private_entries
 from orca.model.build import BuildOptions
 from orca.model.container_options import BlockIo, ContainerOptions, DeviceRequest, Hook
@@ -24,6 +23,7 @@ from orca.model.ingress import IngressSpec, RelayedPort, TlsSpec
 from orca.model.mount_options import MountOptions
 from orca.model.network_options import AddressPool, NetworkAttachment, NetworkDefinition, NetworkOptions
 from orca.model.postgres import PostgresSpec
+from orca.model.preview import CopyRequest
 from orca.model.registry_credentials import RegistryCredentials
 from orca.model.rollout_settings import DeploySpec, JobSpec
 from orca.model.route_rules import AskSpec, RateSpec, RedirectSpec, RouteRules

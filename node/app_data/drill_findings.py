@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from consensus.state.cluster import ClusterState
 from consensus.state.drill import way_out
-from orca.model._drill import DRILL_SUMMARY
 from orca.model.doctor import Finding
+from orca.model.drill import DRILL_SUMMARY
 from orca.model.event import Severity
 from orca.model.ids import display_name
 

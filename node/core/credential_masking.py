@@ -12,11 +12,11 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from orca.errors import InvalidSpecError, Problem
-from orca.model._credential_rules import ARGUMENT_SEPARATOR, Span, embedded_credentials, is_credential
-from orca.model._spec_texts import TextField, replace_texts, text_fields
+from orca.model.credential_rules import ARGUMENT_SEPARATOR, Span, embedded_credentials, is_credential
 from orca.model.ids import display_name
 from orca.model.image_pin import image_of
 from orca.model.spec import ServiceSpec
+from orca.model.spec_texts import TextField, replace_texts, text_fields
 
 MASK: Final = "[masked-credential]"
 CHANGED_MASK: Final = f"{MASK} (changed)"

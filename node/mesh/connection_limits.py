@@ -3,8 +3,8 @@
 from collections import OrderedDict, deque
 from typing import Final, Generic, TypeVar
 
-from orca._token_bucket import TokenBucket
 from orca.model.units import Instant
+from orca.token_bucket import TokenBucket
 
 ADDRESSES_MAX: Final = 4096
 

@@ -11,7 +11,7 @@ from node.mesh.connection import Connection
 from node.mesh.session import Ping
 from node.mesh.streams import MeshStream
 from orca import compat
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.errors import ConflictError, NodeUnreachableError, OrcaError
 from orca.framing import encode_frame
 from orca.model.ids import NodeId

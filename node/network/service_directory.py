@@ -28,10 +28,10 @@ from node.network.service_addresses import (
 from node.network.subnet_plan import tunnel_address
 from node.runtime.network_attachment_types import Attachment
 from orca.clock_rng_ids import Rng
-from orca.model._copy import Allowance
 from orca.model.allocation import Allocation, Phase
 from orca.model.connectivity import is_isolated, network_id
 from orca.model.ids import AllocationId, NodeId, ProjectName
+from orca.model.preview import Allowance
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import needs_exclusive_data
 from orca.model.units import WallMs

@@ -18,8 +18,8 @@ from node.workloads.log_merge import merge_logs
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, NotFoundError, OrcaError
-from orca.model._attached_run import is_attached
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
+from orca.model.attached_run import is_attached
 from orca.model.core_api_view import LogRecord, StatsView
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import RuntimeKind

@@ -6,8 +6,8 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from node.api.caller import Caller
 from node.api.peer_client import PeerClients, describe_unreachable
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
-from orca.client._attach import attach
 from orca.client.api import NodeClient
+from orca.client.attach import attach
 from orca.client.exec_channel_interface import ExecChannel, ExecOutput
 from orca.errors import NodeUnreachableError
 from orca.model.ids import AllocationId, NodeId

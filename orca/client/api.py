@@ -10,8 +10,6 @@ from urllib.parse import quote
 
 import msgspec
 
-from orca._release import USER_AGENT
-from orca.client._liveness import watched
 from orca.client.alerts import AlertCalls
 from orca.client.backups import BackupCalls
 from orca.client.call_group import (
@@ -23,6 +21,7 @@ from orca.client.call_group import (
 from orca.client.compose_projects import ComposeProjectCalls
 from orca.client.credentials import NO_CREDENTIALS, Credentials
 from orca.client.exec_channel_interface import ExecChannel
+from orca.client.liveness import watched
 from orca.client.node_discovery import NodeAddress
 from orca.client.public_address import PublicAddressCalls
 from orca.client.reads import NodeReads, Query, service_path, target_of
@@ -35,7 +34,6 @@ from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.http import Connect, Headers, HttpStream
-from orca.model._incident_report import AccountUpdate
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
 from orca.model.core_api_view import (
@@ -53,6 +51,7 @@ from orca.model.deploy_ticket import TICKET_HEADER, TicketReply
 from orca.model.doctor import DoctorReply
 from orca.model.event import NodeEvent
 from orca.model.ids import AllocationId, BlobDigest, ProjectName, RequestId, SecretId, ServiceId, SpecRevision, TokenId
+from orca.model.incident_report import AccountUpdate
 from orca.model.lock_view import LockRequest, LocksReply
 from orca.model.member_view import GossipReply, KeysReply, RotateRequest, UserEventRequest
 from orca.model.node_loss_view import NodeLossReply
@@ -77,6 +76,7 @@ from orca.model.token_and_ca_view import (
 )
 from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 from orca.model.units import WallMs
+from orca.release import USER_AGENT
 
 T = TypeVar("T")
 R = TypeVar("R", ChangeReply, PlanReply)

@@ -8,7 +8,6 @@ from urllib.parse import quote, urlencode
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import RawResponse, decoded
 from orca.errors import InvalidRequestError, NotFoundError
-from orca.model._incident_report import IncidentReport
 from orca.model.alert import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
 from orca.model.ask_view import AnswerReply
 from orca.model.certificate_view import CertificatesReply
@@ -25,6 +24,7 @@ from orca.model.core_api_view import (
 )
 from orca.model.custom_alert_rule import OwnRulesReply
 from orca.model.ids import AllocationId, BlobDigest, LogIndex, ProjectName, ServiceId, split_service_id
+from orca.model.incident_report import IncidentReport
 from orca.model.lock_view import LocksReply
 from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply
 from orca.model.notification_channel_view import ChannelsReply

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from orca import compat
-from orca.client._liveness import SILENT, NodeSilentError
+from orca.client.liveness import SILENT, NodeSilentError
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import decode_error, lost, reason_of, unreachable
 from orca.errors import NodeUnreachableError, NotLeaderError, ProposalLostError

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import h11
 
 from orca import compat
-from orca._release import USER_AGENT
 from orca.client.credentials import NO_CREDENTIALS, Credentials
 from orca.client.node_discovery import NodeAddress
 from orca.client.reads import NodeReads
 from orca.client.responses import decode_error, lost, reason_of, unreachable
 from orca.errors import NodeUnreachableError, NotLeaderError, PeerProtocolError
+from orca.release import USER_AGENT
 
 TIMEOUT_S: Final = 30.0
 CONNECT_TIMEOUT_S: Final = 5.0

@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 
 import trio
 
-from orca.client._liveness import SILENT, NodeSilentError
+from orca.client.liveness import SILENT, NodeSilentError
 from orca.client.node_discovery import NodeAddress
 from orca.client.responses import BuildLine, LogLine, decode_error, decoded
 from orca.client.stream_parser import LineSplitter, SseMessage, SseParser

@@ -9,21 +9,21 @@ import msgspec
 import trio
 
 from orca.client import NodeClient
-from orca.commands._copy import wait_for_previews
-from orca.commands._undone_release import Confirm, deploy_risks
 from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
 from orca.commands.change_outcome import ChangeOutcome, finish
 from orca.commands.mixed_version_deploy import send_specs
+from orca.commands.preview_waiter import wait_for_previews
 from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report, SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.rollout_tracker import goals_of
+from orca.commands.undone_release import Confirm, deploy_risks
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem, UnsupportedMediaTypeError
-from orca.model._copy import CopyRequest
 from orca.model.build import BuildOptions, BuildSpec
 from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
 from orca.model.ids import BlobDigest, SecretId, ServiceId
 from orca.model.image_reference import parse_reference
+from orca.model.preview import CopyRequest
 from orca.model.registry_credentials import RegistryCredentials
 from orca.model.spec import MountSpec, ServiceSpec
 

@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from orca.client import NodeClient
-from orca.client._restores import RestoreClient
+from orca.client.restores import RestoreClient
 from orca.commands.change_outcome import ChangeOutcome
 from orca.commands.progress import Report, SpecWarning
 from orca.commands.project_volumes import DELETION_S_MAX, VolumeFailure, delete_volumes

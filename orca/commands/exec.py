@@ -7,9 +7,9 @@ import msgspec
 
 from orca import compat
 from orca.client import NodeClient
-from orca.commands._terminal_relay import Terminal as Terminal  # noqa: PLC0414 - exported
-from orca.commands._terminal_relay import relay
 from orca.commands.name_resolution import resolve_replica
+from orca.commands.terminal_relay import Terminal as Terminal  # noqa: PLC0414 - exported
+from orca.commands.terminal_relay import relay
 from orca.model.ids import AllocationId
 
 

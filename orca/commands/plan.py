@@ -14,10 +14,10 @@ from orca.commands.mixed_version_deploy import send_specs
 from orca.commands.progress import Report, SpecWarning
 from orca.errors import InvalidRequestError
 from orca.image_build_fingerprint import chained_digest
-from orca.model._copy import CopyRequest
 from orca.model.core_api_view import ChangeAction, DeployRequest
 from orca.model.image_reference import ImageReference, parse_reference
 from orca.model.plan_view import FailoverPlan, PlanReply
+from orca.model.preview import CopyRequest
 from orca.model.volume_view import VolumeView
 
 

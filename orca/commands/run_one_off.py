@@ -19,9 +19,9 @@ import trio
 from orca import compat
 from orca.client import NodeClient
 from orca.client.api import fresh_request_id
-from orca.commands._logged_output import LoggedOutput
 from orca.commands.deploy import DeployInput
 from orca.commands.deploy_docker_credentials import with_docker_logins
+from orca.commands.logged_output import LoggedOutput
 from orca.commands.name_resolution import resolve_service
 from orca.commands.progress import Accepted, Report, SpecWarning
 from orca.commands.rollout_tracker import Goal, GoalKind

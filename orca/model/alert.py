@@ -5,11 +5,11 @@ from collections.abc import Collection
 
 import msgspec
 
-from orca.model._incident_evidence import CitedSentence
-from orca.model._open_enum import OpenEnum, is_known
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, ProjectName, RequestId, ServiceId, SilenceId, split_service_id
+from orca.model.incident_evidence import CitedSentence
+from orca.model.open_enum import OpenEnum, is_known
 from orca.model.units import WallMs
 
 

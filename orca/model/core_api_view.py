@@ -8,7 +8,6 @@ from typing import Annotated
 
 import msgspec
 
-from orca.model._copy import CopyRequest, CopyView
 from orca.model.allocation import DesiredStatus, Endpoint, Health, Phase, PrepareProgress
 from orca.model.build import BuildOptions
 from orca.model.event import NodeEvent
@@ -30,6 +29,7 @@ from orca.model.listener import Listener
 from orca.model.lock_and_lease_view import LeaseView, LockView
 from orca.model.node import NodeAvailability, NodeFacts
 from orca.model.postgres import PostgresView
+from orca.model.preview import CopyRequest, CopyView
 from orca.model.registry_credentials import RegistryCredentials
 from orca.model.spec import MountSpec, RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs

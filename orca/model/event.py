@@ -4,8 +4,8 @@ import enum
 
 import msgspec
 
-from orca.model._open_enum import OpenEnum
 from orca.model.ids import AllocationId, LogIndex, NodeId, ServiceId, SpecRevision
+from orca.model.open_enum import OpenEnum
 from orca.model.units import WallMs
 
 

@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from orca.model._open_enum import OpenEnum
 from orca.model.ids import NodeId, ProjectName, ServiceId
+from orca.model.open_enum import OpenEnum
 from orca.model.units import WallMs
 
 FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"

@@ -18,8 +18,8 @@ from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.repository_records import ItemStatus, RepositorySettings, RepositoryStatus
 from consensus.state.snapshot import encode_snapshot
-from orca.model._restore import SourceKind, VolumeSource
 from orca.model.failover import FailoverSpec, HistorySpec, SnapshotId
+from orca.model.restore import SourceKind, VolumeSource
 from orca.model.route_rules import RouteRules
 from orca.model.spec import RouteSpec
 from tests.recorded.recordings import Piece, meaning

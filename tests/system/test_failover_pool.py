@@ -33,8 +33,8 @@ from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import ConflictError, OrcaError
-from orca.model._restore import VolumeSource
 from orca.model.failover import NO_SNAPSHOT, FailoverSpec, HistorySpec, SnapshotId
+from orca.model.restore import VolumeSource
 
 pytestmark = pytest.mark.medium
 

@@ -3,9 +3,9 @@
 from typing import ClassVar
 
 from consensus.state.commands.base import CommandPart, SystemCommand
-from orca.model._copy import Allowance
-from orca.model._restore import VolumeSource
 from orca.model.ids import NodeId, ProjectName
+from orca.model.preview import Allowance
+from orca.model.restore import VolumeSource
 from orca.model.units import WallMs
 
 

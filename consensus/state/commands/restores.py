@@ -6,8 +6,8 @@ import msgspec
 
 from consensus.state.commands.base import Change, SystemCommand
 from consensus.state.restore_records import ServiceGoal
-from orca.model._restore import RestorePhase, VolumeSource
 from orca.model.ids import ProjectName, ServiceId
+from orca.model.restore import RestorePhase, VolumeSource
 
 
 class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):

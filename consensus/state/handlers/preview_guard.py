@@ -12,9 +12,9 @@ from consensus.state.preview_queries import deploy_obstacle, preview_after, prev
 from consensus.state.preview_records import PreviewRecord
 from consensus.state.preview_specs import confined
 from consensus.state.volume_queries import slots_of
-from orca.model._copy import Allowance
 from orca.model.ids import ProjectName, display_name
 from orca.model.job_derivation import CRON_ACTOR
+from orca.model.preview import Allowance
 from orca.model.storage import volumes_of
 
 

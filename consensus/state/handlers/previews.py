@@ -23,8 +23,8 @@ from consensus.state.handlers.services import apply_service
 from consensus.state.handlers.volume_cleanup import apply_cleanup, check_transfer_id
 from consensus.state.preview_queries import is_in_use, secrets_in, volumes_in
 from consensus.state.schema_gates import SchemaGate
-from orca.model._restore import RestorePhase
 from orca.model.ids import LogIndex, ProjectName, RequestId, StateRevision
+from orca.model.restore import RestorePhase
 from orca.model.units import WallMs
 
 EXPIRY_ACTOR: Final = "expiry"

@@ -44,11 +44,11 @@ from consensus.state.restore_records import ProjectRestore, ReplacedData, Servic
 from consensus.state.returning_volumes import may_return_to_pool
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import active_moves
-from orca.model._restore import RestorePhase, SourceKind, VolumeSource, split_failure
 from orca.model.allocation import Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, ProjectName, RequestId, ServiceId, StateRevision
 from orca.model.job_derivation import is_healthy_on_completion, is_run
+from orca.model.restore import RestorePhase, SourceKind, VolumeSource, split_failure
 from orca.model.spec import DependencyCondition
 from orca.model.units import WallMs
 

@@ -14,11 +14,11 @@ from consensus.state.handlers.volumes import release_volumes
 from consensus.state.records import RemovedSpec, ServiceRecord
 from consensus.state.restore_records import FormerService
 from consensus.state.secret_pins import pins_of
-from orca.model._restore import UNDO_MS
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.job_derivation import is_run
+from orca.model.restore import UNDO_MS
 from orca.model.units import WallMs
 
 FORMER_SERVICES_MAX: Final = 200

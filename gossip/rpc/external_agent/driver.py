@@ -31,7 +31,7 @@ from gossip.rpc.driver import RpcClient, connect
 from gossip.rpc.external_agent.member_diff import by_name, diff_members
 from gossip.rpc.reply_codec import Stats
 from gossip.swim_and_serf_messages import Address, CoordinatePayload
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.errors import (
     ForbiddenError,

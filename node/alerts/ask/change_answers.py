@@ -11,12 +11,12 @@ from node.alerts.ask.sources import AUDIT_RECORDS_MAX
 from node.alerts.ask.topics import ChangeKind, Topic, change_kinds_of
 from node.alerts.diagnosis.evidence import describe_revision
 from node.core.event_identity import has_actor
-from orca.model._run_names import owner_of
 from orca.model.ask_view import Statement
 from orca.model.core_api_view import RevisionView
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import DEFAULT_PROJECT, NodeId, ServiceId
 from orca.model.job_derivation import CRON_ACTOR
+from orca.model.run_names import owner_of
 
 CHANGED_S: Final = 86_400
 CHANGES_MAX: Final = 12

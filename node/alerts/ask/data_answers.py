@@ -6,12 +6,12 @@ from node.alerts.ask.cited_statements import Check, ago, check_statements, liste
 from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.question_parser import Question
 from node.core.redaction import quotable
-from orca.model._run_names import owner_of
 from orca.model.alert import AlertRule
 from orca.model.ask_view import Statement
 from orca.model.backup import BackupsReply
 from orca.model.core_api_view import ServiceView
 from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView, failing_over
+from orca.model.run_names import owner_of
 from orca.model.units import format_bytes, format_duration
 from orca.model.volume_view import VolumeView
 

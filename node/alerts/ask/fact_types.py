@@ -9,7 +9,6 @@ import msgspec
 from node.alerts.ask.sources import Source
 from node.alerts.ask.topics import Topic
 from node.core.service_references import dependencies_of
-from orca.model._run_names import owner_of
 from orca.model.alert import AlertRule, AlertState, AlertView
 from orca.model.backup import BackupsReply
 from orca.model.certificate_view import CertificatesReply
@@ -24,6 +23,7 @@ from orca.model.placement_and_drain_view import WhyReply
 from orca.model.public_address import PublicAddressReply
 from orca.model.quorum_view import QuorumReply
 from orca.model.route_view import RoutesReply
+from orca.model.run_names import owner_of
 from orca.model.secret_view import SecretView
 from orca.model.spec import ServiceSpec
 from orca.model.timeseries import SeriesView

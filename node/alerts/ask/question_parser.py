@@ -27,8 +27,8 @@ from node.alerts.ask.topics import (
     topics_in,
     without_node_loss,
 )
-from orca.model._run_names import owner_of
 from orca.model.ids import AllocationId, SecretId, ServiceId, display_name
+from orca.model.run_names import owner_of
 from orca.model.units import format_duration, parse_duration_s
 
 QUESTION_CHARACTERS_MAX: Final = 500

@@ -40,12 +40,12 @@ from orca.errors import (
     NotFoundError,
     OrcaError,
 )
-from orca.model._run_names import owner_of
 from orca.model.ask_view import AnswerReply
 from orca.model.core_api_view import NodeSilence, RevisionView, ServiceView
 from orca.model.event import EventKind
 from orca.model.ids import ServiceId
 from orca.model.placement_and_drain_view import WhyReply
+from orca.model.run_names import owner_of
 from orca.model.timeseries import SeriesView
 
 POINTS: Final = 60

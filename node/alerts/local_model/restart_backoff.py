@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.model.units import Instant
 

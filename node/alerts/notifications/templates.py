@@ -8,9 +8,9 @@ import msgspec
 
 from node.alerts.notifications.delivery_policy import Notification
 from node.alerts.previous_occurrence import describe_occurrence
-from orca.model._troubleshooting import troubleshooting_link
 from orca.model.alert import AlertView
 from orca.model.event import Severity
+from orca.model.troubleshooting import troubleshooting_link
 from orca.model.units import format_duration
 
 LINES_MAX: Final = 40

@@ -8,11 +8,11 @@ import msgspec
 from msgspec.structs import replace
 
 from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable
-from orca.model._incident_evidence import ReportItem, ReportSection
-from orca.model._incident_report import IncidentReport
 from orca.model.alert import AlertView, EvidenceKind
 from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
 from orca.model.ids import ServiceId, display_name
+from orca.model.incident_evidence import ReportItem, ReportSection
+from orca.model.incident_report import IncidentReport
 from orca.model.units import WallMs
 
 BEFORE_MS: Final = 600_000

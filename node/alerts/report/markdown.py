@@ -4,8 +4,8 @@ import re
 from datetime import UTC, datetime
 from itertools import groupby
 
-from orca.model._incident_evidence import ReportItem
-from orca.model._incident_report import IncidentReport
+from orca.model.incident_evidence import ReportItem
+from orca.model.incident_report import IncidentReport
 
 
 def markdown_of(report: IncidentReport) -> str:

@@ -19,10 +19,10 @@ from node.core.redaction import Redact, quotable, without_secrets
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
-from orca.model._incident_report import IncidentReport
 from orca.model.alert import AlertCausesReply, AlertView
 from orca.model.core_api_view import LogRecord, RevisionView
 from orca.model.ids import ServiceId, display_name, split_service_id
+from orca.model.incident_report import IncidentReport
 
 READ_S: Final = 4.0
 """For each source. They are read concurrently, and one that is late becomes a gap in the report."""

@@ -11,7 +11,7 @@ from node.alerts.log_message import message_of
 from node.alerts.report.builder import LOGGED
 from node.alerts.summaries.decisive_line import is_message
 from node.alerts.summaries.fact_check import SENTENCES_MAX, UNKNOWN, is_instruction
-from orca.model._incident_evidence import ReportItem, ReportSection
+from orca.model.incident_evidence import ReportItem, ReportSection
 
 INSTRUCTIONS: Final = (
     f"Tell the person on call what happened, in at most {SENTENCES_MAX} short sentences, one per line. Start each "

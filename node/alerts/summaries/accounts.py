@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from node.alerts.summaries.account_prompt import AccountPrompt, prompt_of
 from node.alerts.summaries.fact_check import check_account
 from orca.errors import OrcaError
-from orca.model._incident_evidence import CitedSentence, ReportSection
-from orca.model._incident_report import IncidentReport
 from orca.model.alert import AlertProse
+from orca.model.incident_evidence import CitedSentence, ReportSection
+from orca.model.incident_report import IncidentReport
 
 CONCURRENT_MAX: Final = 2
 """Concurrent requests, so that viewers do not pile up on a slow model."""

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 from orca.errors import NotAvailableError, NotFoundError
 from orca.http import Response
-from orca.model._troubleshooting import troubleshooting_link
 from orca.model.alert import AlertRule
+from orca.model.troubleshooting import troubleshooting_link
 
 
 class Library(NamedTuple):

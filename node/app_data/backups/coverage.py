@@ -9,12 +9,12 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.preview_queries import is_withheld
 from consensus.state.volume_records import VolumeRecord
 from node.runtime.bind_source_inspection import is_directory_fingerprint
-from orca.model._copy import Allowance
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.image_pin import pin_of
 from orca.model.job_derivation import is_run
+from orca.model.preview import Allowance
 from orca.model.spec import RuntimeKind, ServiceSpec
 from orca.model.storage import Volume, volume_label, volumes_of, written_volumes
 

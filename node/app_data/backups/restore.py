@@ -31,8 +31,8 @@ from orca.backup import Backup, read_backup
 from orca.clock_rng_ids import Clock, IdSource
 from orca.config import NodeConfig
 from orca.errors import ConflictError, InvalidRequestError
-from orca.model._drill import TAKE_OVER_HINT, take_over_question
 from orca.model.backup import RestoreOptions
+from orca.model.drill import TAKE_OVER_HINT, take_over_question
 from orca.model.ids import BlobDigest, Term
 from orca.model.image_pin import image_of, pin_of
 from orca.repository_address import parse_repository

@@ -27,8 +27,8 @@ from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.clock_jumps import ClockJumps
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model._restore import UNDO_MS
 from orca.model.failover import SnapshotId
+from orca.model.restore import UNDO_MS
 from orca.model.units import WallMs
 
 _log = structlog.get_logger("orca.storage")

@@ -25,8 +25,8 @@ from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from orca import safe_paths
 from orca.errors import ConflictError, NotAvailableError, OrcaError
-from orca.model._restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.failover import SnapshotId
+from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 
 RETRY_S: Final = 3.0
 _RENAMED: Final = ".renamed"

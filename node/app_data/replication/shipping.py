@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Inventory, Offer
-from orca._token_bucket import TokenBucket
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
+from orca.token_bucket import TokenBucket
 
 CHECK_S: Final = 2.0
 """The time between looks for writes that no response waits for."""

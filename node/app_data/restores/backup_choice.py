@@ -6,8 +6,8 @@ from node.app_data.backups.repository.catalog import VOLUME, Catalog, Manifest, 
 from node.app_data.backups.repository.stored_volumes import WantedVolume, source_of_part
 from node.app_data.backups.repository.wal_archive import Lineage
 from orca.errors import NotFoundError
-from orca.model._restore import VolumeSource
 from orca.model.ids import ProjectName
+from orca.model.restore import VolumeSource
 from orca.model.units import WallMs
 
 

@@ -9,9 +9,9 @@ from consensus.state.restore_records import ProjectRestore
 from node.app_data.conditions import Condition, ConditionEvents, Key
 from node.core.event_identity import EventDraft
 from orca.backup_times import format_time
-from orca.model._restore import RestorePhase
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import ProjectName, ServiceId, split_service_id
+from orca.model.restore import RestorePhase
 
 STALLED: Final = Condition(
     EventKind.RESTORE_STALLED, EventKind.RESTORE_RESUMED, Severity.ERROR, 180.0, "is no longer stalled"

@@ -17,10 +17,10 @@ from node.app_data.restores.repository_sources import RepositorySources
 from node.core.observed_state import ObservedTable
 from node.core.wakeup import Wakeup
 from orca.errors import ConflictError, NodeUnreachableError, NotAvailableError, OrcaError
-from orca.model._restore import RestorePhase, VolumeSource
 from orca.model.allocation import TERMINAL_PHASES
 from orca.model.failover import WriteHold
 from orca.model.ids import ProjectName, display_name
+from orca.model.restore import RestorePhase, VolumeSource
 
 POLL_S: Final = 0.2
 RETRY_S: Final = 3.0

@@ -14,8 +14,8 @@ from node.app_data.backups.repository.writer import BackupWriter
 from node.app_data.backups.volumes import VolumeBackups
 from node.app_data.restores.backup_choice import latest_part, named_backup, own_backups
 from orca.errors import OrcaError
-from orca.model._restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.ids import NodeId, ProjectName
+from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.units import WallMs
 
 

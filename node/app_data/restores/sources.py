@@ -18,8 +18,8 @@ from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryRpc, P
 from node.app_data.restores.repository_sources import RepositorySources
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, OrcaError
-from orca.model._restore import SourceKind, VolumeSource
 from orca.model.ids import ProjectName
+from orca.model.restore import SourceKind, VolumeSource
 from orca.model.spec import ServiceSpec
 from orca.model.storage import Volume, written_volumes
 from orca.model.units import WallMs

@@ -14,7 +14,7 @@ import trio
 
 from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.errors import OrcaError
 from orca.model.ids import NodeId

@@ -63,7 +63,7 @@ from node.mesh.driver import MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Clock
 from orca.config import GossipBackend, GossipSection
 from orca.errors import InvalidRequestError, NotAvailableError, OrcaError

@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.model.units import WallMs
 
 RENEW_AT: Final = 2 / 3

@@ -19,9 +19,9 @@ from node.cluster.pki.envelope_encryption import NONCE_BYTES, decrypt_content, e
 from node.cluster.secrets.credential_keys import CredentialKeys
 from node.core.credential_masking import CIPHERTEXT, KnownValues, ciphertexts_in
 from orca.errors import NotAvailableError
-from orca.model._spec_texts import replace_texts
 from orca.model.ids import ProjectName, ServiceId, split_service_id
 from orca.model.spec import ServiceSpec
+from orca.model.spec_texts import replace_texts
 
 _PURPOSE = "credential"  # associated data: never change it
 

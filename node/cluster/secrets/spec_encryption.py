@@ -18,10 +18,10 @@ from node.cluster.secrets.spec_credentials import SpecCredentials, stored_revisi
 from node.core.credential_masking import MASK, KnownValues, ciphertexts_in, fits_mask
 from node.core.proposer import Proposer
 from orca.errors import OrcaError
-from orca.model._credential_rules import is_external_credential
-from orca.model._spec_texts import TextField, replace_texts, text_fields
+from orca.model.credential_rules import is_external_credential
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
+from orca.model.spec_texts import TextField, replace_texts, text_fields
 
 _log = structlog.get_logger("orca.secrets")
 POLL_S: Final = 1.0

@@ -6,7 +6,7 @@ from typing import Final
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers.acme_orders import ORDERS_MAX, is_claimed
 from node.proxy.routing.route_table import normalize_host
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.model.ids import ServiceId
 from orca.model.units import WallMs
 

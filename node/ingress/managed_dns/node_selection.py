@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from node.core.public_address.eligibility import Candidate, Rank
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.model.ids import NodeId
 
 HOLD: Final = Backoff(first_s=5.0, max_s=300.0)

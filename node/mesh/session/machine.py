@@ -58,9 +58,9 @@ from node.mesh.session.receive_window import DataCoalescer, ReceiveWindow
 from node.mesh.session.send_scheduler import SendScheduler
 from node.mesh.session.stream_admission import StreamAdmission, check_peer_limits
 from node.mesh.session.streams import Stream
-from orca._token_bucket import TokenBucket
 from orca.errors import PeerProtocolError
 from orca.model.units import Instant
+from orca.token_bucket import TokenBucket
 
 CREDIT_MAX: Final = 2**31 - 1
 FINAL: Final = 1

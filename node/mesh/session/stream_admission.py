@@ -5,9 +5,9 @@ from typing import Final
 from node.mesh.session.control_messages import Hello
 from node.mesh.session.framing import Priority
 from node.mesh.session.limits import Limits
-from orca._token_bucket import TokenBucket
 from orca.errors import PeerProtocolError
 from orca.model.units import Instant
+from orca.token_bucket import TokenBucket
 
 REJECTIONS_MAX: Final = 1000
 """A peer that exceeds the open rate this many times is treated as hostile."""

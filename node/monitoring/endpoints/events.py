@@ -17,12 +17,12 @@ from node.api.routing import Call, NoBody, route
 from node.api.streaming_responses import KEEP_ALIVE, sse_message, sse_response, sse_stream, wait_or_keep_alive
 from node.monitoring.event_merge import Deduplicator
 from node.monitoring.event_queries import EventQueries, FeedItem
-from orca._release import Release
 from orca.errors import (
     InvalidRequestError,
 )
 from orca.http import Request, StreamResponse
 from orca.model.core_api_view import EventsReply, NodeSilence
+from orca.release import Release
 
 
 @dataclass(frozen=True)

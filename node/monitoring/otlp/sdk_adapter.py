@@ -30,8 +30,8 @@ from prometheus_client.core import Metric
 
 from node.core.log_export_queue import ExportBatch
 from node.core.trace_spans import Span
-from orca.model._run_names import owner_of
 from orca.model.ids import split_service_id
+from orca.model.run_names import owner_of
 from orca.version import VERSION
 
 _SCOPE = InstrumentationScope("orca", VERSION)

@@ -12,7 +12,7 @@ import trio
 
 from node.runtime.interface import LogStream
 from node.runtime.wasm.guest_threads import TICK_S, Call, Outcome, StopReason
-from orca.client._task_scope import task_scope
+from orca.client.task_scope import task_scope
 from orca.errors import DeployFailedError, RuntimeFailedError
 
 _INTERRUPT_S: Final = 10 * TICK_S

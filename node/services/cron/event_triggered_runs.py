@@ -17,8 +17,8 @@ from node.services.cron.schedule_policy import Statuses
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
-from orca.model._copy import Allowance
 from orca.model.ids import ServiceId
+from orca.model.preview import Allowance
 
 PAUSE_S: Final = 0.25
 START_INTERVAL_S: Final = 1.0

@@ -36,7 +36,7 @@ from node.services.operations import ServiceOperations
 from node.services.previews.data import RemotePlan
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.images.deploy_pinning import Deployer
-from orca.client._restores import PLAN_TIMEOUT_S, RestoreClient
+from orca.client.restores import PLAN_TIMEOUT_S, RestoreClient
 from orca.errors import (
     ConflictError,
     InvalidRequestError,
@@ -51,11 +51,11 @@ from orca.errors import (
     UnsupportedMediaTypeError,
 )
 from orca.http import Response, StreamResponse
-from orca.model._restore import RestorePlan, RestoreRequest
 from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
 from orca.model.deploy_ticket import TicketReply
 from orca.model.ids import BlobDigest, NodeId, ProjectName, display_name
 from orca.model.plan_view import PlanReply
+from orca.model.restore import RestorePlan, RestoreRequest
 
 if TYPE_CHECKING:
     from orca.specs.text_loader import LoadedFile

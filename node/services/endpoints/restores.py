@@ -9,10 +9,10 @@ import msgspec
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.services.restores.operations import RestoreOperations
-from orca.client._restores import PLAN_TIMEOUT_S, RestoreClient
-from orca.model._restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
+from orca.client.restores import PLAN_TIMEOUT_S, RestoreClient
 from orca.model.core_api_view import ChangeRequest
 from orca.model.ids import NodeId, ProjectName
+from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 
 _PROJECT: Final = {"project": "the project's name"}
 

@@ -16,9 +16,9 @@ from node.app_data.restores.sources import SNAPSHOTS, FoundSources, SourceFinder
 from node.services.previews.preparation import PreparedDeploy, check_budget
 from orca.backup_times import format_time
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model._restore import RestorePlan, RestoreRequest, SourceKind
 from orca.model.failover_view import HISTORY_SETTING
 from orca.model.ids import ProjectName
+from orca.model.restore import RestorePlan, RestoreRequest, SourceKind
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes
 

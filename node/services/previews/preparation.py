@@ -16,12 +16,12 @@ from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import is_inside
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model._copy import Allowance, CopyRequest
 from orca.model.connectivity import definition_of, network_of, options_of
 from orca.model.core_api_view import DeployRequest
 from orca.model.failover_view import HISTORY_SETTING
 from orca.model.ids import ProjectName, display_name, service_id
 from orca.model.job_derivation import is_run
+from orca.model.preview import Allowance, CopyRequest
 from orca.model.spec import ContainerImage, MountKind, ServiceSpec, WasmModule
 from orca.model.storage import Volume, is_socket_directory, volumes_of
 from orca.model.units import WallMs

@@ -10,8 +10,8 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.preview_queries import has_failed
 from consensus.state.releases import services_of
-from orca.model._copy import CopyView
 from orca.model.ids import ProjectName
+from orca.model.preview import CopyView
 
 
 def preview_views(state: ClusterState, projects: Iterable[ProjectName]) -> tuple[CopyView, ...]:

@@ -23,8 +23,8 @@ from node.services.restores.release_choice import Goals
 from node.services.restores.undone_warnings import risky_rollbacks
 from node.services.restores.views import restore_points, restore_reply
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError, UpgradePendingError
-from orca.model._restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.ids import ProjectName, RequestId
+from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.roles_and_ca_states import Author
 
 

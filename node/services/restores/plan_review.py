@@ -7,9 +7,9 @@ from consensus.state.former_services import find_revision
 from consensus.state.records import RevisionRecord
 from consensus.state.secret_pins import pins_of, present_pins, replica_pins
 from node.services.restores.release_choice import Goals
-from orca.model._restore import ServiceReturn
 from orca.model.ids import display_name
 from orca.model.image_pin import image_of, pin_of
+from orca.model.restore import ServiceReturn
 from orca.model.secrets import split_secret_id
 
 

@@ -27,12 +27,12 @@ from node.services.restores.plan_review import review_goals, service_returns
 from node.services.restores.release_choice import KEEP_RELEASE, Goals, ReleaseHistory
 from node.services.restores.views import label_of, replaced_data
 from node.services.restores.volume_scope import data_to_undo, full_volume_id, scoped_request
-from orca._exact_time import exact_time
 from orca.backup_times import format_time
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model._restore import RestorePlan, RestoreRequest, SourceKind, VolumeSource
+from orca.exact_time import exact_time
 from orca.model.failover_view import HISTORY_SETTING
 from orca.model.ids import ProjectName
+from orca.model.restore import RestorePlan, RestoreRequest, SourceKind, VolumeSource
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes
 from orca.model.units import WallMs, format_duration

@@ -8,9 +8,9 @@ from consensus.state.releases import restored_revisions, services_of
 from consensus.state.undone_releases import UndoneReleases
 from node.services.request_to_command import default_rollback_target, template_for
 from orca.backup_times import format_time
-from orca.model._restore import RiskyRollback
 from orca.model.ids import ProjectName, display_name
 from orca.model.job_derivation import is_run
+from orca.model.restore import RiskyRollback
 from orca.model.spec import ServiceSpec
 
 

@@ -4,9 +4,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.releases import next_release
 from consensus.state.restore_records import ReplacedData
 from node.app_data.pool.history_record import History
-from orca.model._restore import RestorePoint, RestoreReply, RestoreStatus, VolumeSource
 from orca.model.failover import SnapshotId
 from orca.model.ids import ProjectName
+from orca.model.restore import RestorePoint, RestoreReply, RestoreStatus, VolumeSource
 from orca.model.storage import volume_label
 from orca.model.units import WallMs
 

@@ -13,8 +13,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.restore_records import ReplacedData
 from node.app_data.restores.sources import volumes_to_restore
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
-from orca.model._restore import RestoreRequest
 from orca.model.ids import ProjectName
+from orca.model.restore import RestoreRequest
 
 
 def full_volume_id(project: ProjectName, name: str) -> str:

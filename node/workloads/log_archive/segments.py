@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
-from orca.model._run_names import owner_of
 from orca.model.ids import AllocationId, ServiceId, SpecRevision
+from orca.model.run_names import owner_of
 from orca.model.spec import RuntimeKind
 
 _FILE_SYSTEM_BLOCK_BYTES: Final = 4096

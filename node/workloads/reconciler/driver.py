@@ -37,8 +37,8 @@ from node.workloads.reconciler.machine import Reconciler
 from orca.clock_rng_ids import Clock
 from orca.config import ReconcilerConfig
 from orca.errors import InstanceNotFoundError, OrcaError, RuntimeFailedError, RuntimeUnavailableError
-from orca.model._attached_run import is_attached
 from orca.model.allocation import Endpoint, PrepareProgress
+from orca.model.attached_run import is_attached
 from orca.model.failure_hints import with_hint
 from orca.model.ids import AllocationId
 from orca.model.spec import RuntimeKind

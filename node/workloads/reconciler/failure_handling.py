@@ -9,7 +9,7 @@ from node.workloads.reconciler.events_and_effects import Action
 from node.workloads.reconciler.exit_policy import ExitAction, depends_on_cause, describe_exit, exit_action
 from node.workloads.reconciler.replica_state import AllocationState
 from node.workloads.reconciler.replica_table import ReplicaTable
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 from orca.clock_rng_ids import Rng
 from orca.config import ReconcilerConfig
 from orca.model.allocation import Phase

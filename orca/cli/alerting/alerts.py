@@ -361,7 +361,7 @@ def explain(alert: "AlertView", console: "Console") -> None:
 
 def _show_manual(alerts: "Sequence[AlertView]", console: "Console") -> None:
     """Print each troubleshooting section that covers one of `alerts`."""
-    from orca.model._troubleshooting import troubleshooting_link
+    from orca.model.troubleshooting import troubleshooting_link
 
     for link in dict.fromkeys(troubleshooting_link(one.rule) for one in alerts):
         console.line(f"manual: {link}", "dim")

@@ -3,7 +3,7 @@
 from typing import Final
 
 from orca.cli.parser_and_dispatch import option
-from orca.model._drill import TAKE_OVER
+from orca.model.drill import TAKE_OVER
 
 DRILL_OPTIONS: Final = (
     option(

@@ -10,8 +10,8 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 
 if TYPE_CHECKING:
     from orca.client.api import NodeClient
-    from orca.model._restore import RestoreRequest, RestoreStatus
     from orca.model.ids import ProjectName
+    from orca.model.restore import RestoreRequest, RestoreStatus
 
 
 @subcommand(
@@ -73,10 +73,10 @@ async def restore_command(  # noqa: PLR0913 - one for each option
 ) -> int:
     """Return a project or a volume to an earlier time."""
     from orca.cli.data.restore_output import show_snapshots
-    from orca.client._restores import RestoreClient
+    from orca.client.restores import RestoreClient
     from orca.errors import InvalidRequestError
-    from orca.model._restore import RestoreRequest
     from orca.model.ids import ProjectName
+    from orca.model.restore import RestoreRequest
     from orca.model.units import WallMs
 
     if sum((at is not None, before_release is not None, is_undo, is_list, is_cancel, is_forget)) != 1:
@@ -127,7 +127,7 @@ async def _begin(
     from msgspec.structs import replace
 
     from orca.cli.data.restore_output import show_plan
-    from orca.client._restores import RestoreClient
+    from orca.client.restores import RestoreClient
 
     plan = await RestoreClient(client).plan(project, request)
     if is_dry_run or not session.console.as_json:
@@ -159,8 +159,8 @@ async def _follow(
     is_detached: bool,
 ) -> int:
     from orca.cli.data.restore_output import failure_of, show_phase
-    from orca.client._restores import RestoreClient
-    from orca.commands._restore import wait_for_restore, wait_for_services
+    from orca.client.restores import RestoreClient
+    from orca.commands.restore_waiter import wait_for_restore, wait_for_services
 
     console = session.console
     undo_command = f"orca restore {project}/{volume} --undo" if volume else f"orca restore {project} --undo"
@@ -184,8 +184,8 @@ async def _follow(
 
 async def _cancel(session: Session, client: "NodeClient", project: "ProjectName", gives_up: bool) -> int:
     from orca.cli.data.restore_output import failure_of, show_phase, show_status
-    from orca.client._restores import RestoreClient
-    from orca.commands._restore import wait_for_restore
+    from orca.client.restores import RestoreClient
+    from orca.commands.restore_waiter import wait_for_restore
 
     console, status = session.console, (await RestoreClient(client).cancel(project, gives_up=gives_up)).restore
     if status is not None:
@@ -197,7 +197,7 @@ async def _cancel(session: Session, client: "NodeClient", project: "ProjectName"
 
 
 async def _forget(session: Session, client: "NodeClient", project: "ProjectName", is_sure: bool) -> int:
-    from orca.client._restores import RestoreClient
+    from orca.client.restores import RestoreClient
 
     await _confirm(session, f"gives up the data that restores of {project} have replaced", is_sure=is_sure)
     reply = await RestoreClient(client).forget(project)

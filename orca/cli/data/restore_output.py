@@ -2,12 +2,13 @@
 
 from typing import Final
 
-from orca._exact_time import exact_time
 from orca.backup_times import format_end, format_time
 from orca.cli.output.console import Console
 from orca.cli.output.text_layout import Column, clean
 from orca.errors import ConflictError
-from orca.model._restore import (
+from orca.exact_time import exact_time
+from orca.model.ids import ProjectName, display_name
+from orca.model.restore import (
     RESTORE_STEPS,
     RestorePhase,
     RestorePlan,
@@ -17,7 +18,6 @@ from orca.model._restore import (
     SourceKind,
     split_failure,
 )
-from orca.model.ids import ProjectName, display_name
 from orca.model.units import format_duration
 
 _SOURCES: Final = {SourceKind.SNAPSHOT: "snapshot", SourceKind.BACKUP: "backup", SourceKind.WAL: "backup and WAL"}

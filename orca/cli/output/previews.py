@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from orca.cli.output.text_layout import clean, wrap
-from orca.model._copy import Allowance, CopyView
+from orca.model.preview import Allowance, CopyView
 from orca.model.units import format_bytes, format_duration
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ from orca.cli.output.previews import show_previews
 from orca.cli.output.text_layout import Cell, Column, clean, cut, fits, wrap
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.commands.ps import Degraded, ReplicaList, degraded_of
-from orca.model._drill import DRILL_SUMMARY
 from orca.model.allocation import DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
+from orca.model.drill import DRILL_SUMMARY
 from orca.model.event import Severity
 from orca.model.failure_hints import split_hint
 from orca.model.ids import display_name

@@ -10,10 +10,10 @@ from orca.commands.ambiguous_names import narrow
 from orca.commands.logs import read_logs
 from orca.commands.name_resolution import OneReplica, is_id_prefix, named_project, resolve_target, split_slot
 from orca.errors import AmbiguousNameError, InvalidRequestError, NotAvailableError, NotFoundError, OrcaError
-from orca.model._run_names import owner_of
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import LogRecord, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, AllocationId, ProjectName, ServiceId, split_service_id
+from orca.model.run_names import owner_of
 from orca.model.units import WallMs
 
 _Name = TypeVar("_Name", bound=str)

@@ -49,7 +49,7 @@ async def run_command(
     **values: Any,
 ) -> int:
     """Run a one-off command."""
-    from orca.commands._attached_run import nodes_without_attach
+    from orca.commands.attached_run import nodes_without_attach
     from orca.commands.run_one_off import make_run
     from orca.errors import InvalidRequestError, UpgradePendingError
     from orca.model.ids import display_name
@@ -109,7 +109,7 @@ async def _run_attached(
         raw_mode,
         stream_options,
     )
-    from orca.commands._attached_run import run_attached
+    from orca.commands.attached_run import run_attached
     from orca.errors import InvalidRequestError
     from orca.model.spec import RuntimeKind
 

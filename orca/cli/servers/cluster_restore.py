@@ -14,8 +14,8 @@ from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node
 from orca.cli.servers.remote import daemon, enrollment
 from orca.errors import ConflictError, NotAvailableError
-from orca.model._drill import TAKE_OVER, TAKE_OVER_HINT, take_over_question
 from orca.model.backup_repository import RepositoryReply
+from orca.model.drill import TAKE_OVER, TAKE_OVER_HINT, take_over_question
 
 _POLL_S: Final = 1.0
 

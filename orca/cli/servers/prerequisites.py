@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from orca._btrfs_advice import kernel_advice, programs_advice
+from orca.btrfs_advice import kernel_advice, programs_advice
 from orca.buildx_install import DEBIAN_12_COMMAND
 from orca.errors import InvalidRequestError
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from orca.client import NodeClient
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.progress import Report
-    from orca.model._copy import CopyRequest
+    from orca.model.preview import CopyRequest
 
 EXIT_CHANGES: Final = 10
 _FILES: Final = (
@@ -68,7 +68,7 @@ def _file_options() -> tuple[click.Parameter, ...]:
 
 def _budget_bytes(text: str) -> int:
     from orca.errors import InvalidRequestError
-    from orca.model._copy import BUDGET_BYTES_MIN
+    from orca.model.preview import BUDGET_BYTES_MIN
     from orca.model.units import parse_bytes
 
     try:
@@ -82,8 +82,8 @@ def _budget_bytes(text: str) -> int:
 
 def _preview_request(values: dict[str, Any]) -> "CopyRequest | None":
     from orca.errors import InvalidRequestError
-    from orca.model._copy import LIFETIME_S_MAX, Allowance, CopyRequest
     from orca.model.ids import ProjectName
+    from orca.model.preview import LIFETIME_S_MAX, Allowance, CopyRequest
 
     source, expires_s = values["data_from"], values["expires_s"]
     if source is not None and not source.removesuffix("/"):  # an unset variable must not make this a plain deploy

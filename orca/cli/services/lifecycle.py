@@ -215,8 +215,8 @@ async def rollback_command(
 ) -> int:
     """Roll back a service or project."""
     from orca.cli.confirmation import can_ask, confirm_despite
-    from orca.commands._undone_release import rollback_risks
     from orca.commands.rollback import rollback_service
+    from orca.commands.undone_release import rollback_risks
     from orca.model.ids import SpecRevision
 
     if not is_sure and can_ask(session.console):

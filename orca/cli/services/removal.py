@@ -162,8 +162,8 @@ def _show_remains(outcome: "DownOutcome", console: "Console", *, is_after_deleti
 
 
 def _show_history(outcome: "DownOutcome", console: "Console") -> None:
-    from orca._exact_time import exact_time
     from orca.backup_times import format_time
+    from orca.exact_time import exact_time
 
     kept, project = outcome.kept, outcome.project
     if kept.deleted_at_ms is None or kept.history_until_ms is None:

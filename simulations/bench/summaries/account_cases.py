@@ -1,7 +1,7 @@
 """The recorded incidents on which accounts are evaluated."""
 
 from node.alerts.report.builder import Readings, build_report
-from orca.model._incident_report import IncidentReport
+from orca.model.incident_report import IncidentReport
 from simulations.bench.incidents import Incident, diagnosed_alert, read_incidents
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orca.model._troubleshooting import troubleshooting_link
 from orca.model.alert import AlertRule
+from orca.model.troubleshooting import troubleshooting_link
 from tests.unit.docs.pages import ROOT, anchors, code_spans, prose
 
 

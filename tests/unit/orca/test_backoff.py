@@ -1,6 +1,6 @@
 """Exponential backoff."""
 
-from orca._backoff import Backoff
+from orca.backoff import Backoff
 
 
 def test_delay_grows_up_to_its_limit() -> None:

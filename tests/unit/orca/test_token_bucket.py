@@ -1,7 +1,7 @@
 """The token bucket, on virtual time."""
 
-from orca._token_bucket import TokenBucket
 from orca.model.units import Instant
+from orca.token_bucket import TokenBucket
 
 
 def test_bucket_gives_its_burst_and_then_its_rate() -> None:

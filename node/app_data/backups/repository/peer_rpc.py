@@ -20,9 +20,9 @@ from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError, ForbiddenError, NotAvailableError
-from orca.model._restore import RestorePhase
 from orca.model.doctor import Finding
 from orca.model.ids import LogIndex, NodeId, ServiceId
+from orca.model.restore import RestorePhase
 from orca.model.roles_and_ca_states import NodeRole
 
 SILENCE_S: Final = 3600.0

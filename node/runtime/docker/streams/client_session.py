@@ -13,7 +13,7 @@ from node.runtime.docker import input_guard
 from node.runtime.docker.streams.exec import DockerCommand
 from node.runtime.docker.streams.output_buffer import Chunk, OutputBuffer
 from node.runtime.interface import ExecSession
-from orca.client._task_scope import task_scope
+from orca.client.task_scope import task_scope
 from orca.errors import RuntimeFailedError
 
 

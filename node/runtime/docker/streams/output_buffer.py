@@ -14,7 +14,7 @@ import trio
 
 from node.core.wakeup import Wakeup
 from node.runtime.interface import LogStream
-from orca.client._task_scope import task_scope
+from orca.client.task_scope import task_scope
 from orca.errors import OrcaError, RuntimeFailedError
 
 Chunk: TypeAlias = tuple[LogStream, bytes]

@@ -142,7 +142,6 @@ from consensus.state.preview_specs import confined
 from consensus.state.records import TunnelEndpoint
 from consensus.state.repository_records import RepositorySettings, RepositoryStatus, RestoreProgress
 from consensus.state.transfer_records import VolumeRef
-from orca.model._restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import RolloutState
 from orca.model.custom_alert_rule import OwnRule
@@ -163,6 +162,7 @@ from orca.model.ids import (
 from orca.model.image_pin import ImagePin
 from orca.model.node import NodeAddresses
 from orca.model.rebalance_view import Rebalancing
+from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.secrets import certificate_secret
 from orca.model.spec import MountSpec

@@ -52,9 +52,9 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from orca.errors import error_classes
-from orca.model._restore import SourceKind, VolumeSource
 from orca.model.ids import LogIndex, ProjectName
 from orca.model.image_pin import ImagePin
+from orca.model.restore import SourceKind, VolumeSource
 from orca.model.rollout_settings import DeployStrategy
 from tests.support.consensus.desired_state import image
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app

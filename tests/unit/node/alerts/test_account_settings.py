@@ -9,8 +9,8 @@ from node.alerts.notifier_data_access import NodeAdapter
 from node.alerts.setup import _accounts
 from orca.config import AiSection, SummarySection
 from orca.errors import NotAvailableError
-from orca.model._incident_evidence import CitedSentence
 from orca.model.alert import AlertProse
+from orca.model.incident_evidence import CitedSentence
 from simulations.bench.summaries.unfamiliar_logs import alert_with_log
 
 ENDPOINT = SummarySection(url="http://127.0.0.1:1/v1", model="large")

@@ -22,13 +22,13 @@ from node.services.previews.preparation import prepare_deploy
 from node.services.previews.status import preview_views
 from orca.cli.output.previews import preview_line
 from orca.errors import ConflictError, OrcaError
-from orca.model._copy import Allowance, CopyRequest
-from orca.model._restore import RestorePhase, RestorePlan, SourceKind, VolumeSource
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.connectivity import is_isolated, network_id, options_of
 from orca.model.core_api_view import DeployRequest
 from orca.model.failover import FailoverSpec
 from orca.model.job_derivation import ONE_OFF, job_of
+from orca.model.preview import Allowance, CopyRequest
+from orca.model.restore import RestorePhase, RestorePlan, SourceKind, VolumeSource
 from orca.model.rollout_settings import DeploySpec, JobSpec
 from orca.model.spec import MountKind, MountSpec, RouteSpec, ScheduleSpec, WasmModule
 from orca.specs.project_validation import check_services

@@ -4,7 +4,7 @@ import pytest
 import trio
 import trio.testing
 
-from orca.client._liveness import NodeSilentError, watched
+from orca.client.liveness import NodeSilentError, watched
 
 HANGS_AT = 100
 

@@ -8,7 +8,7 @@ import { computed, watch } from "./vue.js";
 /** Polls: `status`, `members`, `quorum`, `alerts`. Computed lists: `services`, `nodes`, `firing`. */
 export const cluster = {};
 
-// As in orca/model/_run_names.py.
+// As in orca/model/run_names.py.
 const RUN_SUFFIX = /-(\d{12}|(\d{14}|run)-[0-9a-f]{6})$/;
 
 export const isWanted = (replica) => replica.desired === "running";

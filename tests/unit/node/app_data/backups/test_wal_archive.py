@@ -38,7 +38,7 @@ from node.app_data.backups.repository.wal_positions import Mark, Span, parse_his
 from node.app_data.backups.repository.wal_servers import archives_wal
 from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError
-from orca.model._restore import SourceKind, VolumeSource
+from orca.model.restore import SourceKind, VolumeSource
 
 VOLUME, MB = "shop/data", 2**20
 EPOCH = datetime.fromtimestamp(0, UTC)

@@ -9,8 +9,8 @@ from consensus.state.secret_pins import allocation_pins
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from node.core.service_lookup import referenced_blobs, retained_specs
 from orca.errors import ConflictError, NotFoundError
-from orca.model._restore import UNDO_MS
 from orca.model.allocation import DesiredStatus
+from orca.model.restore import UNDO_MS
 from orca.model.spec import FileSpec, MountKind, MountSpec, RouteSpec
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld

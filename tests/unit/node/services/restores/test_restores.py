@@ -15,8 +15,8 @@ from node.app_data.restores.events import RestoreEvents
 from node.app_data.restores.repository_driver import next_work
 from orca.cli.data.restore_output import failure_of
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError, NotFoundError
-from orca.model._restore import UNDO_MS, RestorePhase, SourceKind
 from orca.model.allocation import Phase
+from orca.model.restore import UNDO_MS, RestorePhase, SourceKind
 from orca.model.rollout_settings import DeploySpec, JobSpec
 from orca.model.spec import RestartPolicy, RestartSpec
 from tests.support.consensus.scheduler.failover_world import app

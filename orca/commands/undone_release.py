@@ -10,7 +10,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from orca.client import NodeClient
-from orca.client._restores import RestoreClient
+from orca.client.restores import RestoreClient
 from orca.commands.name_resolution import named_project, resolve_service
 from orca.errors import OrcaError
 from orca.model.core_api_view import DeployRequest

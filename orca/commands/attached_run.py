@@ -6,22 +6,22 @@ from typing import Final
 
 import trio
 
-from orca._release import release_of
 from orca.client import NodeClient
-from orca.client._attach import attach
-from orca.client._task_scope import task_scope
-from orca.commands._terminal_relay import relay
+from orca.client.attach import attach
+from orca.client.task_scope import task_scope
 from orca.commands.exec import ExecOptions, Terminal
 from orca.commands.progress import Report
 from orca.commands.rollout_tracker import Goal
 from orca.commands.rollout_waiter import wait_for
 from orca.commands.run_one_off import start_run
+from orca.commands.terminal_relay import relay
 from orca.errors import DeployFailedError, NodeUnreachableError, NotAvailableError, OrcaError
-from orca.model._attached_run import as_attached
 from orca.model.allocation import TERMINAL_PHASES, DesiredStatus
+from orca.model.attached_run import as_attached
 from orca.model.core_api_view import AllocationView
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.spec import ServiceSpec
+from orca.release import release_of
 
 _SINCE: Final = (0, 3)
 _REPORT_S: Final = 5.0

@@ -11,10 +11,10 @@ from typing import Final, TypeAlias, TypeVar
 
 import trio
 
-from orca._release import USER_AGENT
-from orca.client._task_scope import task_scope
+from orca.client.task_scope import task_scope
 from orca.errors import OrcaError
 from orca.http import Connect, HttpClient
+from orca.release import USER_AGENT
 
 T = TypeVar("T")
 IsAlive: TypeAlias = Callable[[], Awaitable[bool]]

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from orca.model._incident_evidence import ReportItem
 from orca.model.alert import AlertProse, PossibleCause
+from orca.model.incident_evidence import ReportItem
 from orca.model.units import WallMs
 
 

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from orca.model._open_enum import OpenEnum
+from orca.model.open_enum import OpenEnum
 from orca.model.units import WallMs
 
 

@@ -3,7 +3,7 @@
 from typing import Protocol
 
 from orca.client import ExecChannel, ExecOutput
-from orca.client._task_scope import task_scope
+from orca.client.task_scope import task_scope
 
 
 class Terminal(Protocol):

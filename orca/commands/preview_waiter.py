@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from orca.backup_times import format_time
 from orca.client import NodeClient
-from orca.client._restores import RestoreClient
-from orca.commands._restore import wait_for_restore
+from orca.client.restores import RestoreClient
 from orca.commands.progress import Notice, Report
+from orca.commands.restore_waiter import wait_for_restore
 from orca.errors import DeployFailedError, NotAvailableError
-from orca.model._copy import CopyView
-from orca.model._restore import RestorePhase
+from orca.model.preview import CopyView
+from orca.model.restore import RestorePhase
 
 
 async def wait_for_previews(
