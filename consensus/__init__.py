@@ -1,4 +1,4 @@
-"""The Raft log, the state machine that it replicates, and the scheduler that plans from that state.
+"""The Raft log, the state machine that it replicates, and the scheduler. No I/O, except in its drivers.
 
 - `raft` is the protocol (Ongaro's thesis): elections, replication, membership changes, snapshots and reads.
 - `state` is the replicated state machine: it applies commands and returns the same outcomes on every node.

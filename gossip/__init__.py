@@ -1,4 +1,4 @@
-"""Gossip-based membership and failure detection: each node's view of the others.
+"""Gossip-based membership and failure detection: each node's view of the others. No I/O, except in its drivers.
 
 Implements SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2017), wire-compatible with
 memberlist and Serf so that a real Serf agent can be a member. The view is eventually consistent: newer information

@@ -1,4 +1,4 @@
-"""Interfaces to the only sources of time, randomness and new IDs.
+"""Interfaces to the only sources of time, randomness and new IDs. No I/O.
 
 `node/agent/agent.py` creates the real ones and `simulations/world.py` virtual ones. All other code receives them as
 arguments, so that runs can be replayed.

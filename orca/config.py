@@ -1,4 +1,4 @@
-"""Node configuration, decoded from `cluster.toml` and the command line.
+"""Node configuration, decoded from `cluster.toml` and the command line. No I/O.
 
 No I/O: the caller reads the file. Each field documents its unit, default and trade-offs.
 """

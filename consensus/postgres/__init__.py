@@ -15,5 +15,5 @@ standby can commit on the primary again, which is safe at any time before a prom
 
 An election begins when a new client cannot commit: the primary's node reports so, or it cannot tell and no standby can
 commit either. A primary that Orca merely cannot see stays. `failover` has these rules; `health` reads the reports.
-The scheduler's `postgres_controller` chooses the nodes and replaces the containers.
+The scheduler's `postgres.controller` chooses the nodes and replaces the containers.
 """

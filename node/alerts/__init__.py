@@ -6,10 +6,10 @@ node does no work unless asked or something fails. Evaluation reads the newest 1
 alerts depend on, which each node retains separately (`event_retention.py`). An alert thus outlives any number of other
 events. Alerts that resolved before the newest 1,000 may be missing, and the response says so.
 
-A rule (`node.monitoring.alert_rules`, evaluated by `rule_engine.py`) lists the event kinds that raise and clear it, the count
-required within a window, a hold time, and a quiet period after which it resolves. It counts per replica and groups by
-service or member, so 40 replicas or 40 observers produce one alert. An out-of-memory kill is not also counted as a
-crash loop.
+A rule (`node.monitoring.alert_rules`, evaluated by `rule_engine.py`) lists the event kinds that raise and clear it,
+the count required within a window, a hold time, and a quiet period after which it resolves. It counts per replica and
+groups by service or member, so 40 replicas or 40 observers produce one alert. An out-of-memory kill is not also counted
+as a crash loop.
 
 Alert text (`templates.py`, `possible_causes.py`) comes from templates over counts, names and exit codes. Untrusted
 text, such as runtime messages, is only quoted, after `node.core.redaction`. Firing alerts then get a root cause and a

@@ -1,4 +1,4 @@
-"""The facts that a rule found: the only input of alert templates."""
+"""The facts that a rule found: the only input of alert templates. No I/O."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""Protect the local API from DNS rebinding and cross-site requests. No I/O."""
+"""Protect the local API from DNS rebinding and cross-site requests. Never blocks."""
 
 import ipaddress
 from urllib.parse import urlsplit

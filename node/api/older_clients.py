@@ -1,4 +1,4 @@
-"""Serve the clients of earlier releases, which reject a whole response for an unknown spec field or enum value. No I/O.
+"""Serve the clients of earlier releases, which reject a whole response for an unknown spec field or enum value.
 
 The two tables say what each release added. It is hidden from older clients, and restored when they write a spec back.
 Every other client gets the same, complete response. `tests/recorded/test_older_clients.py` checks the tables.

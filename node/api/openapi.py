@@ -1,4 +1,4 @@
-"""Generate the OpenAPI 3.1 document from the route declarations. No I/O."""
+"""Generate the OpenAPI 3.1 document from the route declarations. Never blocks."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, Final

@@ -26,7 +26,7 @@ class Scope(enum.Enum):
     - `CLUSTER`: all projects, so a project-limited token is denied.
     - `PATH`: the project in the path.
     - `LIST`: the response is filtered to the caller's projects; a project or service in the query must be among them.
-    - `COPY`: the project of the named replica, silence or webhook, which the handler looks up.
+    - `LOOKUP`: the project of the named replica, silence or webhook, which the handler looks up.
     - `SPECS`: those of the specs, secrets or alerts in the request, which the handler checks before storing anything.
     """
 
@@ -34,7 +34,7 @@ class Scope(enum.Enum):
     CLUSTER = "cluster"
     PATH = "path"
     LIST = "list"
-    COPY = "copy"
+    LOOKUP = "copy"  # as released in the OpenAPI document
     SPECS = "specs"
 
 

@@ -1,4 +1,4 @@
-"""Turn the views of projects that fail over into events. No I/O.
+"""Turn the views of projects that fail over into events. Never blocks.
 
 Alerts belong to services, so each event is recorded for one service of the project that mounts its volumes.
 """

@@ -1,4 +1,4 @@
-"""Name the commands that bring back a service whose data is unreachable or lost, and what they lose. No I/O."""
+"""Name the commands that bring back a service whose data is unreachable or lost, and what they lose. Never blocks."""
 
 from collections.abc import Collection, Mapping
 

@@ -1,4 +1,4 @@
-"""The mark on packets that are meant for a replica; see `node.network.iptables.port_bindings`."""
+"""The mark on packets that are meant for a replica; see `node.network.iptables.port_bindings`. No I/O."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The permission to run, which leases, disconnect policies and volume ownership give to the reconciler."""
+"""The permission to run, which leases, disconnect policies and volume ownership give to the reconciler. No I/O."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Describe the host ports that are open to everyone. No I/O."""
+"""Describe the host ports that are open to everyone. Never blocks."""
 
 from collections.abc import Iterator
 from ipaddress import ip_address

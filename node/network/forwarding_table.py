@@ -1,4 +1,4 @@
-"""What the kernel of one host forwards without the daemon."""
+"""What the kernel of one host forwards without the daemon. No I/O."""
 
 from ipaddress import IPv4Address
 

@@ -1,4 +1,4 @@
-"""Access log lines in JSON or the combined log format. No I/O.
+"""Access log lines in JSON or the combined log format. Never blocks.
 
 To keep personal data and credentials out of the log, query strings in the target and in Referer are replaced by `?...`
 by default, and User-Agent is the only other header logged.

@@ -1,4 +1,4 @@
-"""Describe mounts and public ports for `orca plan`. No I/O."""
+"""Describe mounts and public ports for `orca plan`. Never blocks."""
 
 from msgspec.structs import replace
 

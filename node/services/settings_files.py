@@ -1,4 +1,4 @@
-"""Decide whether a settings file that an application may save is mounted from the host or shipped. No I/O.
+"""Decide whether a settings file that an application may save is mounted from the host or shipped. Never blocks.
 
 Compose mounts it writable. That is possible only where the file is, and it ties the service to that node.
 """

@@ -1,4 +1,4 @@
-"""Build API views from desired and observed state. No I/O."""
+"""Build API views from desired and observed state. Never blocks."""
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping

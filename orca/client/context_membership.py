@@ -1,4 +1,4 @@
-"""Decide whether a node belongs to a context, and which nodes the context remembers. No I/O."""
+"""Decide whether a node belongs to a context, and which nodes the context remembers. Never blocks."""
 
 import contextlib
 from collections.abc import Collection, Mapping

@@ -1,4 +1,4 @@
-"""Parse service files into specs, or raise one error that lists every problem.
+"""Parse service files into specs, or raise one error that lists every problem. No I/O, except in its file readers.
 
 TOML service files (`[[service]]` tables) and Compose files share one pipeline:
 

@@ -1,4 +1,4 @@
-"""Answers to plain-English questions: `orca ask "why is web slow?"`.
+"""Answers to plain-English questions: `orca ask "why is web slow?"`. No I/O.
 
 A question selects one of a fixed list of read-only queries, its *topic* (`topics.py`). `question_parser.py` finds the
 topic by keywords, along with a time range and the services, replicas and nodes that are named, or described as in "the

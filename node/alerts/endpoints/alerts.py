@@ -156,7 +156,7 @@ class AlertEndpoints:
     @route(
         "DELETE",
         "/v1/silences/{silence}",
-        Permission(DEPLOYER, Scope.COPY, action="end_silence"),
+        Permission(DEPLOYER, Scope.LOOKUP, action="end_silence"),
         summary="End a silence early",
         tag="alerts",
         reply=SilencesReply,

@@ -1,4 +1,4 @@
-"""The request and response of the sender process."""
+"""The request and response of the sender process. No I/O."""
 
 import msgspec
 

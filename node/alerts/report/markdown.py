@@ -1,4 +1,4 @@
-"""Write an incident report as Markdown in which no quoted text can act as markup. No I/O."""
+"""Write an incident report as Markdown in which no quoted text can act as markup. Never blocks."""
 
 import re
 from datetime import UTC, datetime

@@ -1,4 +1,4 @@
-"""Name the data of an application that the copy of its volume does not hold. No I/O."""
+"""Name the data of an application that the copy of its volume does not hold. Never blocks."""
 
 import posixpath
 from collections.abc import Collection, Iterator, Sequence

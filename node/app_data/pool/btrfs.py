@@ -12,9 +12,8 @@ import uuid
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from node.app_data.pool.subvolumes import query
+from orca.child_processes import run_program
 from orca.errors import ConflictError
 
 PROGRAM_PATH: Final = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
@@ -75,14 +74,7 @@ def bytes_only_in(snapshot: Path, other: Path) -> int:
 async def run(*command: str | Path) -> str:
     """Run a program and return its output."""
     try:
-        done = await trio.run_process(
-            list(map(str, command)),
-            stdin=subprocess.DEVNULL,
-            capture_stdout=True,
-            capture_stderr=True,
-            check=False,
-            env=ENVIRONMENT,
-        )
+        done = await run_program(list(map(str, command)), stdin=subprocess.DEVNULL, env=ENVIRONMENT)
     except OSError as error:
         raise ConflictError(f"cannot run {command[0]}: {error.strerror}") from error
     if done.returncode:

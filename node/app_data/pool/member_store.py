@@ -19,6 +19,7 @@ from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.runtime.volume_directory import write_durably
 from orca import safe_paths
+from orca.child_processes import run_program
 from orca.errors import ConflictError
 from orca.model.failover import NO_SNAPSHOT, SnapshotId
 
@@ -179,7 +180,7 @@ class MemberStore:
         """
         command = [sys.executable, "-I", "-S", content_digest.__file__, str(self.path_of(snapshot))]
         try:
-            done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
+            done = await run_program(command)
         except OSError as error:
             raise ConflictError(f"cannot compare the copies: {error.strerror}") from error
         if done.returncode == content_digest.UNREADABLE:

@@ -1,4 +1,4 @@
-"""The messages between the owner of a project's volumes and its standbys."""
+"""The messages between the owner of a project's volumes and its standbys. No I/O."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Choose the backups from which the volumes of a project are restored, by time or by ID. No I/O."""
+"""Choose the backups from which the volumes of a project are restored, by time or by ID. Never blocks."""
 
 from collections.abc import Iterable, Sequence
 

@@ -1,4 +1,4 @@
-"""Turn the ends of restores, and those that stall, into events for the first service of their project. No I/O."""
+"""Turn the ends of restores, and those that stall, into events for the first service of their project. Never blocks."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -1,4 +1,4 @@
-"""Choose nodes for the bind mounts of a deploy, and check what it does to existing data. No I/O."""
+"""Choose nodes for the bind mounts of a deploy, and check what it does to existing data. Never blocks."""
 
 from collections.abc import Iterable, Iterator, Sequence
 

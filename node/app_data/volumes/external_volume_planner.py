@@ -1,4 +1,4 @@
-"""Link volumes to Docker volumes with an exact name, and choose nodes for those that already exist. No I/O.
+"""Link volumes to Docker volumes with an exact name, and choose nodes for those that already exist. Never blocks.
 
 The link is kept in the volume's record, not in the spec. So it outlives the service, replaces no replica when it is
 repeated, and stays in force for a project-limited token, which may not create one.

@@ -1,4 +1,4 @@
-"""Keep a changed mount from leaving a service with an empty volume in place of its data. No I/O."""
+"""Keep a changed mount from leaving a service with an empty volume in place of its data. Never blocks."""
 
 from collections.abc import Collection, Iterator, Mapping
 

@@ -1,4 +1,4 @@
-"""Select the gossip members that are nodes of one cluster. No I/O."""
+"""Select the gossip members that are nodes of one cluster. Never blocks."""
 
 from collections.abc import Iterable
 

@@ -1,4 +1,4 @@
-"""The gossip tags that distinguish Orca nodes from other members and describe them. No I/O.
+"""The gossip tags that distinguish Orca nodes from other members and describe them. Never blocks.
 
 A node with embedded gossip uses its ID as its member name. A node cannot choose the name of a sidecar Serf agent, so
 that member carries the ID in a tag.

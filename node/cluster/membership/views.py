@@ -1,4 +1,4 @@
-"""Build API views of members and key reports. No I/O."""
+"""Build API views of members and key reports. Never blocks."""
 
 import base64
 import hashlib

@@ -1,1 +1,1 @@
-"""Pure queries about managed DNS and floating IPs, shared by the ingress that drives them and by monitoring."""
+"""Queries about managed DNS and floating IPs, shared by the ingress that drives them and by monitoring. No I/O."""

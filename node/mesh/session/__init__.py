@@ -1,4 +1,4 @@
-"""The stream multiplexer for one mesh connection, as a state machine without I/O.
+"""The stream multiplexer for one mesh connection, as a state machine. No I/O.
 
 Each side first sends HELLO with its protocol versions, boot id and limits. Then either side can OPEN a stream with a
 purpose, a subject for the handler and a priority; the dialer uses odd ids and the listener even ones. Each direction

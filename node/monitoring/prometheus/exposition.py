@@ -1,4 +1,4 @@
-"""Format a snapshot as Prometheus metrics. No I/O, except for reading the process metrics."""
+"""Format a snapshot as Prometheus metrics. Never blocks, except for reading the process metrics."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

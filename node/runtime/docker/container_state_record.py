@@ -1,4 +1,4 @@
-"""Cached state of this node's containers, updated by engine events. No I/O."""
+"""Cached state of this node's containers, updated by engine events. Never blocks."""
 
 import math
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Docker API errors and their mapping to Orca errors. No I/O."""
+"""Docker API errors and their mapping to Orca errors. Never blocks."""
 
 import re
 from typing import Final

@@ -1,4 +1,4 @@
-"""Fast parsing and serialization of plain HTTP messages, bypassing h11. No I/O.
+"""Fast parsing and serialization of plain HTTP messages, bypassing h11. Never blocks.
 
 Most requests arrive in one read with no body or special headers, and most responses are short and complete. These take
 a tenth of the time here. Anything else returns None and goes to h11. Tests check that both agree.

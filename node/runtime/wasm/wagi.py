@@ -1,4 +1,4 @@
-"""WAGI: convert an HTTP request to an environment, and a program's output to a response. No I/O.
+"""WAGI: convert an HTTP request to an environment, and a program's output to a response. Never blocks.
 
 WAGI is CGI (RFC 3875) for WebAssembly. Two kinds of request header are dropped deliberately: `Proxy`, which would
 become `HTTP_PROXY` (httpoxy, CVE-2016-5385), and names with underscores, which collide with others once `-` becomes

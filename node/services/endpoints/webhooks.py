@@ -94,7 +94,7 @@ class WebhookEndpoints:
     @route(
         "POST",
         "/v1/webhooks/{webhook}/run",
-        Permission(DEPLOYER, Scope.COPY, action="run_webhook", is_audited_here=True),
+        Permission(DEPLOYER, Scope.LOOKUP, action="run_webhook", is_audited_here=True),
         summary="Trigger a webhook: deploy its branch if it has changed",
         tag="deploys",
         status=202,
@@ -112,7 +112,7 @@ class WebhookEndpoints:
     @route(
         "DELETE",
         "/v1/webhooks/{webhook}",
-        Permission(DEPLOYER, Scope.COPY, action="remove_webhook"),
+        Permission(DEPLOYER, Scope.LOOKUP, action="remove_webhook"),
         summary="Remove a webhook",
         tag="deploys",
         reply=WebhooksReply,

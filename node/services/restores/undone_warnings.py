@@ -1,4 +1,4 @@
-"""Warn of the deploys and rollbacks that bring back a release that a restore has undone. No I/O."""
+"""Warn of the deploys and rollbacks that bring back a release that a restore has undone. Never blocks."""
 
 from collections.abc import Iterable, Sequence
 

@@ -1,4 +1,4 @@
-"""Limit a restore to one volume. No I/O.
+"""Limit a restore to one volume. Never blocks.
 
 That is a restore of the project that skips every other volume and keeps the code. The other volumes stay as they are,
 and the earlier code may not be able to read them.

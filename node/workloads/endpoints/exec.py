@@ -75,7 +75,7 @@ class ExecEndpoints:
     @route(
         "GET",
         "/v1/allocations/{id}/exec",
-        Permission(DEPLOYER, Scope.COPY, action="exec", is_audited_here=True),
+        Permission(DEPLOYER, Scope.LOOKUP, action="exec", is_audited_here=True),
         summary="Run a command in a replica, over a WebSocket",
         tag="allocations",
         status=101,
@@ -107,7 +107,7 @@ class ExecEndpoints:
     @route(
         "GET",
         "/v1/allocations/{id}/attach",
-        Permission(DEPLOYER, Scope.COPY, action="attach", is_audited_here=True),
+        Permission(DEPLOYER, Scope.LOOKUP, action="attach", is_audited_here=True),
         summary="Start a run that waits for its client, with its streams on a WebSocket",
         tag="allocations",
         status=101,

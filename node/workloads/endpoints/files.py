@@ -34,7 +34,7 @@ class FileEndpoints:
     @route(
         "GET",
         "/v1/allocations/{id}/files/stat",
-        Permission(DEPLOYER, Scope.COPY),
+        Permission(DEPLOYER, Scope.LOOKUP),
         summary="Show what is at a path in a replica",
         tag="allocations",
         query=FilesQuery,
@@ -50,7 +50,7 @@ class FileEndpoints:
     @route(
         "GET",
         "/v1/allocations/{id}/files",
-        Permission(DEPLOYER, Scope.COPY, action="copy_from", is_audited_here=True),
+        Permission(DEPLOYER, Scope.LOOKUP, action="copy_from", is_audited_here=True),
         summary="Download a file or directory of a replica as a tar archive",
         tag="allocations",
         query=FilesQuery,
@@ -65,7 +65,7 @@ class FileEndpoints:
     @route(
         "PUT",
         "/v1/allocations/{id}/files",
-        Permission(DEPLOYER, Scope.COPY, action="copy_to", is_audited_here=True),
+        Permission(DEPLOYER, Scope.LOOKUP, action="copy_to", is_audited_here=True),
         summary="Extract a tar archive into a directory of a replica",
         tag="allocations",
         query=FilesQuery,

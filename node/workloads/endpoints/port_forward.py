@@ -40,7 +40,7 @@ class PortForwardEndpoints:
     @route(
         "GET",
         "/v1/allocations/{id}/ports/{port}",
-        Permission(DEPLOYER, Scope.COPY, action="connect", is_audited_here=True),
+        Permission(DEPLOYER, Scope.LOOKUP, action="connect", is_audited_here=True),
         summary="Connect to a TCP port of a replica, over a WebSocket",
         tag="allocations",
         status=101,

@@ -1,4 +1,4 @@
-"""The format of a segment file: a sequence of checksummed blocks. No I/O.
+"""The format of a segment file: a sequence of checksummed blocks. Never blocks.
 
 A block is a marker, a length, a CRC-32 and a MessagePack `Block`. The text is compressed apart from the other columns,
 so that a search can scan it in one piece and decode the rest only if it matches.

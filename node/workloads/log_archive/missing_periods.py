@@ -1,4 +1,4 @@
-"""Describe the periods that a search could not cover. No I/O."""
+"""Describe the periods that a search could not cover. Never blocks."""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

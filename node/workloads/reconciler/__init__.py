@@ -1,4 +1,4 @@
-"""Reconcile the instances on this node with its assignments.
+"""Reconcile the instances on this node with its assignments. No I/O, except in its driver.
 
 `machine` is an I/O-free state machine; `driver` executes its effects on trio. Each allocation has at most one action in
 flight:

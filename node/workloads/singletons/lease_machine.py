@@ -1,4 +1,4 @@
-"""State machine that acquires, renews and releases this node's leases and decides how long singletons may run."""
+"""Acquire, renew and release this node's leases, and decide how long singletons may run. No I/O."""
 
 from collections.abc import Mapping
 from typing import Final, TypeAlias, assert_never

@@ -1,4 +1,4 @@
-"""Parse the points in time that users type. No I/O, except for the host's time zone."""
+"""Parse the points in time that users type. Never blocks, except for the host's time zone."""
 
 import re
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""Decide which host creates the cluster and what its nodes are called. No I/O."""
+"""Decide which host creates the cluster and what its nodes are called. Never blocks."""
 
 import itertools
 import re

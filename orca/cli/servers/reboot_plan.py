@@ -1,4 +1,4 @@
-"""Decide whether a cluster can spare a host for a reboot, and whether that host is back. No I/O."""
+"""Decide whether a cluster can spare a host for a reboot, and whether that host is back. Never blocks."""
 
 from collections.abc import Collection, Mapping
 from typing import Final

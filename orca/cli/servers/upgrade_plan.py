@@ -1,4 +1,4 @@
-"""Decide whether a cluster may be upgraded, and whether its next node may restart. No I/O."""
+"""Decide whether a cluster may be upgraded, and whether its next node may restart. Never blocks."""
 
 import re
 from collections.abc import Mapping

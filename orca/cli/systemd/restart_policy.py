@@ -1,4 +1,4 @@
-"""Decide which exits of a node systemd retries, and which wait for an operator."""
+"""Decide which exits of a node systemd retries, and which wait for an operator. No I/O."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""UI state and key handling for `orca top`: keys in, actions out. No I/O."""
+"""UI state and key handling for `orca top`: keys in, actions out. Never blocks."""
 
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias

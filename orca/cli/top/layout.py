@@ -1,4 +1,4 @@
-"""Pane layout for `orca top`. No I/O."""
+"""Pane layout for `orca top`. Never blocks."""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple

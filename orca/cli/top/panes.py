@@ -1,4 +1,4 @@
-"""Build each pane's table from a snapshot. No I/O."""
+"""Build each pane's table from a snapshot. Never blocks."""
 
 import enum
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Render the `orca top` screen as colored lines. No I/O."""
+"""Render the `orca top` screen as colored lines. Never blocks."""
 
 from typing import Final
 

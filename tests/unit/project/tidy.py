@@ -5,22 +5,19 @@ over the repository, and over small breaches that each of them has to find.
 """
 
 import ast
-import tomllib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 
-from tests.support.paths import ROOT
+from tests.unit.project.purity import pure_modules
 
 FUNCTION_LINES_MAX = 70
 PACKAGES = ("orca", "gossip", "consensus", "node", "simulations", "tests")
 TOP_LEVEL = frozenset({*PACKAGES, "pyproject.toml", "README.md"})
 
-_CONTRACTS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
-(_PURITY,) = (contract for contract in _CONTRACTS["contracts"] if contract.get("id") == "purity")
 # Modules and packages without I/O, clock or randomness.
-CORES = tuple(f"{name}." for name in _PURITY["source_modules"])
+CORES = tuple(f"{name}." for name in pure_modules())
 # The IO halves of packages that are pure otherwise.
 DRIVERS = ("/driver.py", "consensus/proposals_and_reads.py", "orca/specs/file_loader.py")
 # Where `await` may stand, beside every `driver.py`.

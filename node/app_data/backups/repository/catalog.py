@@ -1,4 +1,4 @@
-"""Read backups from the tags of restic's snapshots, and select one by ID or time. No I/O."""
+"""Read backups from the tags of restic's snapshots, and select one by ID or time. Never blocks."""
 
 import math
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""What the integrity checks of a verification have and have not shown. No I/O."""
+"""What the integrity checks of a verification have and have not shown. Never blocks."""
 
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,4 +1,4 @@
-"""What a restored cluster has to fetch from the repository, and to which nodes. No I/O."""
+"""What a restored cluster has to fetch from the repository, and to which nodes. Never blocks."""
 
 import math
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""Decide which replicas a verification starts, on which parts of a backup, and where. No I/O."""
+"""Decide which replicas a verification starts, on which parts of a backup, and where. Never blocks."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

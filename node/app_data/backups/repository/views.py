@@ -1,4 +1,4 @@
-"""Describe the repository for the API and the doctor. No I/O."""
+"""Describe the repository for the API and the doctor. Never blocks."""
 
 from collections.abc import Iterator
 

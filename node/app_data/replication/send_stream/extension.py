@@ -1,4 +1,4 @@
-"""Add our own commands to the kernel's stream while the owner sends it. No I/O."""
+"""Add our own commands to the kernel's stream while the owner sends it. Never blocks."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -1,4 +1,4 @@
-"""Build the container create request for a workload. No I/O.
+"""Build the container create request for a workload. Never blocks.
 
 Field names follow "ContainerCreate" in the Docker Engine API.
 """

@@ -1,4 +1,4 @@
-"""Parse Docker Engine API responses. No I/O.
+"""Parse Docker Engine API responses. Never blocks.
 
 Field names follow "ContainerList", "ContainerInspect", "SystemVersion", "SystemEvents", "ContainerStats", "ImageCreate"
 and "ImageBuild".

@@ -1,4 +1,4 @@
-"""Parsers for the engine's multiplexed output streams and JSON lines. No I/O.
+"""Parsers for the engine's multiplexed output streams and JSON lines. Never blocks.
 
 See "Stream format" under "ContainerAttach" in the Docker Engine API: an eight-byte header (stream, three zeros,
 big-endian size) and the payload. Each log frame holds a timestamp, a space and one line or 16 KiB of a longer one.

@@ -1,4 +1,4 @@
-"""Containers that join the network, PID or IPC namespace of another service's container. No I/O.
+"""Containers that join the network, PID or IPC namespace of another service's container. Never blocks.
 
 Docker binds such a *guest* to one run of one *owner* container. When the owner restarts or is replaced, the guest is
 left in a dead namespace, so the runtime stops it, and the reconciler starts it again like any replica that exited.
