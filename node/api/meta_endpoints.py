@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +25,7 @@ PAGE_HEADERS: Final[Headers] = (
     ("x-content-type-options", "nosniff"),
     ("referrer-policy", "no-referrer"),
 )
+_route: Final = partial(route, tag="documents")
 
 
 class MetaEndpoints:
@@ -32,16 +34,16 @@ class MetaEndpoints:
     def __init__(self, routes: Sequence[Route]) -> None:
         self.routes = (*routes, *routes_of(self))
 
-    @route("GET", "/", PUBLIC, summary="Browse this API", tag="documents", reply_media="text/html")
+    @_route("GET", "/", PUBLIC, summary="Browse this API", reply_media="text/html")
     async def show_page(self, call: Call[NoQuery, NoBody]) -> Response:
         """The page renders the OpenAPI document and loads nothing from other origins."""
         return Response(headers=PAGE_HEADERS, body=self._page)
 
-    @route("GET", "/v1/openapi.json", PUBLIC, summary="Get this API as an OpenAPI 3.1 document", tag="documents")
+    @_route("GET", "/v1/openapi.json", PUBLIC, summary="Get this API as an OpenAPI 3.1 document")
     async def show_openapi(self, call: Call[NoQuery, NoBody]) -> Response:
         return Response(headers=(("content-type", JSON),), body=self._document)
 
-    @route("GET", "/healthz", PUBLIC, summary="Check that the node responds", tag="documents", reply_media="text/plain")
+    @_route("GET", "/healthz", PUBLIC, summary="Check that the node responds", reply_media="text/plain")
     async def show_health(self, call: Call[NoQuery, NoBody]) -> Response:
         return Response(headers=(("content-type", "text/plain; charset=utf-8"),), body=b"ok\n")
 

@@ -129,6 +129,7 @@ def _path_parameters(route: Route) -> list[Object]:
     return [
         {"name": name, "in": "path", "required": True, "description": meaning, "schema": {"type": "string"}}
         for name, meaning in route.variables.items()
+        if f"{{{name}}}" in route.path
     ]
 
 

@@ -3,8 +3,8 @@
 import enum
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from functools import cache, partial
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from functools import cache
+from typing import Any, Final, Generic, TypeAlias, TypeVar, get_args
 
 import msgspec
 import trio
@@ -139,7 +139,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     body_media: tuple[str, ...] = (JSON,)
     errors: tuple[type[OrcaError], ...] = ()
     variables: Mapping[str, str] = {}
-    """Descriptions of the path variables."""
+    """Descriptions of path variables. Those that the path lacks are ignored, so routes can share one mapping."""
     other_statuses: Mapping[int, str] = {}
     """Descriptions of additional success statuses."""
     encode_error: Callable[[OrcaError], bytes] | None = None
@@ -178,16 +178,30 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 class route:  # noqa: N801 - a decorator
     """Declare a method of an endpoints class as a route; `details` are further fields of `Route`.
 
-    The method's name is part of the OpenAPI `operationId` and must not change.
+    The method's annotations give the types: `Call[Query, Body]` those of the query and of a JSON body, and the return
+    annotation that of the reply. Its name is part of the OpenAPI `operationId` and must not change.
     """
 
     def __init__(self, method: str, path: str, permission: Permission, **details: Any) -> None:
-        self._declare = partial(Route, method=method, path=path, permission=permission, **details)
+        self._fields = {"method": method, "path": path, "permission": permission, **details}
 
     def __call__(self, handler: H) -> H:
         """Attach the declaration."""
-        vars(handler)["route"] = self._declare(handler=handler)
+        vars(handler)["route"] = Route(handler=handler, **(_annotated_fields(handler) | self._fields))
         return handler
+
+
+def _annotated_fields(handler: Callable[..., Any]) -> dict[str, Any]:
+    """Return the fields of a `Route` that follow from its handler's annotations."""
+    call, reply = handler.__annotations__.values()
+    query, body = get_args(call)
+
+    fields: dict[str, Any] = {"query": query}
+    if body is not NoBody:
+        fields |= {"body": BodyKind.JSON, "request": body}
+    if isinstance(reply, type) and issubclass(reply, msgspec.Struct) and not issubclass(reply, Reply):
+        fields["reply"] = reply
+    return fields
 
 
 def routes_of(*endpoints: object) -> tuple[Route, ...]:

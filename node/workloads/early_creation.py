@@ -1,7 +1,8 @@
 """Fetch the image and create the container of a replica that a rollout will place on this node next.
 
 See `consensus.scheduler.reconciliation.upcoming_replicas`. Nothing here starts a container, and a failure only
-costs time: the reconciler repeats each step once the replica is placed. It also removes what an earlier daemon has left.
+costs time: the reconciler repeats each step once the replica is placed. It also removes what an earlier daemon has
+left.
 """
 
 from collections.abc import Callable

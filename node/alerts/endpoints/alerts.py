@@ -1,6 +1,7 @@
 """Alerts and silences: `/v1/alerts` and `/v1/silences`."""
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -12,7 +13,7 @@ from node.alerts.rule_engine import service_of
 from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import AlertsQuery, EndQuery, RemediesQuery
-from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.core.state_freshness import StateReader
 from orca.errors import (
     ConflictError,
@@ -35,6 +36,7 @@ from orca.model.ids import ServiceId, SilenceId, split_service_id
 from orca.model.remedy import RemediesReply
 
 _NAMED_MAX: Final = 10
+_route: Final = partial(route, tag="alerts")
 
 
 @dataclass(frozen=True)
@@ -45,14 +47,8 @@ class AlertEndpoints:
     alerts: AlertService
     reader: StateReader
 
-    @route(
-        "GET",
-        "/v1/alerts",
-        Permission(VIEWER, Scope.LIST),
-        summary="List alerts with evidence and possible causes",
-        tag="alerts",
-        reply=AlertsReply,
-        query=AlertsQuery,
+    @_route(
+        "GET", "/v1/alerts", Permission(VIEWER, Scope.LIST), summary="List alerts with evidence and possible causes"
     )
     async def list_alerts(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
         if call.query.kept:
@@ -66,39 +62,25 @@ class AlertEndpoints:
         firing = tuple(one for one in found.alerts if one.state is AlertState.FIRING)
         return msgspec.structs.replace(found, alerts=firing)
 
-    @route(
+    @_route(
         "GET",
         "/v1/alerts/remedies",
         Permission(VIEWER, Scope.LIST),
         summary="List safe remedies for an alert without applying them",
-        tag="alerts",
-        reply=RemediesReply,
-        query=RemediesQuery,
         errors=(NotFoundError, ForbiddenError),
     )
     async def list_remedies(self, call: Call[RemediesQuery, NoBody]) -> RemediesReply:
         return await self.queries.remedies(call.caller, call.query.alert)
 
-    @route(
-        "GET",
-        "/v1/alerts/rules",
-        Permission(VIEWER, Scope.SHARED),
-        summary="List the built-in alert rules",
-        tag="alerts",
-        reply=RulesReply,
-    )
+    @_route("GET", "/v1/alerts/rules", Permission(VIEWER, Scope.SHARED), summary="List the built-in alert rules")
     async def list_rules(self, _: Call[NoQuery, NoBody]) -> RulesReply:
         return RulesReply(rules=rule_views())
 
-    @route(
+    @_route(
         "POST",
         "/v1/alerts/ack",
         Permission(DEPLOYER, Scope.SPECS, action="acknowledge_alerts"),
         summary="Acknowledge alerts",
-        tag="alerts",
-        reply=AlertsReply,
-        body=BodyKind.JSON,
-        request=AcknowledgeRequest,
         errors=(InvalidRequestError, *CHANGE_ERRORS),
     )
     async def acknowledge(self, call: Call[NoQuery, AcknowledgeRequest]) -> AlertsReply:
@@ -106,15 +88,11 @@ class AlertEndpoints:
         await self.alerts.acknowledge(msgspec.structs.replace(call.body, alerts=named), by=call.author)
         return await self._named(call, named)
 
-    @route(
+    @_route(
         "POST",
         "/v1/alerts/resolve",
         Permission(DEPLOYER, Scope.SPECS, action="resolve_alerts"),
         summary="Resolve alerts; later events fire them again",
-        tag="alerts",
-        reply=AlertsReply,
-        body=BodyKind.JSON,
-        request=ResolveRequest,
         errors=(InvalidRequestError, *CHANGE_ERRORS),
     )
     async def resolve(self, call: Call[NoQuery, ResolveRequest]) -> AlertsReply:
@@ -124,43 +102,29 @@ class AlertEndpoints:
         await self.alerts.resolve(msgspec.structs.replace(call.body, alerts=named), by=call.author)
         return await self._named(call, tuple(one.id for one in found))
 
-    @route(
-        "GET",
-        "/v1/silences",
-        Permission(VIEWER, Scope.LIST),
-        summary="List silences",
-        tag="alerts",
-        reply=SilencesReply,
-    )
+    @_route("GET", "/v1/silences", Permission(VIEWER, Scope.LIST), summary="List silences")
     async def list_silences(self, call: Call[NoQuery, NoBody]) -> SilencesReply:
         found = tuple(
             one for one in self.alerts.silences() if _is_within_projects(call.caller, one.service, one.project)
         )
         return SilencesReply(observation=self.reader.observation(), silences=found)
 
-    @route(
+    @_route(
         "POST",
         "/v1/silences",
         Permission(DEPLOYER, Scope.SPECS, action="silence_alerts"),
         summary="Silence matching alerts for a period",
-        tag="alerts",
-        reply=SilencesReply,
-        body=BodyKind.JSON,
-        request=SilenceRequest,
         errors=(ConflictError, InvalidRequestError, NotFoundError, *WRITE_ERRORS),
     )
     async def silence(self, call: Call[NoQuery, SilenceRequest]) -> SilencesReply:
         _check_scope(call.caller, call.body.service, call.body.project)
         return await self.alerts.begin_silence(call.body, by=call.author)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/silences/{silence}",
         Permission(DEPLOYER, Scope.LOOKUP, action="end_silence"),
         summary="End a silence early",
-        tag="alerts",
-        reply=SilencesReply,
-        query=EndQuery,
         errors=CHANGE_ERRORS,
         variables={"silence": "Silence ID"},
     )

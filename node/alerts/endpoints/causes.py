@@ -26,8 +26,6 @@ class CauseEndpoints:
         Permission(VIEWER, Scope.SPECS),
         summary="Get an alert with its replicas' output and ranked possible causes",
         tag="alerts",
-        reply=AlertCausesReply,
-        query=AlertCausesQuery,
         errors=(NotFoundError, ForbiddenError),
     )
     async def show_causes(self, call: Call[AlertCausesQuery, NoBody]) -> AlertCausesReply:
@@ -39,7 +37,6 @@ class CauseEndpoints:
         Permission(VIEWER, Scope.PATH),
         summary="Diagnose a failing service, even before an alert fires",
         tag="alerts",
-        reply=DiagnosisReply,
         errors=(NotFoundError,),
         variables={"project": "Project name", "name": "Service name"},
     )

@@ -1,13 +1,14 @@
 """Notification channels: `/v1/channels`. No response contains an address."""
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from consensus.state.own_secrets import stored_id
 from node.alerts.notifications.channel_management import ChannelService
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import EndQuery
-from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
 from node.core.proposer import Proposer
@@ -25,7 +26,7 @@ from orca.model.notification_channel_view import (
     channel_secret,
 )
 
-_CHANNEL: Final = {"channel": "Channel name"}
+_route: Final = partial(route, tag="alerts", variables={"channel": "Channel name"})
 
 
 @dataclass(frozen=True)
@@ -36,28 +37,21 @@ class ChannelEndpoints:
     secrets: SecretControl
     proposer: Proposer
 
-    @route(
+    @_route(
         "GET",
         "/v1/channels",
         Permission(VIEWER, Scope.CLUSTER),
         summary="List notification channels, without their addresses",
-        tag="alerts",
-        reply=ChannelsReply,
     )
     async def list_channels(self, call: Call[NoQuery, NoBody]) -> ChannelsReply:
         return self.channels.list()
 
-    @route(
+    @_route(
         "PUT",
         "/v1/channels/{channel}",
         Permission(ADMIN, Scope.CLUSTER, action="put_channel"),
         summary="Create or update a notification channel",
-        tag="alerts",
-        reply=ChannelsReply,
-        body=BodyKind.JSON,
-        request=ChannelRequest,
         errors=(InvalidRequestError, *CHANGE_ERRORS),
-        variables=_CHANNEL,
     )
     async def put_channel(self, call: Call[NoQuery, ChannelRequest]) -> ChannelsReply:
         """The address is stored as a secret first, so a channel never exists without one."""
@@ -85,16 +79,12 @@ class ChannelEndpoints:
         )
         return await self.channels.put(name, secret, request, by=call.author)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/channels/{channel}",
         Permission(ADMIN, Scope.CLUSTER, action="remove_channel"),
         summary="Remove a notification channel and its address",
-        tag="alerts",
-        reply=ChannelsReply,
-        query=EndQuery,
         errors=CHANGE_ERRORS,
-        variables=_CHANNEL,
     )
     async def remove_channel(self, call: Call[EndQuery, NoBody]) -> ChannelsReply:
         """Also remove the address, unless it is stored in a user-named secret."""
@@ -106,15 +96,12 @@ class ChannelEndpoints:
             await self.secrets.remove((own,), request_id=RequestId(f"{request_id}/address"), by=call.author)
         return reply
 
-    @route(
+    @_route(
         "POST",
         "/v1/channels/{channel}/test",
         Permission(ADMIN, Scope.CLUSTER, action="test_channel", is_audited_here=True),
         summary="Send a test notification to a channel",
-        tag="alerts",
-        reply=ChannelTestReply,
         errors=(NotFoundError, NotDeliveredError),
-        variables=_CHANNEL,
     )
     async def test_channel(self, call: Call[NoQuery, NoBody]) -> ChannelTestReply:
         """Send from this node; a worker forwards the request to a node that can decrypt the address."""

@@ -84,8 +84,6 @@ class AskEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="Answer a plain-English question, citing evidence",
         tag="alerts",
-        reply=AnswerReply,
-        query=AskQuery,
     )
     async def answer_question(self, call: Call[AskQuery, NoBody]) -> AnswerReply:
         text, members = call.query.question, self.membership.members()

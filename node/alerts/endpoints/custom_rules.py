@@ -1,16 +1,20 @@
 """User-defined alert rules: `/v1/alerts/own-rules`."""
 
 from dataclasses import dataclass
+from functools import partial
+from typing import Final
 
 from node.alerts.operator_actions import AlertService
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.query_param_types import EndQuery
-from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from orca.errors import (
     ConflictError,
     InvalidRequestError,
 )
 from orca.model.custom_alert_rule import OwnRulesReply, OwnRulesRequest
+
+_route: Final = partial(route, tag="alerts")
 
 
 @dataclass(frozen=True)
@@ -19,39 +23,25 @@ class CustomRuleEndpoints:
 
     alerts: AlertService
 
-    @route(
-        "GET",
-        "/v1/alerts/own-rules",
-        Permission(VIEWER, Scope.CLUSTER),
-        summary="List custom alert rules",
-        tag="alerts",
-        reply=OwnRulesReply,
-    )
+    @_route("GET", "/v1/alerts/own-rules", Permission(VIEWER, Scope.CLUSTER), summary="List custom alert rules")
     async def list_own_rules(self, call: Call[NoQuery, NoBody]) -> OwnRulesReply:
         return self.alerts.own_rules()
 
-    @route(
+    @_route(
         "PUT",
         "/v1/alerts/own-rules",
         Permission(ADMIN, Scope.CLUSTER, action="put_alert_rules"),
         summary="Replace all custom alert rules",
-        tag="alerts",
-        reply=OwnRulesReply,
-        body=BodyKind.JSON,
-        request=OwnRulesRequest,
         errors=(ConflictError, InvalidRequestError, *WRITE_ERRORS),
     )
     async def put_own_rules(self, call: Call[NoQuery, OwnRulesRequest]) -> OwnRulesReply:
         return await self.alerts.put_own_rules(call.body, by=call.author)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/alerts/own-rules/{rule}",
         Permission(ADMIN, Scope.CLUSTER, action="remove_alert_rules"),
         summary="Remove a custom alert rule",
-        tag="alerts",
-        reply=OwnRulesReply,
-        query=EndQuery,
         errors=CHANGE_ERRORS,
         variables={"rule": "Rule name"},
     )

@@ -31,8 +31,6 @@ class ReportEndpoints:
         Permission(VIEWER, Scope.SPECS),
         summary="Get an alert's redacted incident report, with numbered evidence",
         tag="alerts",
-        reply=IncidentReport,
-        query=AlertReportQuery,
         errors=(NotFoundError, ForbiddenError),
     )
     async def show_report(self, call: Call[AlertReportQuery, NoBody]) -> IncidentReport:
@@ -46,7 +44,6 @@ class ReportEndpoints:
         tag="alerts",
         reply=AccountUpdate,
         reply_media=NDJSON,
-        query=AlertReportQuery,
         errors=(NotFoundError, ForbiddenError),
     )
     async def stream_account(self, call: Call[AlertReportQuery, NoBody]) -> StreamResponse:

@@ -1,6 +1,7 @@
 """The dashboard's routes: its files under `/ui`, `/v1/login-codes` and `/v1/session`."""
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import trio
@@ -13,7 +14,7 @@ from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.http import Request, Response
 from orca.model.session_view import LoginCodeReply, SessionReply
 
-_TAG: Final = "dashboard"
+_route: Final = partial(route, tag="dashboard")
 
 
 @dataclass(frozen=True)
@@ -22,20 +23,19 @@ class DashboardEndpoints:
 
     sessions: Sessions
 
-    @route("GET", "/ui", PUBLIC, summary="Open the web dashboard", tag=_TAG, reply_media="text/html")
+    @_route("GET", "/ui", PUBLIC, summary="Open the web dashboard", reply_media="text/html")
     async def show_dashboard(self, call: Call[NoQuery, NoBody]) -> Response:
         return await _serve(call.request, "app", "index.html")
 
-    @route("GET", "/ui/", PUBLIC, summary="Open the web dashboard", tag=_TAG, reply_media="text/html")
+    @_route("GET", "/ui/", PUBLIC, summary="Open the web dashboard", reply_media="text/html")
     async def show_dashboard_index(self, call: Call[NoQuery, NoBody]) -> Response:
         return await _serve(call.request, "app", "index.html")
 
-    @route(
+    @_route(
         "GET",
         "/ui/{folder}/{file}",
         PUBLIC,
         summary="Get a file of the web dashboard",
-        tag=_TAG,
         reply_media="text/plain",
         errors=(NotFoundError, NotAvailableError),
         variables={"folder": "the file's folder", "file": "the file's name"},
@@ -44,50 +44,37 @@ class DashboardEndpoints:
     async def get_dashboard_file(self, call: Call[NoQuery, NoBody]) -> Response:
         return await _serve(call.request, call.path["folder"], call.path["file"])
 
-    @route(
+    @_route(
         "POST",
         "/v1/login-codes",
         Permission(VIEWER, Scope.SHARED, action="create_login_code", is_audited_here=True),
         summary="Create a one-time code that signs a browser in to this node as the caller",
-        tag=_TAG,
-        reply=LoginCodeReply,
         status=201,
     )
     async def create_login_code(self, call: Call[NoQuery, NoBody]) -> LoginCodeReply:
         _reject_session(call.caller)
         return LoginCodeReply(code=self.sessions.create_code(call.caller), ttl_s=CODE_TTL_S)
 
-    @route(
+    @_route(
         "POST",
         "/v1/session",
         Permission(VIEWER, Scope.SHARED, action="sign_in", is_audited_here=True),
         summary="Open a dashboard session on this node, with a login code or API token as the bearer token",
-        tag=_TAG,
-        reply=SessionReply,
         status=201,
     )
     async def open_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
         _reject_session(call.caller)
         return _describe(call.caller, self.sessions.open(call.caller))
 
-    @route(
-        "GET",
-        "/v1/session",
-        Permission(VIEWER, Scope.SHARED),
-        summary="Get the caller's identity",
-        tag=_TAG,
-        reply=SessionReply,
-    )
+    @_route("GET", "/v1/session", Permission(VIEWER, Scope.SHARED), summary="Get the caller's identity")
     async def show_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
         return _describe(call.caller)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/session",
         Permission(VIEWER, Scope.SHARED, action="sign_out", is_audited_here=True),
         summary="End the caller's dashboard session",
-        tag=_TAG,
-        reply=SessionReply,
     )
     async def close_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
         if call.caller.session is None:

@@ -2,10 +2,11 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from node.api.permissions import ADMIN, Permission, Scope
-from node.api.routing import WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.app_data.backups.repository.api_operations import RepositoryOperations
 from orca.client.backup_repository import WORK_TIMEOUT_S, RepositoryCalls
 from orca.errors import ConflictError, InvalidRequestError, NodeUnreachableError, NotAvailableError, NotFoundError
@@ -26,6 +27,7 @@ _ERRORS: Final = tuple(
         (InvalidRequestError, NotFoundError, ConflictError, NotAvailableError, NodeUnreachableError, *WRITE_ERRORS)
     )
 )
+_route: Final = partial(route, tag="backups")
 
 
 @dataclass(frozen=True)
@@ -34,26 +36,20 @@ class RepositoryEndpoints:
 
     operations: RepositoryOperations
 
-    @route(
+    @_route(
         "GET",
         "/v1/backups/repository",
         Permission(ADMIN, Scope.CLUSTER),
         summary="Show the backup repository and its latest results",
-        tag="backups",
-        reply=RepositoryReply,
     )
     async def show_repository(self, call: Call[NoQuery, NoBody]) -> RepositoryReply:
         return self.operations.show()
 
-    @route(
+    @_route(
         "PUT",
         "/v1/backups/repository",
         Permission(ADMIN, Scope.CLUSTER, action="set_backup_repository"),
         summary="Set the backup repository, or change its settings",
-        tag="backups",
-        reply=RepositoryReply,
-        body=BodyKind.JSON,
-        request=RepositoryRequest,
         errors=_ERRORS,
     )
     async def set_repository(self, call: Call[NoQuery, RepositoryRequest]) -> RepositoryReply:
@@ -61,96 +57,76 @@ class RepositoryEndpoints:
         forwarded = await self._forward(call, lambda to: to.configure(call.body), url)
         return forwarded or await self.operations.configure(call.body, call.author)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/backups/repository",
         Permission(ADMIN, Scope.CLUSTER, action="set_backup_repository"),
         summary="Stop using the backup repository; its backups stay",
-        tag="backups",
-        reply=RepositoryReply,
         errors=_ERRORS,
     )
     async def remove_repository(self, call: Call[NoQuery, NoBody]) -> RepositoryReply:
         return await self.operations.remove(call.author)
 
-    @route(
+    @_route(
         "PUT",
         "/v1/backups/repository/key",
         Permission(ADMIN, Scope.CLUSTER, action="change_settings"),
         summary="Replace the recovery key of a cluster that has a repository",
-        tag="backups",
-        reply=RepositoryReply,
-        body=BodyKind.JSON,
-        request=RepositoryKeyRequest,
         errors=_ERRORS,
     )
     async def change_repository_key(self, call: Call[NoQuery, RepositoryKeyRequest]) -> RepositoryReply:
         forwarded = await self._forward(call, lambda to: to.change_key(call.body))
         return forwarded or await self.operations.change_key(call.body, call.author)
 
-    @route(
+    @_route(
         "GET",
         "/v1/backups/repository/backups",
         Permission(ADMIN, Scope.CLUSTER),
         summary="List the backups in the repository",
-        tag="backups",
-        reply=StoredBackupsReply,
         errors=_ERRORS,
     )
     async def list_stored_backups(self, call: Call[NoQuery, NoBody]) -> StoredBackupsReply:
         forwarded = await self._forward(call, lambda to: to.backups())
         return forwarded or await self.operations.backups()
 
-    @route(
+    @_route(
         "POST",
         "/v1/backups/repository/backups",
         Permission(ADMIN, Scope.CLUSTER, action="create_backup", is_audited_here=True),
         summary="Back up the state, volumes and built images to the repository",
-        tag="backups",
-        reply=RepositoryReply,
         errors=_ERRORS,
     )
     async def store_backup(self, call: Call[NoQuery, NoBody]) -> RepositoryReply:
         forwarded = await self._forward(call, lambda to: to.back_up())
         return forwarded or await self.operations.back_up()
 
-    @route(
+    @_route(
         "POST",
         "/v1/backups/repository/verify",
         Permission(ADMIN, Scope.CLUSTER, action="verify_backup", is_audited_here=True),
         summary="Restore a backup into scratch volumes and start its services in isolation",
-        tag="backups",
-        reply=VerifyReply,
-        body=BodyKind.JSON,
-        request=VerifyRequest,
         errors=_ERRORS,
     )
     async def verify_backup(self, call: Call[NoQuery, VerifyRequest]) -> VerifyReply:
         forwarded = await self._forward(call, lambda to: to.verify(call.body))
         return forwarded or await self.operations.verify(call.body)
 
-    @route(
+    @_route(
         "POST",
         "/v1/backups/repository/restore",
         Permission(ADMIN, Scope.CLUSTER, action="restore_volume", is_audited_here=True),
         summary="Restore a volume from the repository",
-        tag="backups",
-        reply=VolumeRestored,
-        body=BodyKind.JSON,
-        request=VolumeRestoreRequest,
         errors=_ERRORS,
     )
     async def restore_stored_volume(self, call: Call[NoQuery, VolumeRestoreRequest]) -> VolumeRestored:
         forwarded = await self._forward(call, lambda to: to.restore_volume(call.body))
         return forwarded or await self.operations.restore_volume(call.body)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/backups/repository/restore",
         Permission(ADMIN, Scope.CLUSTER, action="cancel_restore", is_audited_here=True),
         summary="Give up what is left of a restore of the cluster",
-        tag="backups",
-        reply=RepositoryReply,
         errors=_ERRORS,
     )
     async def cancel_restore(self, call: Call[NoQuery, NoBody]) -> RepositoryReply:

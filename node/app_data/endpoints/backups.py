@@ -3,10 +3,11 @@
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from node.api.permissions import ADMIN, Permission, Scope
-from node.api.routing import WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.app_data.backups.api_operations import BackupManager
 from node.cluster.secrets import SecretControl
 from orca.errors import (
@@ -19,6 +20,7 @@ from orca.http import StreamResponse
 from orca.model.backup import BackupsReply, RecoveryKeyRequest
 
 MEDIA: Final = "application/octet-stream"
+_route: Final = partial(route, tag="backups")
 
 
 @dataclass(frozen=True)
@@ -28,37 +30,30 @@ class BackupEndpoints:
     backups: BackupManager
     secrets: SecretControl
 
-    @route(
+    @_route(
         "GET",
         "/v1/backups",
         Permission(ADMIN, Scope.CLUSTER),
         summary="List scheduled backups and show the public recovery key",
-        tag="backups",
-        reply=BackupsReply,
     )
     async def list_backups(self, call: Call[NoQuery, NoBody]) -> BackupsReply:
         return self.backups.list()
 
-    @route(
+    @_route(
         "PUT",
         "/v1/backups/key",
         Permission(ADMIN, Scope.CLUSTER, action="change_settings"),
         summary="Set the public recovery key that backups are encrypted to",
-        tag="backups",
-        reply=BackupsReply,
-        body=BodyKind.JSON,
-        request=RecoveryKeyRequest,
         errors=(InvalidRequestError, *WRITE_ERRORS),
     )
     async def use_recovery_key(self, call: Call[NoQuery, RecoveryKeyRequest]) -> BackupsReply:
         return await self.backups.use_key(call.body, by=call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/backups",
         Permission(ADMIN, Scope.CLUSTER, action="create_backup", is_audited_here=True),
         summary="Download a cluster backup as an age file encrypted to the recovery key",
-        tag="backups",
         reply_media=MEDIA,
         errors=(ConflictError, NotAvailableError, NodeUnreachableError),
     )

@@ -40,9 +40,7 @@ class SwitchoverEndpoints:
         Permission(ADMIN, Scope.CLUSTER, action="switch_primary"),
         summary="Make a standby the primary of a replicated database",
         tag="services",
-        reply=SwitchoverReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=SwitchoverRequest,
         errors=CHANGE_ERRORS,
         variables={"project": "the service's project", "name": "the service's name"},
     )
@@ -67,9 +65,7 @@ class SwitchoverEndpoints:
         Permission(ADMIN, Scope.CLUSTER, action="switch_project"),
         summary="Make a standby the owner of a project that fails over",
         tag="services",
-        reply=SwitchoverReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=SwitchoverRequest,
         errors=CHANGE_ERRORS,
         variables={"project": "the project's name"},
     )

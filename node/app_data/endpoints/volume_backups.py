@@ -70,7 +70,6 @@ class VolumeEndpoints:
         summary="Download a volume backup as an age file encrypted to the recovery key",
         tag="backups",
         variables=_VARIABLES,
-        query=SaveQuery,
         reply_media=MEDIA,
         errors=_ERRORS,
     )
@@ -97,8 +96,6 @@ class VolumeEndpoints:
         summary="Restore a volume from a decrypted backup",
         tag="backups",
         variables=_VARIABLES,
-        query=RestoreQuery,
-        reply=VolumeRestored,
         body=BodyKind.RAW,
         body_media=(PACKED,),
         errors=tuple(dict.fromkeys((*_ERRORS, *WRITE_ERRORS))),

@@ -64,8 +64,6 @@ class VolumeAdminEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="List volumes, the services that mount them and the nodes that hold them",
         tag="volumes",
-        reply=VolumesReply,
-        query=VolumesQuery,
     )
     async def list_volumes(self, call: Call[VolumesQuery, NoBody]) -> VolumesReply:
         request = InventoryRequest(volume=call.query.volume, projects=tuple(call.caller.projects))
@@ -77,8 +75,6 @@ class VolumeAdminEndpoints:
         Permission(DEPLOYER, Scope.PATH, action="remove_volume"),
         summary="Delete a volume that nothing uses",
         tag="volumes",
-        reply=VolumeChangeReply,
-        query=RemoveVolumeQuery,
         errors=_ERRORS,
         variables=_VARIABLES,
     )

@@ -2,11 +2,13 @@
 
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from typing import Final
 
 from node.api.audit_reader import AuditLog
 from node.api.permissions import ADMIN, Permission, Scope
 from node.api.query_param_types import AuditQuery, ReadQuery, RevokeQuery
-from node.api.routing import WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.api.token_management import ApiTokens
 from node.core.state_freshness import StateReader
 from orca.errors import (
@@ -19,6 +21,8 @@ from orca.model.ids import LogIndex, TokenId
 from orca.model.token_audit_view import ApiTokensReply, ApiTokenView, AuditReply, CreateApiTokenRequest
 from orca.model.units import WallMs
 
+_route: Final = partial(route, tag="access")
+
 
 @dataclass(frozen=True)
 class ApiTokenEndpoints:
@@ -28,16 +32,12 @@ class ApiTokenEndpoints:
     audit: AuditLog
     reader: StateReader
 
-    @route(
+    @_route(
         "POST",
         "/v1/api-tokens",
         Permission(ADMIN, Scope.CLUSTER, action="create_api_token"),
         summary="Create an API token from the hash of its secret",
-        tag="access",
-        reply=ApiTokenView,
         status=201,
-        body=BodyKind.JSON,
-        request=CreateApiTokenRequest,
         errors=(ConflictError, *WRITE_ERRORS),
     )
     async def create_api_token(self, call: Call[NoQuery, CreateApiTokenRequest]) -> ApiTokenView:
@@ -45,26 +45,16 @@ class ApiTokenEndpoints:
         call.subject = f"token {call.body.id}"
         return await self.tokens.create(call.body, by=call.author)
 
-    @route(
-        "GET",
-        "/v1/api-tokens",
-        Permission(ADMIN, Scope.CLUSTER),
-        summary="List API tokens, without their secrets",
-        tag="access",
-        reply=ApiTokensReply,
-        query=ReadQuery,
-    )
+    @_route("GET", "/v1/api-tokens", Permission(ADMIN, Scope.CLUSTER), summary="List API tokens, without their secrets")
     async def list_api_tokens(self, call: Call[ReadQuery, NoBody]) -> ApiTokensReply:
         return ApiTokensReply(observation=self.reader.observation(), tokens=self.tokens.views())
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/api-tokens/{id}",
         Permission(ADMIN, Scope.CLUSTER, action="revoke_api_token"),
         summary="Revoke an API token; its webhooks are disabled and its open streams close within seconds",
-        tag="access",
         status=204,
-        query=RevokeQuery,
         errors=(NotFoundError, *WRITE_ERRORS),
         variables={"id": "the token ID"},
         reply_media="",
@@ -76,14 +66,11 @@ class ApiTokenEndpoints:
             await self.reader.catch_up()  # so that this node's next webhook list shows the result
         return Response(status=204)
 
-    @route(
+    @_route(
         "GET",
         "/v1/audit",
         Permission(ADMIN, Scope.CLUSTER),
         summary="List audit records: actor, action, origin and outcome",
-        tag="access",
-        reply=AuditReply,
-        query=AuditQuery,
     )
     async def list_audit(self, call: Call[AuditQuery, NoBody]) -> AuditReply:
         """Return the retained records of changes and denied requests."""

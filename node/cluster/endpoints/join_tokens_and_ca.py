@@ -1,6 +1,8 @@
 """Join tokens, node removal and the cluster CA: `/v1/tokens`, `/v1/leave` and `/v1/ca`."""
 
 from dataclasses import dataclass
+from functools import partial
+from typing import Final
 
 import msgspec
 
@@ -25,6 +27,8 @@ from orca.model.token_and_ca_view import (
     TokensReply,
 )
 
+_route: Final = partial(route, tag="trust")
+
 
 class RotateQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Selects the CA to rotate: the cluster CA or the ingress CA."""
@@ -39,38 +43,27 @@ class TrustEndpoints:
     trust: PkiService
     reader: StateReader
 
-    @route(
+    @_route(
         "POST",
         "/v1/tokens",
         Permission(ADMIN, Scope.CLUSTER, action="create_join_token"),
         summary="Create a join token; it is shown only in this response",
-        tag="trust",
-        reply=TokenReply,
         status=201,
         body=BodyKind.JSON_OR_EMPTY,
-        request=CreateTokenRequest,
         errors=(ConflictError, *WRITE_ERRORS),
     )
     async def create_token(self, call: Call[NoQuery, CreateTokenRequest]) -> TokenReply:
         return await self.trust.create_token(call.body, by=call.author)
 
-    @route(
-        "GET",
-        "/v1/tokens",
-        Permission(ADMIN, Scope.CLUSTER),
-        summary="List join tokens, without their secrets",
-        tag="trust",
-        reply=TokensReply,
-    )
+    @_route("GET", "/v1/tokens", Permission(ADMIN, Scope.CLUSTER), summary="List join tokens, without their secrets")
     async def list_tokens(self, call: Call[NoQuery, NoBody]) -> TokensReply:
         return self.trust.tokens()
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/tokens/{token}",
         Permission(ADMIN, Scope.CLUSTER, action="revoke_join_token"),
         summary="Revoke a join token",
-        tag="trust",
         status=204,
         reply_media="",
         errors=(NotFoundError, *WRITE_ERRORS),
@@ -80,29 +73,23 @@ class TrustEndpoints:
         await self.trust.revoke_token(TokenId(call.path["token"]), by=call.author)
         return Response(status=204)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/nodes/{node}",
         Permission(ADMIN, Scope.CLUSTER, action="remove_node"),
         summary="Remove a node permanently; its certificates and identity are revoked within seconds",
-        tag="trust",
-        reply=NodeRemoval,
-        query=ForceQuery,
         errors=CHANGE_ERRORS,
         variables={"node": "the node's name or ID"},
     )
     async def remove_node(self, call: Call[ForceQuery, NoBody]) -> NodeRemoval:
         return await self.trust.remove_node(call.path["node"], is_forced=call.query.force, by=call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/leave",
         Permission(ADMIN, Scope.CLUSTER, action="leave", is_audited_here=True),
         summary="Make this node leave the cluster and shut down",
-        tag="trust",
-        reply=LeaveReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=LeaveNodeRequest,
         errors=(ConflictError, *WRITE_ERRORS),
     )
     async def leave(self, call: Call[NoQuery, LeaveNodeRequest]) -> LeaveReply:
@@ -110,25 +97,20 @@ class TrustEndpoints:
         await self.trust.leave(is_forced=call.body.force)
         return LeaveReply(observation=self.reader.observation())
 
-    @route(
+    @_route(
         "GET",
         "/v1/ca",
         Permission(VIEWER, Scope.SHARED),
         summary="List the cluster's certificate authorities and the progress of a rotation",
-        tag="trust",
-        reply=AuthoritiesReply,
     )
     async def show_authorities(self, call: Call[NoQuery, NoBody]) -> AuthoritiesReply:
         return self.trust.authorities()
 
-    @route(
+    @_route(
         "POST",
         "/v1/ca/rotate",
         Permission(ADMIN, Scope.CLUSTER, action="put_authority"),
         summary="Start a CA rotation; nodes renew their certificates automatically",
-        tag="trust",
-        reply=AuthoritiesReply,
-        query=RotateQuery,
         errors=(ConflictError, *WRITE_ERRORS),
     )
     async def rotate_authority(self, call: Call[RotateQuery, NoBody]) -> AuthoritiesReply:

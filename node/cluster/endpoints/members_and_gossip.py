@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,6 +22,8 @@ from orca.http import Response
 from orca.model.ids import NodeId
 from orca.model.member_view import GossipKeyReply, GossipReply, KeysReply, NodesReply, RotateRequest, UserEventRequest
 
+_route: Final = partial(route, tag="gossip")
+
 
 @dataclass(frozen=True)
 class GossipEndpoints:
@@ -30,13 +33,8 @@ class GossipEndpoints:
     reader: StateReader
     nodes: Callable[[], Mapping[NodeId, NodeRecord]]
 
-    @route(
-        "GET",
-        "/v1/nodes",
-        Permission(VIEWER, Scope.SHARED),
-        summary="List members as seen by this node",
-        tag="cluster",
-        reply=NodesReply,
+    @_route(
+        "GET", "/v1/nodes", Permission(VIEWER, Scope.SHARED), summary="List members as seen by this node", tag="cluster"
     )
     async def list_nodes(self, call: Call[NoQuery, NoBody]) -> NodesReply:
         membership, nodes = self.membership, self.nodes()
@@ -46,50 +44,41 @@ class GossipEndpoints:
         )
         return NodesReply(observation=self.reader.observation(), members=members, health_score=membership.health_score)
 
-    @route(
+    @_route(
         "GET",
         "/v1/gossip",
         Permission(VIEWER, Scope.SHARED),
         summary="Show this node's gossip statistics: counters, drops by cause and queues",
-        tag="gossip",
-        reply=GossipReply,
     )
     async def show_gossip(self, call: Call[NoQuery, NoBody]) -> GossipReply:
         return self.membership.describe(partial(GossipReply, observation=self.reader.observation()))
 
-    @route(
+    @_route(
         "POST",
         "/v1/gossip/pause",
         Permission(ADMIN, Scope.CLUSTER, action="pause_gossip", is_audited_here=True),
         summary="Pause fact exchange on this node; membership is not affected",
-        tag="gossip",
-        reply=GossipReply,
     )
     async def pause(self, call: Call[NoQuery, NoBody]) -> GossipReply:
         self.membership.pause(is_paused=True)
         return await self.show_gossip(call)
 
-    @route(
+    @_route(
         "POST",
         "/v1/gossip/resume",
         Permission(ADMIN, Scope.CLUSTER, action="resume_gossip", is_audited_here=True),
         summary="Resume fact exchange on this node",
-        tag="gossip",
-        reply=GossipReply,
     )
     async def resume(self, call: Call[NoQuery, NoBody]) -> GossipReply:
         self.membership.pause(is_paused=False)
         return await self.show_gossip(call)
 
-    @route(
+    @_route(
         "POST",
         "/v1/gossip/events",
         Permission(ADMIN, Scope.CLUSTER, action="send_event", is_audited_here=True),
         summary="Broadcast a user event to all members; responds once it is queued",
-        tag="gossip",
         status=202,
-        body=BodyKind.JSON,
-        request=UserEventRequest,
         errors=(PayloadTooLargeError, UnsupportedMediaTypeError),
         reply_media="",
     )
@@ -97,40 +86,33 @@ class GossipEndpoints:
         await self.membership.send_event(call.body.name, call.body.payload)
         return Response(status=202)
 
-    @route(
+    @_route(
         "GET",
         "/v1/gossip/keys",
         Permission(ADMIN, Scope.CLUSTER),
         summary="List the members' gossip keys by fingerprint",
-        tag="gossip",
-        reply=KeysReply,
         errors=(NotAvailableError,),
     )
     async def list_keys(self, call: Call[NoQuery, NoBody]) -> KeysReply:
         report = await self.membership.list_keys()
         return KeysReply(observation=self.reader.observation(), reports=(report,))
 
-    @route(
+    @_route(
         "GET",
         "/v1/gossip/key",
         Permission(ADMIN, Scope.CLUSTER, action="show_gossip_key", is_audited_here=True),
         summary="Show the gossip encryption key, for joining a Serf agent; access is audited",
-        tag="gossip",
-        reply=GossipKeyReply,
         errors=(NotAvailableError,),
     )
     async def show_key(self, call: Call[NoQuery, NoBody]) -> GossipKeyReply:
         return GossipKeyReply(observation=self.reader.observation(), key=await self.membership.show_key())
 
-    @route(
+    @_route(
         "POST",
         "/v1/gossip/keys/rotate",
         Permission(ADMIN, Scope.CLUSTER, action="rotate_gossip_keys", is_audited_here=True),
         summary="Rotate the gossip key on all members; responds when the rotation completes or fails",
-        tag="gossip",
-        reply=KeysReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=RotateRequest,
         errors=(ConflictError, NotAvailableError, UnsupportedMediaTypeError, PayloadTooLargeError),
     )
     async def rotate_keys(self, call: Call[NoQuery, RotateRequest]) -> KeysReply:

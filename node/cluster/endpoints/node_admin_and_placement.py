@@ -55,8 +55,6 @@ class NodeAdminEndpoints:
         Permission(VIEWER, Scope.PATH),
         summary="Explain a service's placement and which nodes could run another replica",
         tag="services",
-        reply=WhyReply,
-        query=ReadQuery,
         errors=(NotFoundError,),
         variables={"project": "the service's project", "name": "the service's name"},
     )
@@ -70,7 +68,6 @@ class NodeAdminEndpoints:
         Permission(VIEWER, Scope.CLUSTER),
         summary="Show a node's availability, labels and remaining replicas",
         tag="nodes",
-        reply=NodeCareReply,
         errors=(NotFoundError, AmbiguousNameError),
         variables=_NODE,
     )
@@ -99,9 +96,7 @@ class NodeAdminEndpoints:
         Permission(ADMIN, Scope.CLUSTER, action="change_settings"),
         summary="List replicas that would be better placed elsewhere, and optionally set the rebalancing policy",
         tag="nodes",
-        reply=RebalanceReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=RebalanceRequest,
         errors=WRITE_ERRORS,
     )
     async def rebalance(self, call: Call[NoQuery, RebalanceRequest]) -> RebalanceReply:

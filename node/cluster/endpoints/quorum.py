@@ -38,8 +38,6 @@ class QuorumEndpoints:
         Permission(VIEWER, Scope.SHARED),
         summary="Show the Raft group as seen by this node",
         tag="cluster",
-        reply=QuorumReply,
-        query=QuorumQuery,
     )
     async def show_quorum(self, call: Call[QuorumQuery, NoBody]) -> QuorumReply:
         """Fall back to the local view if there is no leader or it does not respond in time."""
@@ -58,9 +56,7 @@ class QuorumEndpoints:
         Permission(ADMIN, Scope.CLUSTER, action="recover_quorum", is_audited_here=True),
         summary="Force a new quorum from this node's log after a permanent loss of quorum",
         tag="cluster",
-        reply=QuorumReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=RecoverRequest,
         errors=(ConflictError, NotAvailableError, UnsupportedMediaTypeError, PayloadTooLargeError),
     )
     async def recover_quorum(self, call: Call[NoQuery, RecoverRequest]) -> QuorumReply:

@@ -2,14 +2,15 @@
 
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, Final, TypeVar
 
 import msgspec
 
 from node.api.caller import Caller
 from node.api.permissions import ADMIN, DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import SecretQuery, SecretsQuery
-from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.secrets import SecretControl
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
@@ -25,6 +26,7 @@ from orca.model.secret_view import DataKeyReply, SecretsChangeReply, SecretsRepl
 from orca.model.secrets import split_secret_id
 
 T = TypeVar("T")
+_route: Final = partial(route, tag="secrets")
 
 
 @dataclass(frozen=True)
@@ -35,14 +37,11 @@ class SecretEndpoints:
     proposer: Proposer
     reader: StateReader
 
-    @route(
+    @_route(
         "GET",
         "/v1/secrets",
         Permission(VIEWER, Scope.LIST),
         summary="List secrets and the services that use them, without values",
-        tag="secrets",
-        reply=SecretsReply,
-        query=SecretsQuery,
     )
     async def list_secrets(self, call: Call[SecretsQuery, NoBody]) -> SecretsReply:
         caller = call.caller
@@ -54,15 +53,11 @@ class SecretEndpoints:
         )
         return SecretsReply(observation=self.reader.observation(), secrets=tuple(shown))
 
-    @route(
+    @_route(
         "PUT",
         "/v1/secrets",
         Permission(DEPLOYER, Scope.SPECS, action="put_secrets"),
         summary="Set secrets atomically and redeploy the services that use a changed one",
-        tag="secrets",
-        reply=SecretsChangeReply,
-        body=BodyKind.JSON,
-        request=SetSecretsRequest,
         errors=(InvalidRequestError, *WRITE_ERRORS),
     )
     async def set_secrets(self, call: Call[NoQuery, SetSecretsRequest]) -> SecretsChangeReply:
@@ -82,14 +77,11 @@ class SecretEndpoints:
             changes=changes,
         )
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/secrets",
         Permission(DEPLOYER, Scope.SPECS, action="delete_secrets"),
         summary="Delete a secret that no service uses",
-        tag="secrets",
-        reply=SecretsChangeReply,
-        query=SecretQuery,
         errors=CHANGE_ERRORS,
     )
     async def remove_secret(self, call: Call[SecretQuery, NoBody]) -> SecretsChangeReply:
@@ -98,13 +90,11 @@ class SecretEndpoints:
         await self.secrets.remove((secret,), request_id=self.proposer.request_id(call.query.request_id), by=call.author)
         return SecretsChangeReply(observation=self.reader.observation(), changed=(secret,))
 
-    @route(
+    @_route(
         "POST",
         "/v1/secrets/rotate",
         Permission(ADMIN, Scope.CLUSTER, action="put_data_key"),
         summary="Re-encrypt all secrets with a new data key and delete the old key",
-        tag="secrets",
-        reply=DataKeyReply,
         errors=(ConflictError, *WRITE_ERRORS),
     )
     async def rotate_data_key(self, call: Call[NoQuery, NoBody]) -> DataKeyReply:

@@ -2,14 +2,15 @@
 
 import re
 from dataclasses import dataclass
-from typing import Annotated, Any, Final
+from functools import partial
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta
 
 from consensus.state.commands import ShareDomain, UnshareDomain
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
-from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from orca.errors import InvalidRequestError
@@ -19,7 +20,9 @@ from orca.model.spec import RouteSpec
 from orca.specs.routes import find_route_faults
 
 _PROJECT: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
-_DOMAIN: Final = {"domain": "A domain, `*.DOMAIN`, or `*` for routes without a domain"}
+_route: Final = partial(
+    route, tag="deploys", variables={"domain": "A domain, `*.DOMAIN`, or `*` for routes without a domain"}
+)
 
 
 class UnshareQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,15 +39,13 @@ class SharedDomainEndpoints:
     proposer: Proposer
     reader: StateReader
 
-    @route(
+    @_route(
         "GET",
         "/v1/shared-domains",
         Permission(VIEWER, Scope.LIST),
         summary="List the domains that are shared with projects",
-        tag="deploys",
-        reply=SharedDomainsReply,
     )
-    async def list_shared_domains(self, call: Call[Any, Any]) -> SharedDomainsReply:
+    async def list_shared_domains(self, call: Call[NoQuery, NoBody]) -> SharedDomainsReply:
         found = (
             SharedDomain(domain=domain, projects=tuple(filter(call.caller.can_access, projects)))
             for domain, projects in sorted(self.proposer.state.shared_domains.items())
@@ -52,17 +53,12 @@ class SharedDomainEndpoints:
         shown = tuple(one for one in found if one.projects)
         return SharedDomainsReply(observation=self.reader.observation(), domains=shown)
 
-    @route(
+    @_route(
         "PUT",
         "/v1/shared-domains/{domain}",
         Permission(ADMIN, Scope.CLUSTER, action="share_domain"),
         summary="Let project-limited tokens route a domain that another project serves",
-        tag="deploys",
-        reply=SharedDomainsReply,
-        body=BodyKind.JSON,
-        request=ShareDomainRequest,
         errors=(InvalidRequestError, *CHANGE_ERRORS),
-        variables=_DOMAIN,
     )
     async def share_domain(self, call: Call[NoQuery, ShareDomainRequest]) -> SharedDomainsReply:
         pattern, projects = pattern_of(call.path["domain"]), call.body.projects
@@ -76,16 +72,12 @@ class SharedDomainEndpoints:
         await self.proposer.commit(ShareDomain(**stamp, pattern=pattern, projects=projects))
         return await self.list_shared_domains(call)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/shared-domains/{domain}",
         Permission(ADMIN, Scope.CLUSTER, action="unshare_domain"),
         summary="Stop sharing a domain; existing routes stay",
-        tag="deploys",
-        reply=SharedDomainsReply,
-        query=UnshareQuery,
         errors=CHANGE_ERRORS,
-        variables=_DOMAIN,
     )
     async def unshare_domain(self, call: Call[UnshareQuery, NoBody]) -> SharedDomainsReply:
         pattern, stamp = pattern_of(call.path["domain"]), self.proposer.stamp(call.author, call.query.request_id)

@@ -1,13 +1,14 @@
 """Managed DNS zones and floating IPs: `/v1/public-address`."""
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta
 
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
-from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
 from node.ingress.public_address_operations import PublicAddressOperations
@@ -15,9 +16,9 @@ from orca.errors import InvalidRequestError
 from orca.model.ids import RequestId
 from orca.model.public_address import FloatingIpRequest, PublicAddressReply, ZoneRequest
 
-_ZONE: Final = {"zone": "The name of a DNS zone"}
 _DOMAIN: Final = {"domain": "The domain of a route"}
 _ADDRESS: Final = {"address": "An IPv4 or IPv6 address"}
+_route: Final = partial(route, tag="deploys", variables={"zone": "The name of a DNS zone"})
 
 
 class AddressChangeQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,28 +34,21 @@ class PublicAddressEndpoints:
     operations: PublicAddressOperations
     secrets: SecretControl
 
-    @route(
+    @_route(
         "GET",
         "/v1/public-address",
         Permission(VIEWER, Scope.CLUSTER),
         summary="Show managed DNS records and floating IPs",
-        tag="deploys",
-        reply=PublicAddressReply,
     )
     async def get_public_address(self, _call: Call[NoQuery, NoBody]) -> PublicAddressReply:
         return self.operations.describe()
 
-    @route(
+    @_route(
         "PUT",
         "/v1/public-address/zones/{zone}",
         Permission(ADMIN, Scope.CLUSTER, action="put_zone"),
         summary="Manage a DNS zone, or replace its settings",
-        tag="deploys",
-        reply=PublicAddressReply,
-        body=BodyKind.JSON,
-        request=ZoneRequest,
         errors=(InvalidRequestError, *CHANGE_ERRORS),
-        variables=_ZONE,
     )
     async def put_zone(self, call: Call[NoQuery, ZoneRequest]) -> PublicAddressReply:
         stamp = self.operations.proposer.stamp(call.author, call.body.request_id)
@@ -64,30 +58,23 @@ class PublicAddressEndpoints:
         await self.operations.put_zone(zone, request, stamp)
         return self.operations.describe()
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/public-address/zones/{zone}",
         Permission(ADMIN, Scope.CLUSTER, action="remove_zone"),
         summary="Stop managing a DNS zone; its records stay",
-        tag="deploys",
-        reply=PublicAddressReply,
-        query=AddressChangeQuery,
         errors=CHANGE_ERRORS,
-        variables=_ZONE,
     )
     async def remove_zone(self, call: Call[AddressChangeQuery, NoBody]) -> PublicAddressReply:
         stamp = self.operations.proposer.stamp(call.author, call.query.request_id)
         await self.operations.remove_zone(call.path["zone"], stamp)
         return self.operations.describe()
 
-    @route(
+    @_route(
         "POST",
         "/v1/public-address/domains/{domain}/adopt",
         Permission(ADMIN, Scope.CLUSTER, action="adopt_domain"),
         summary="Take over the A and AAAA records of a routed domain",
-        tag="deploys",
-        reply=PublicAddressReply,
-        query=AddressChangeQuery,
         errors=CHANGE_ERRORS,
         variables=_DOMAIN,
     )
@@ -96,15 +83,11 @@ class PublicAddressEndpoints:
         await self.operations.adopt(call.path["domain"], stamp)
         return self.operations.describe()
 
-    @route(
+    @_route(
         "PUT",
         "/v1/public-address/floating-ips/{address}",
         Permission(ADMIN, Scope.CLUSTER, action="put_floating_ip"),
         summary="Add a floating IP",
-        tag="deploys",
-        reply=PublicAddressReply,
-        body=BodyKind.JSON,
-        request=FloatingIpRequest,
         errors=(InvalidRequestError, *CHANGE_ERRORS),
         variables=_ADDRESS,
     )
@@ -113,14 +96,11 @@ class PublicAddressEndpoints:
         await self.operations.put_floating_ip(call.path["address"], call.body.interface, stamp)
         return self.operations.describe()
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/public-address/floating-ips/{address}",
         Permission(ADMIN, Scope.CLUSTER, action="remove_floating_ip"),
         summary="Remove a floating IP",
-        tag="deploys",
-        reply=PublicAddressReply,
-        query=AddressChangeQuery,
         errors=CHANGE_ERRORS,
         variables=_ADDRESS,
     )

@@ -22,7 +22,6 @@ class RouteEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="List this node's routes, their replicas, and why any replica gets no traffic",
         tag="services",
-        reply=RoutesReply,
     )
     async def list_routes(self, call: Call[NoQuery, NoBody]) -> RoutesReply:
         visible = tuple(one for one in self.publisher.views() if call.caller.can_access_service(one.service))

@@ -34,7 +34,6 @@ class DiagnosticsEndpoints:
         _PERMISSION,
         summary="Check connectivity, clocks, disks and certificates of all nodes, and list firing alerts",
         tag="cluster",
-        reply=DoctorReply,
     )
     async def examine_nodes(self, call: Call[NoQuery, NoBody]) -> DoctorReply:
         """Responds once every node has reported or timed out."""

@@ -38,7 +38,6 @@ class EventEndpoints:
         summary="List or stream events",
         tag="cluster",
         reply=EventsReply,
-        query=EventsQuery,
     )
     async def list_events(self, call: Call[EventsQuery, NoBody]) -> EventsReply | StreamResponse:
         """Return one page, or a stream if `follow` or the `Accept` header requests it.

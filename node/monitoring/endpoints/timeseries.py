@@ -25,8 +25,6 @@ class SeriesEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="Query time series of replicas, service traffic or nodes",
         tag="allocations",
-        reply=SeriesReply,
-        query=SeriesQuery,
         errors=(InvalidRequestError, ForbiddenError),
     )
     async def list_series(self, call: Call[SeriesQuery, NoBody]) -> SeriesReply:

@@ -65,6 +65,7 @@ SPECS_MEDIA: Final = (JSON, TOML, YAML)
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _Errors = tuple[type[OrcaError], ...]
 _SPECS: Final[_Errors] = (InvalidSpecError, ConflictError, QuotaExceededError, *WRITE_ERRORS)
+_route: Final = partial(route, tag="deploys", variables={"digest": "`sha256:` and 64 hex digits"})
 
 
 @dataclass(frozen=True)
@@ -76,27 +77,22 @@ class DeployEndpoints:
     hidden: HiddenSettings
     repository_reader: Callable[[], NodeId | None]
 
-    @route(
+    @_route(
         "POST",
         "/v1/deploy-tickets",
         Permission(DEPLOYER, Scope.SHARED, action="put_services"),
         summary="Mark the start of a deploy, so that it cannot overwrite one that starts later",
-        tag="deploys",
-        reply=TicketReply,
         errors=WRITE_ERRORS,
     )
     async def begin_deploy(self, call: Call[NoQuery, NoBody]) -> TicketReply:
         return TicketReply(ticket=await self.operations.begin_deploy())
 
-    @route(
+    @_route(
         "POST",
         "/v1/deploys",
         Permission(DEPLOYER, Scope.SPECS, action="put_services"),
         summary="Deploy services atomically; responds once committed, before the rollout",
-        tag="deploys",
-        reply=ChangeReply,
         status=202,
-        query=SpecsQuery,
         body=BodyKind.RAW,
         request=DeployRequest,
         body_media=SPECS_MEDIA,
@@ -113,14 +109,11 @@ class DeployEndpoints:
         deployer = Deployer(call.caller.projects, partial(self.registries.store_login, call))
         return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
 
-    @route(
+    @_route(
         "POST",
         "/v1/plan",
         Permission(VIEWER, Scope.SPECS),
         summary="Preview a deploy without changing anything",
-        tag="deploys",
-        reply=PlanReply,
-        query=SpecsQuery,
         body=BodyKind.RAW,
         request=DeployRequest,
         body_media=SPECS_MEDIA,
@@ -163,18 +156,16 @@ class DeployEndpoints:
 
         return plan
 
-    @route(
+    @_route(
         "PUT",
         "/v1/blobs/{digest}",
         Permission(DEPLOYER, Scope.SHARED, action="put_blob"),
         summary="Upload a blob under its digest",
-        tag="deploys",
         status=201,
         body=BodyKind.RAW,
         body_media=("application/octet-stream",),
         body_bytes_max=BLOB_BYTES_MAX,
         errors=(PayloadTooLargeError, StoreFullError),
-        variables={"digest": "`sha256:` and 64 hex digits"},
         reply_media="",
         other_statuses={200: "The blob already existed"},
     )
@@ -182,14 +173,12 @@ class DeployEndpoints:
         is_new = await self.operations.put_blob(_digest(call), call.request.chunks(BLOB_BYTES_MAX))
         return Response(status=201 if is_new else 200)
 
-    @route(
+    @_route(
         "HEAD",
         "/v1/blobs/{digest}",
         Permission(DEPLOYER, Scope.SHARED),
         summary="Check whether the node has a blob",
-        tag="deploys",
         errors=(NotFoundError,),
-        variables={"digest": "`sha256:` and 64 hex digits"},
         reply_media="",
     )
     async def find_blob(self, call: Call[NoQuery, NoBody]) -> Response:
@@ -198,14 +187,12 @@ class DeployEndpoints:
             raise NotFoundError(f"blob {digest} not found on this node")
         return Response()
 
-    @route(
+    @_route(
         "POST",
         "/v1/builds",
         Permission(DEPLOYER, Scope.SPECS, action="build_image", is_audited_here=True),
         summary="Build an image from a tar archive; the last line contains `image` or `error`",
-        tag="deploys",
         reply_media=NDJSON,
-        query=BuildQuery,
         body=BodyKind.RAW,
         body_media=BUILD_MEDIA_TYPES,
         body_bytes_max=BUILD_BYTES_MAX,

@@ -46,7 +46,6 @@ class GitPushEndpoints:
         summary="Advertise refs for a git push",
         tag="deploys",
         reply_media=ADVERTISEMENT,
-        query=PushQuery,
         errors=(ConflictError, NotAvailableError),
         variables=_VARIABLES,
     )

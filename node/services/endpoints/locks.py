@@ -1,13 +1,14 @@
 """Deploy locks: `/v1/locks`."""
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import ReleaseQuery
-from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.services.deploy_locks import Locks
 from orca.errors import (
     ConflictError,
@@ -17,6 +18,7 @@ from orca.model.ids import ProjectName
 from orca.model.lock_view import LockRequest, LocksReply
 
 _PROJECT: Final = {"project": "Project whose deploys are locked"}
+_route: Final = partial(route, tag="deploys")
 
 
 @dataclass(frozen=True)
@@ -25,29 +27,18 @@ class LockEndpoints:
 
     locks: Locks
 
-    @route(
-        "GET",
-        "/v1/locks",
-        Permission(VIEWER, Scope.LIST),
-        summary="List deploy locks",
-        tag="deploys",
-        reply=LocksReply,
-    )
+    @_route("GET", "/v1/locks", Permission(VIEWER, Scope.LIST), summary="List deploy locks")
     async def list_locks(self, call: Call[NoQuery, NoBody]) -> LocksReply:
         reply = self.locks.list()
         return msgspec.structs.replace(
             reply, locks=tuple(one for one in reply.locks if call.caller.can_access(one.project))
         )
 
-    @route(
+    @_route(
         "POST",
         "/v1/locks",
         Permission(DEPLOYER, Scope.SPECS, action="acquire_lock"),
         summary="Lock projects against deploys that lack the lock ID",
-        tag="deploys",
-        reply=LocksReply,
-        body=BodyKind.JSON,
-        request=LockRequest,
         errors=(ConflictError, InvalidRequestError, *WRITE_ERRORS),
     )
     async def acquire(self, call: Call[NoQuery, LockRequest]) -> LocksReply:
@@ -55,14 +46,11 @@ class LockEndpoints:
             call.caller.check_project(project)
         return await self.locks.acquire(call.body, by=call.author)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/locks/{project}",
         Permission(DEPLOYER, Scope.PATH, action="release_lock"),
         summary="Release a project's deploy lock",
-        tag="deploys",
-        reply=LocksReply,
-        query=ReleaseQuery,
         errors=CHANGE_ERRORS,
         variables=_PROJECT,
     )

@@ -31,8 +31,6 @@ class NodeLossEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="Predict the outages and data loss if a node were lost",
         tag="cluster",
-        query=NodeLossQuery,
-        reply=NodeLossReply,
         errors=(NotFoundError, AmbiguousNameError, NotAvailableError),
     )
     async def predict_node_loss(self, call: Call[NodeLossQuery, NoBody]) -> NodeLossReply:

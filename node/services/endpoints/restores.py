@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated, Final
 
 import msgspec
@@ -14,7 +15,7 @@ from orca.model.core_api_view import ChangeRequest
 from orca.model.ids import NodeId, ProjectName
 from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 
-_PROJECT: Final = {"project": "the project's name"}
+_route: Final = partial(route, tag="backups", variables={"project": "the project's name"})
 
 
 class RestoreQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -36,31 +37,22 @@ class RestoreEndpoints:
     operations: RestoreOperations
     repository_reader: Callable[[], NodeId | None]
 
-    @route(
+    @_route(
         "GET",
         "/v1/projects/{project}/restore",
         Permission(VIEWER, Scope.PATH),
         summary="Show a project's latest restore, and its snapshots",
-        tag="backups",
-        reply=RestoreReply,
-        query=RestoreQuery,
         errors=CHANGE_ERRORS,
-        variables=_PROJECT,
     )
     async def show_restore(self, call: Call[RestoreQuery, NoBody]) -> RestoreReply:
         return await self.operations.show(ProjectName(call.path["project"]), with_snapshots=call.query.snapshots)
 
-    @route(
+    @_route(
         "POST",
         "/v1/projects/{project}/restore/plan",
         Permission(DEPLOYER, Scope.PATH, action="plan_restore", is_audited_here=True),
         summary="Show what a restore of a project would do",
-        tag="backups",
-        reply=RestorePlan,
-        body=BodyKind.JSON,
-        request=RestoreRequest,
         errors=CHANGE_ERRORS,
-        variables=_PROJECT,
     )
     async def plan_restore(self, call: Call[NoQuery, RestoreRequest]) -> RestorePlan:
         project = ProjectName(call.path["project"])
@@ -69,17 +61,12 @@ class RestoreEndpoints:
                 return await RestoreClient(client).plan(project, call.body)
         return await self.operations.plan(project, call.body, call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/projects/{project}/restore",
         Permission(DEPLOYER, Scope.PATH, action="restore_project"),
         summary="Begin to restore a project to an earlier time, or to undo that",
-        tag="backups",
-        reply=RestoreReply,
-        body=BodyKind.JSON,
-        request=RestoreRequest,
         errors=CHANGE_ERRORS,
-        variables=_PROJECT,
     )
     async def restore_project(self, call: Call[NoQuery, RestoreRequest]) -> RestoreReply:
         project = ProjectName(call.path["project"])
@@ -88,33 +75,24 @@ class RestoreEndpoints:
                 return await RestoreClient(client).begin(project, call.body)
         return await self.operations.restore(project, call.body, call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/projects/{project}/restore/cancel",
         Permission(DEPLOYER, Scope.PATH, action="cancel_restore"),
         summary="End a project's running restore with the data from before it",
-        tag="backups",
-        reply=RestoreReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=CancelRequest,
         errors=CHANGE_ERRORS,
-        variables=_PROJECT,
     )
     async def cancel_project_restore(self, call: Call[NoQuery, CancelRequest]) -> RestoreReply:
         return await self.operations.cancel(ProjectName(call.path["project"]), call.body, call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/projects/{project}/restore/forget",
         Permission(DEPLOYER, Scope.PATH, action="forget_replaced_data"),
         summary="Give up the data that a project's restores have replaced",
-        tag="backups",
-        reply=RestoreReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=ChangeRequest,
-        query=ForgetQuery,
         errors=CHANGE_ERRORS,
-        variables=_PROJECT,
     )
     async def forget_replaced_data(self, call: Call[ForgetQuery, ChangeRequest]) -> RestoreReply:
         project = ProjectName(call.path["project"])

@@ -54,8 +54,6 @@ class ReadinessEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="Wait until every live node routes to the ready replicas of the given services",
         tag="services",
-        reply=ReadyReply,
-        query=ReadyQuery,
     )
     async def await_ready(self, call: Call[ReadyQuery, NoBody]) -> ReadyReply:
         """Respond as soon as all nodes route to the replicas, or at the timeout with the nodes that do not."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -42,6 +43,7 @@ from orca.model.service_export import ServiceExportReply
 
 _NAMED: Final[Mapping[str, str]] = {"project": "Project name", "name": "Service name"}
 _SERVICE: Final = "/v1/services/{project}/{name}"
+_route: Final = partial(route, tag="services", variables=_NAMED)
 
 
 class SpecQuery(ReadQuery, frozen=True):
@@ -81,14 +83,12 @@ class ServiceEndpoints:
     membership: Membership
     alerts: AlertSource
 
-    @route(
+    @_route(
         "GET",
         "/v1/status",
         Permission(VIEWER, Scope.LIST),
         summary="Get an overview of nodes, services and the leader",
         tag="cluster",
-        reply=StatusReply,
-        query=ReadQuery,
     )
     async def show_status(self, call: Call[ReadQuery, NoBody]) -> StatusReply:
         alerts = await self.alerts.current()
@@ -101,19 +101,11 @@ class ServiceEndpoints:
             project_copies=tuple(one for one in reply.project_copies if call.caller.can_access(one.project)),
         )
 
-    @route("GET", "/v1/node", Permission(VIEWER, Scope.SHARED), summary="Get this node", tag="cluster", reply=NodeView)
+    @_route("GET", "/v1/node", Permission(VIEWER, Scope.SHARED), summary="Get this node", tag="cluster")
     async def show_node(self, call: Call[NoQuery, NoBody]) -> NodeView:
         return with_pool_reports_of(self.queries.node(), call.caller.projects)
 
-    @route(
-        "GET",
-        "/v1/services",
-        Permission(VIEWER, Scope.LIST),
-        summary="List services with their replicas",
-        tag="services",
-        reply=ServicesReply,
-        query=ServicesQuery,
-    )
+    @_route("GET", "/v1/services", Permission(VIEWER, Scope.LIST), summary="List services with their replicas")
     async def list_services(self, call: Call[ServicesQuery, NoBody]) -> ServicesReply:
         alerts = await self.alerts.current()
         reply = seen_by(call.caller, self.membership.members(), await self.queries.services(call.query.project))
@@ -121,16 +113,12 @@ class ServiceEndpoints:
             reply = msgspec.structs.replace(reply, expired_at_ms=None)
         return msgspec.structs.replace(reply, services=with_alerts(reply.services, alerts, call.caller.projects))
 
-    @route(
+    @_route(
         "GET",
         _SERVICE,
         Permission(VIEWER, Scope.PATH),
         summary="Get a service with its replicas and spec",
-        tag="services",
-        reply=ServiceReply,
         errors=(NotFoundError,),
-        variables=_NAMED,
-        query=SpecQuery,
     )
     async def show_service(self, call: Call[SpecQuery, NoBody]) -> ServiceReply:
         alerts = await self.alerts.current()
@@ -140,30 +128,22 @@ class ServiceEndpoints:
         )
         return msgspec.structs.replace(reply, service=marked)
 
-    @route(
+    @_route(
         "GET",
         f"{_SERVICE}/history",
         Permission(VIEWER, Scope.PATH),
         summary="List a service's revisions, newest first",
-        tag="services",
-        reply=HistoryReply,
         errors=(NotFoundError,),
-        variables=_NAMED,
-        query=ReadQuery,
     )
     async def show_history(self, call: Call[ReadQuery, NoBody]) -> HistoryReply:
         return self.queries.history(_service(call))
 
-    @route(
+    @_route(
         "GET",
         f"{_SERVICE}/export",
         Permission(VIEWER, Scope.PATH),
         summary="Get a service as a service file",
-        tag="services",
-        reply=ServiceExportReply,
         errors=(NotFoundError,),
-        variables=_NAMED,
-        query=SpecQuery,
     )
     async def export_service(self, call: Call[SpecQuery, NoBody]) -> ServiceExportReply:
         return await trio.to_thread.run_sync(_export, await self._with_spec(call))
@@ -174,14 +154,12 @@ class ServiceEndpoints:
             return reply
         return msgspec.structs.replace(reply, spec=await self.queries.deployable_spec(reply.service.id))
 
-    @route(
+    @_route(
         "GET",
         "/v1/allocations",
         Permission(VIEWER, Scope.LIST),
         summary="List replicas by service and slot",
         tag="allocations",
-        reply=AllocationsReply,
-        query=AllocationsQuery,
         errors=(NotFoundError,),
     )
     async def list_allocations(self, call: Call[AllocationsQuery, NoBody]) -> AllocationsReply:
@@ -238,45 +216,34 @@ class ServiceEndpoints:
     async def rollback(self, call: Call[NoQuery, RollbackRequest]) -> ChangeReply:
         return await self.operations.rollback(_service(call), call.body, by=call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/projects/{project}/rollback",
         Permission(DEPLOYER, Scope.PATH, action="rollback_project"),
         summary="Undo the last deploy of a project atomically",
-        tag="services",
-        reply=ChangeReply,
         body=BodyKind.JSON_OR_EMPTY,
-        request=ChangeRequest,
         errors=(UpgradePendingError, QuotaExceededError, *CHANGE_ERRORS),
         variables={"project": _NAMED["project"]},
     )
     async def rollback_project(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
         return await self.operations.rollback_project(ProjectName(call.path["project"]), call.body, by=call.author)
 
-    @route(
+    @_route(
         "DELETE",
         _SERVICE,
         Permission(DEPLOYER, Scope.PATH, action="remove_service"),
         summary="Remove a service and its replicas",
-        tag="services",
-        reply=ChangeReply,
-        query=RemoveQuery,
         errors=CHANGE_ERRORS,
-        variables=_NAMED,
     )
     async def remove(self, call: Call[RemoveQuery, NoBody]) -> ChangeReply:
         request = ChangeRequest(request_id=call.query.request_id)
         return await self.operations.remove(_service(call), request, by=call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/removals",
         Permission(DEPLOYER, Scope.SPECS, action="remove_services"),
         summary="Remove several services, or all services of a project, atomically",
-        tag="services",
-        reply=ChangeReply,
-        body=BodyKind.JSON,
-        request=RemovalRequest,
         errors=(UpgradePendingError, *CHANGE_ERRORS),
     )
     async def remove_together(self, call: Call[NoQuery, RemovalRequest]) -> ChangeReply:

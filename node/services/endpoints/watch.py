@@ -45,7 +45,6 @@ class WatchEndpoints:
         tag="services",
         reply=ServicesReply,
         reply_media=SSE,
-        query=WatchQuery,
     )
     async def watch_services(self, call: Call[WatchQuery, NoBody]) -> StreamResponse:
         """Services that do not exist are omitted from the stream."""

@@ -2,13 +2,14 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import EndQuery
-from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
 from node.core.egress import ALLOW_HINT, Egress
@@ -23,7 +24,7 @@ from orca.errors import (
 from orca.model.ids import RequestId, WebhookId
 from orca.model.webhook_view import WebhookRequest, WebhooksReply, webhook_secret
 
-_WEBHOOK: Final = {"webhook": "Webhook name"}
+_route: Final = partial(route, tag="deploys", variables={"webhook": "Webhook name"})
 
 
 @dataclass(frozen=True)
@@ -38,31 +39,19 @@ class WebhookEndpoints:
     egress: Egress | None = None
     """Only gives an early error: every fetch is checked anyway."""
 
-    @route(
-        "GET",
-        "/v1/webhooks",
-        Permission(VIEWER, Scope.LIST),
-        summary="List webhooks, without their secrets",
-        tag="deploys",
-        reply=WebhooksReply,
-    )
+    @_route("GET", "/v1/webhooks", Permission(VIEWER, Scope.LIST), summary="List webhooks, without their secrets")
     async def list_webhooks(self, call: Call[NoQuery, NoBody]) -> WebhooksReply:
         reply = self.webhooks.list()
         return msgspec.structs.replace(
             reply, webhooks=tuple(one for one in reply.webhooks if call.caller.can_access(one.project))
         )
 
-    @route(
+    @_route(
         "PUT",
         "/v1/webhooks/{webhook}",
         Permission(DEPLOYER, Scope.SPECS, action="create_webhook"),
         summary="Create a webhook that deploys a branch when it is pushed",
-        tag="deploys",
-        reply=WebhooksReply,
-        body=BodyKind.JSON,
-        request=WebhookRequest,
         errors=(InvalidRequestError, *CHANGE_ERRORS),
-        variables=_WEBHOOK,
     )
     async def create_webhook(self, call: Call[NoQuery, WebhookRequest]) -> WebhooksReply:
         """The secret is stored first, so a webhook never exists without one."""
@@ -91,16 +80,13 @@ class WebhookEndpoints:
                 await self.secrets.set(value, request_id=RequestId(f"{request_id}/secret"), by=call.author)
             return await self.webhooks.create(webhook, request, call.caller.projects, by=call.author)
 
-    @route(
+    @_route(
         "POST",
         "/v1/webhooks/{webhook}/run",
         Permission(DEPLOYER, Scope.LOOKUP, action="run_webhook", is_audited_here=True),
         summary="Trigger a webhook: deploy its branch if it has changed",
-        tag="deploys",
         status=202,
-        reply=WebhooksReply,
         errors=(NotFoundError,),
-        variables=_WEBHOOK,
     )
     async def run_webhook(self, call: Call[NoQuery, NoBody]) -> WebhooksReply:
         webhook = self._name(call)
@@ -109,16 +95,12 @@ class WebhookEndpoints:
         reply = self.webhooks.list()
         return msgspec.structs.replace(reply, webhooks=tuple(one for one in reply.webhooks if one.id == webhook))
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/webhooks/{webhook}",
         Permission(DEPLOYER, Scope.LOOKUP, action="remove_webhook"),
         summary="Remove a webhook",
-        tag="deploys",
-        reply=WebhooksReply,
-        query=EndQuery,
         errors=CHANGE_ERRORS,
-        variables=_WEBHOOK,
     )
     async def remove_webhook(self, call: Call[EndQuery, NoBody]) -> WebhooksReply:
         """Also remove its secret."""

@@ -80,7 +80,6 @@ class ExecEndpoints:
         tag="allocations",
         status=101,
         reply_media="websocket",
-        query=ExecQuery,
         errors=RUNTIME_ERRORS,
         variables={"id": "the allocation ID"},
     )
@@ -112,7 +111,6 @@ class ExecEndpoints:
         tag="allocations",
         status=101,
         reply_media="websocket",
-        query=AttachQuery,
         errors=RUNTIME_ERRORS,
         variables={"id": "the allocation ID"},
     )

@@ -3,6 +3,7 @@
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from node.api.peer_client import describe_unreachable
@@ -20,8 +21,8 @@ from orca.model.ids import AllocationId, display_name
 from orca.model.replica_path import TAR, ReplicaPath
 
 UPLOAD_BYTES_MAX: Final = 2**40
-_VARIABLES: Final = {"id": "the allocation ID"}
 _ERRORS: Final = (*RUNTIME_ERRORS, NodeUnreachableError, NotAvailableError)
+_route: Final = partial(route, tag="allocations", variables={"id": "the allocation ID"})
 
 
 @dataclass(frozen=True)
@@ -31,49 +32,39 @@ class FileEndpoints:
     replicas: ClusterReplicas
     local: ContainerFiles | None
 
-    @route(
+    @_route(
         "GET",
         "/v1/allocations/{id}/files/stat",
         Permission(DEPLOYER, Scope.LOOKUP),
         summary="Show what is at a path in a replica",
-        tag="allocations",
-        query=FilesQuery,
-        reply=ReplicaPath,
         errors=_ERRORS,
-        variables=_VARIABLES,
     )
     async def stat_path(self, call: Call[FilesQuery, NoBody]) -> ReplicaPath:
         replica = self._replica(call)
         async with self._files(call, replica) as files:
             return await files.stat(replica.allocation, call.query.path)
 
-    @route(
+    @_route(
         "GET",
         "/v1/allocations/{id}/files",
         Permission(DEPLOYER, Scope.LOOKUP, action="copy_from", is_audited_here=True),
         summary="Download a file or directory of a replica as a tar archive",
-        tag="allocations",
-        query=FilesQuery,
         reply_media=TAR,
         errors=_ERRORS,
-        variables=_VARIABLES,
     )
     async def download_files(self, call: Call[FilesQuery, NoBody]) -> StreamResponse:
         content = self._read(call, self._replica(call))
         return StreamResponse(headers=(("content-type", TAR), ("cache-control", "no-store")), content=content)
 
-    @route(
+    @_route(
         "PUT",
         "/v1/allocations/{id}/files",
         Permission(DEPLOYER, Scope.LOOKUP, action="copy_to", is_audited_here=True),
         summary="Extract a tar archive into a directory of a replica",
-        tag="allocations",
-        query=FilesQuery,
         reply_media="",
         body=BodyKind.RAW,
         body_media=(TAR,),
         errors=(*_ERRORS, UnsupportedMediaTypeError),
-        variables=_VARIABLES,
     )
     async def upload_files(self, call: Call[FilesQuery, NoBody]) -> Response:
         check_content_type(call.request, (TAR,))

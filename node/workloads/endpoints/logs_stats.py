@@ -43,7 +43,6 @@ class LogsStatsEndpoints:
         tag="allocations",
         reply=LogRecord,
         reply_media=NDJSON,
-        query=LogsQuery,
         errors=RUNTIME_ERRORS,
     )
     async def stream_logs(self, call: Call[LogsQuery, NoBody]) -> StreamResponse:
@@ -55,8 +54,6 @@ class LogsStatsEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="Show the current resource usage of replicas",
         tag="allocations",
-        reply=StatsReply,
-        query=StatsQuery,
         errors=RUNTIME_ERRORS,
     )
     async def show_stats(self, call: Call[StatsQuery, NoBody]) -> StatsReply:

@@ -1,6 +1,7 @@
 """Registry logins: `/v1/registries`. No response contains credentials."""
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -8,7 +9,7 @@ import msgspec
 from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import RegistryLogoutQuery
-from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
 from node.core.proposer import Proposer
@@ -22,7 +23,7 @@ from orca.model.ids import ProjectName
 from orca.model.image_reference import registry_name
 from orca.model.registry_view import RegistriesReply, RegistryLoginRequest
 
-_REGISTRY: Final = {"registry": "the registry, as `HOST` or `HOST:PORT`"}
+_route: Final = partial(route, tag="secrets", variables={"registry": "the registry, as `HOST` or `HOST:PORT`"})
 
 
 @dataclass(frozen=True)
@@ -34,42 +35,31 @@ class RegistryEndpoints:
     proposer: Proposer
     reader: StateReader
 
-    @route(
+    @_route(
         "GET",
         "/v1/registries",
         Permission(VIEWER, Scope.LIST),
         summary="List stored registry logins, without their credentials",
-        tag="secrets",
-        reply=RegistriesReply,
     )
-    async def list_registry_logins(self, call: Call[Any, Any]) -> RegistriesReply:
+    async def list_registry_logins(self, call: Call[NoQuery, NoBody]) -> RegistriesReply:
         logins = (one for one in self.registries.list() if one.project is None or call.caller.can_access(one.project))
         return RegistriesReply(observation=self.reader.observation(), logins=tuple(logins))
 
-    @route(
+    @_route(
         "PUT",
         "/v1/registries/{registry}",
         Permission(DEPLOYER, Scope.SPECS, action="put_secrets"),
         summary="Store credentials that every node uses to pull from a registry",
-        variables=_REGISTRY,
-        tag="secrets",
-        reply=RegistriesReply,
-        body=BodyKind.JSON,
-        request=RegistryLoginRequest,
         errors=(InvalidRequestError, *WRITE_ERRORS),
     )
     async def registry_login(self, call: Call[NoQuery, RegistryLoginRequest]) -> RegistriesReply:
         return await self.store_login(call, registry_name(call.path["registry"]), call.body)
 
-    @route(
+    @_route(
         "DELETE",
         "/v1/registries/{registry}",
         Permission(DEPLOYER, Scope.SPECS, action="delete_secrets"),
         summary="Remove a stored registry login",
-        variables=_REGISTRY,
-        tag="secrets",
-        reply=RegistriesReply,
-        query=RegistryLogoutQuery,
         errors=CHANGE_ERRORS,
     )
     async def registry_logout(self, call: Call[RegistryLogoutQuery, NoBody]) -> RegistriesReply:
