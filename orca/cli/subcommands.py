@@ -13,117 +13,91 @@ if TYPE_CHECKING:
 Subcommand = namedtuple("Subcommand", ("name", "group", "module", "summary"))
 """Table entry. `module` defines the asyncclick command as `<name>_command`."""
 
-SUBCOMMANDS = (
-    Subcommand(
-        "init", "Start", "orca.cli.cluster.init_and_upgrade", "Install Orca on servers over SSH and create a cluster."
+_ROWS_BY_GROUP = {
+    "Start": (
+        ("init", "cluster.init_and_upgrade", "Install Orca on servers over SSH and create a cluster."),
+        ("up", "up_and_join", "Run a node on this host."),
+        ("join", "up_and_join", "Join an existing cluster and run the node."),
+        ("system", "cluster.system", "Install, inspect or remove the node's systemd unit."),
+        ("token", "cluster.tokens_and_ca", "Manage join tokens and API tokens."),
+        ("leave", "cluster.tokens_and_ca", "Leave the cluster and stop the node."),
+        ("demo", "demos.command", "Run a self-contained demo of deployment and recovery."),
+        ("context", "cluster.contexts", "Save clusters and switch between them."),
+        ("shell", "shell", "Start an interactive shell with completion."),
     ),
-    Subcommand("up", "Start", "orca.cli.up_and_join", "Run a node on this host."),
-    Subcommand("join", "Start", "orca.cli.up_and_join", "Join an existing cluster and run the node."),
-    Subcommand("system", "Start", "orca.cli.cluster.system", "Install, inspect or remove the node's systemd unit."),
-    Subcommand("token", "Start", "orca.cli.cluster.tokens_and_ca", "Manage join tokens and API tokens."),
-    Subcommand("leave", "Start", "orca.cli.cluster.tokens_and_ca", "Leave the cluster and stop the node."),
-    Subcommand("demo", "Start", "orca.cli.demos.command", "Run a self-contained demo of deployment and recovery."),
-    Subcommand("context", "Start", "orca.cli.cluster.contexts", "Save clusters and switch between them."),
-    Subcommand("shell", "Start", "orca.cli.shell", "Start an interactive shell with completion."),
-    Subcommand(
-        "deploy",
-        "Change",
-        "orca.cli.services.deploy_and_plan",
-        "Deploy services from files and wait until they are healthy.",
+    "Change": (
+        ("deploy", "services.deploy_and_plan", "Deploy services from files and wait until they are healthy."),
+        ("plan", "services.deploy_and_plan", "Show what a deploy would change."),
+        ("webhook", "services.webhooks", "Manage webhooks that deploy a Git branch on push."),
+        ("generate", "services.generate", "Generate a service file from a short description."),
+        ("run", "replicas.run_one_off", "Run a one-off command in a new replica."),
+        ("scale", "services.lifecycle", "Set the number of replicas: orca scale web=3 api=2."),
+        ("restart", "services.lifecycle", "Replace all replicas of a service, start-first."),
+        ("promote", "services.lifecycle", "Promote a canary or blue-green revision."),
+        ("pause", "services.lifecycle", "Pause a rollout."),
+        ("resume", "services.lifecycle", "Resume a paused rollout."),
+        ("rollback", "services.lifecycle", "Roll back a service or a project."),
+        ("restore", "data.restore", "Return a project or a volume to an earlier time."),
+        ("switchover", "data.switchover", "Move a project or a replicated database to a standby."),
+        ("stop", "services.lifecycle", "Stop all replicas but keep the service."),
+        ("start", "services.lifecycle", "Start a stopped service."),
+        ("maintenance", "ingress.routes_and_maintenance", "Turn a service's maintenance page on or off."),
+        ("lock", "services.deploy_locks", "Manage deploy locks."),
+        ("quota", "services.quotas", "Limit a project's total CPU, memory and replica count."),
+        ("address", "ingress.public_address", "Keep DNS records or a floating IP on live nodes."),
+        ("domain", "ingress.shared_domains", "Share a domain between projects."),
+        ("secrets", "services.secrets", "Manage secrets."),
+        ("registry", "services.registry_login", "Manage image registry credentials for all nodes."),
+        ("rm", "services.removal", "Remove services and their replicas."),
+        ("down", "services.removal", "Remove all services of a project, by default keeping its data."),
     ),
-    Subcommand("plan", "Change", "orca.cli.services.deploy_and_plan", "Show what a deploy would change."),
-    Subcommand("webhook", "Change", "orca.cli.services.webhooks", "Manage webhooks that deploy a Git branch on push."),
-    Subcommand("generate", "Change", "orca.cli.services.generate", "Generate a service file from a short description."),
-    Subcommand("run", "Change", "orca.cli.replicas.run_one_off", "Run a one-off command in a new replica."),
-    Subcommand("scale", "Change", "orca.cli.services.lifecycle", "Set the number of replicas: orca scale web=3 api=2."),
-    Subcommand("restart", "Change", "orca.cli.services.lifecycle", "Replace all replicas of a service, start-first."),
-    Subcommand("promote", "Change", "orca.cli.services.lifecycle", "Promote a canary or blue-green revision."),
-    Subcommand("pause", "Change", "orca.cli.services.lifecycle", "Pause a rollout."),
-    Subcommand("resume", "Change", "orca.cli.services.lifecycle", "Resume a paused rollout."),
-    Subcommand("rollback", "Change", "orca.cli.services.lifecycle", "Roll back a service or a project."),
-    Subcommand("restore", "Change", "orca.cli.data.restore", "Return a project or a volume to an earlier time."),
-    Subcommand(
-        "switchover", "Change", "orca.cli.data.switchover", "Move a project or a replicated database to a standby."
+    "Nodes": (
+        ("nodes", "cluster.nodes_and_gossip", "List nodes, add servers, or remove a node permanently."),
+        ("upgrade", "cluster.init_and_upgrade", "Upgrade every node to this build, one at a time."),
+        ("label", "cluster.placement_commands", "List, set or remove node labels."),
+        ("cordon", "cluster.placement_commands", "Mark a node as unschedulable."),
+        ("uncordon", "cluster.placement_commands", "Mark a node as schedulable."),
+        ("drain", "cluster.placement_commands", "Move all replicas off a node."),
+        ("undrain", "cluster.placement_commands", "Mark a drained node as schedulable."),
+        ("rebalance", "cluster.rebalance", "Move replicas to less loaded nodes."),
+        ("quorum", "cluster.quorum", "Show Raft voters and replication, or recover a lost quorum."),
+        ("ca", "cluster.tokens_and_ca", "Show or rotate the cluster's certificate authority."),
+        ("certs", "ingress.acme_certificates", "Manage public TLS certificates (ACME)."),
+        ("gossip", "cluster.nodes_and_gossip", "Show gossip status, manage its keys, pause or resume it."),
+        ("volume", "data.volumes", "List, move and remove volumes, and keep standby copies."),
+        ("backup", "data.backups", "Create, verify and restore encrypted backups."),
+        ("model", "alerting.language_model", "List or download this host's language model."),
     ),
-    Subcommand("stop", "Change", "orca.cli.services.lifecycle", "Stop all replicas but keep the service."),
-    Subcommand("start", "Change", "orca.cli.services.lifecycle", "Start a stopped service."),
-    Subcommand(
-        "maintenance",
-        "Change",
-        "orca.cli.ingress.routes_and_maintenance",
-        "Turn a service's maintenance page on or off.",
+    "Look": (
+        ("top", "top.command", "Show a live dashboard of the cluster."),
+        ("web", "monitoring.web", "Open the web dashboard with a one-time login link."),
+        ("status", "monitoring.status_commands", "Show the cluster, or one service, replica or node."),
+        ("ls", "monitoring.list_and_inspect", "List services."),
+        ("ps", "monitoring.status_commands", "List replicas and their state."),
+        ("inspect", "monitoring.list_and_inspect", "Show details of services, replicas or nodes as JSON."),
+        ("export", "services.export", "Print running services as a service file."),
+        ("why", "cluster.placement_commands", "Explain where a service's replicas are placed, and why."),
+        ("routes", "ingress.routes_and_maintenance", "List ingress routes and their replicas."),
+        ("logs", "replicas.logs", "Show the logs of a project, service or replica."),
+        ("stats", "monitoring.status_commands", "Show CPU, memory and network usage."),
+        ("events", "monitoring.events", "Show cluster events."),
+        ("ask", "alerting.ask", "Answer a question about the cluster."),
+        ("alerts", "alerting.alerts", "List, explain, acknowledge and silence alerts."),
+        ("history", "monitoring.status_commands", "List the revisions of a service."),
+        ("audit", "monitoring.status_commands", "Show the audit log."),
+        ("exec", "replicas.exec", "Run a command in a running replica."),
+        ("cp", "replicas.copy_files", "Copy files between this host and a replica."),
+        ("forward", "replicas.port_forward", "Forward a local port to a service."),
+        ("doctor", "monitoring.doctor", "Diagnose cluster problems and suggest fixes."),
+        ("version", "monitoring.status_commands", "Show the client and node versions."),
+        ("completion", "completion", "Print the shell completion script for bash, zsh or fish."),
     ),
-    Subcommand("lock", "Change", "orca.cli.services.deploy_locks", "Manage deploy locks."),
-    Subcommand("quota", "Change", "orca.cli.services.quotas", "Limit a project's total CPU, memory and replica count."),
-    Subcommand(
-        "address", "Change", "orca.cli.ingress.public_address", "Keep DNS records or a floating IP on live nodes."
-    ),
-    Subcommand("domain", "Change", "orca.cli.ingress.shared_domains", "Share a domain between projects."),
-    Subcommand("secrets", "Change", "orca.cli.services.secrets", "Manage secrets."),
-    Subcommand(
-        "registry", "Change", "orca.cli.services.registry_login", "Manage image registry credentials for all nodes."
-    ),
-    Subcommand("rm", "Change", "orca.cli.services.removal", "Remove services and their replicas."),
-    Subcommand(
-        "down", "Change", "orca.cli.services.removal", "Remove all services of a project, by default keeping its data."
-    ),
-    Subcommand(
-        "nodes", "Nodes", "orca.cli.cluster.nodes_and_gossip", "List nodes, add servers, or remove a node permanently."
-    ),
-    Subcommand(
-        "upgrade", "Nodes", "orca.cli.cluster.init_and_upgrade", "Upgrade every node to this build, one at a time."
-    ),
-    Subcommand("label", "Nodes", "orca.cli.cluster.placement_commands", "List, set or remove node labels."),
-    Subcommand("cordon", "Nodes", "orca.cli.cluster.placement_commands", "Mark a node as unschedulable."),
-    Subcommand("uncordon", "Nodes", "orca.cli.cluster.placement_commands", "Mark a node as schedulable."),
-    Subcommand("drain", "Nodes", "orca.cli.cluster.placement_commands", "Move all replicas off a node."),
-    Subcommand("undrain", "Nodes", "orca.cli.cluster.placement_commands", "Mark a drained node as schedulable."),
-    Subcommand("rebalance", "Nodes", "orca.cli.cluster.rebalance", "Move replicas to less loaded nodes."),
-    Subcommand(
-        "quorum", "Nodes", "orca.cli.cluster.quorum", "Show Raft voters and replication, or recover a lost quorum."
-    ),
-    Subcommand("ca", "Nodes", "orca.cli.cluster.tokens_and_ca", "Show or rotate the cluster's certificate authority."),
-    Subcommand("certs", "Nodes", "orca.cli.ingress.acme_certificates", "Manage public TLS certificates (ACME)."),
-    Subcommand(
-        "gossip",
-        "Nodes",
-        "orca.cli.cluster.nodes_and_gossip",
-        "Show gossip status, manage its keys, pause or resume it.",
-    ),
-    Subcommand("volume", "Nodes", "orca.cli.data.volumes", "List, move and remove volumes, and keep standby copies."),
-    Subcommand("backup", "Nodes", "orca.cli.data.backups", "Create, verify and restore encrypted backups."),
-    Subcommand("model", "Nodes", "orca.cli.alerting.language_model", "List or download this host's language model."),
-    Subcommand("top", "Look", "orca.cli.top.command", "Show a live dashboard of the cluster."),
-    Subcommand("web", "Look", "orca.cli.monitoring.web", "Open the web dashboard with a one-time login link."),
-    Subcommand(
-        "status", "Look", "orca.cli.monitoring.status_commands", "Show the cluster, or one service, replica or node."
-    ),
-    Subcommand("ls", "Look", "orca.cli.monitoring.list_and_inspect", "List services."),
-    Subcommand("ps", "Look", "orca.cli.monitoring.status_commands", "List replicas and their state."),
-    Subcommand(
-        "inspect",
-        "Look",
-        "orca.cli.monitoring.list_and_inspect",
-        "Show details of services, replicas or nodes as JSON.",
-    ),
-    Subcommand("export", "Look", "orca.cli.services.export", "Print running services as a service file."),
-    Subcommand(
-        "why", "Look", "orca.cli.cluster.placement_commands", "Explain where a service's replicas are placed, and why."
-    ),
-    Subcommand("routes", "Look", "orca.cli.ingress.routes_and_maintenance", "List ingress routes and their replicas."),
-    Subcommand("logs", "Look", "orca.cli.replicas.logs", "Show the logs of a project, service or replica."),
-    Subcommand("stats", "Look", "orca.cli.monitoring.status_commands", "Show CPU, memory and network usage."),
-    Subcommand("events", "Look", "orca.cli.monitoring.events", "Show cluster events."),
-    Subcommand("ask", "Look", "orca.cli.alerting.ask", "Answer a question about the cluster."),
-    Subcommand("alerts", "Look", "orca.cli.alerting.alerts", "List, explain, acknowledge and silence alerts."),
-    Subcommand("history", "Look", "orca.cli.monitoring.status_commands", "List the revisions of a service."),
-    Subcommand("audit", "Look", "orca.cli.monitoring.status_commands", "Show the audit log."),
-    Subcommand("exec", "Look", "orca.cli.replicas.exec", "Run a command in a running replica."),
-    Subcommand("cp", "Look", "orca.cli.replicas.copy_files", "Copy files between this host and a replica."),
-    Subcommand("forward", "Look", "orca.cli.replicas.port_forward", "Forward a local port to a service."),
-    Subcommand("doctor", "Look", "orca.cli.monitoring.doctor", "Diagnose cluster problems and suggest fixes."),
-    Subcommand("version", "Look", "orca.cli.monitoring.status_commands", "Show the client and node versions."),
-    Subcommand("completion", "Look", "orca.cli.completion", "Print the shell completion script for bash, zsh or fish."),
+}
+"""For each heading of the help, the name of each command, its module below `orca.cli`, and its summary."""
+SUBCOMMANDS = tuple(
+    Subcommand(name, group, f"orca.cli.{module}", summary)
+    for group, rows in _ROWS_BY_GROUP.items()
+    for name, module, summary in rows
 )
 
 HOST_COMMANDS = frozenset(("init", "up", "join", "system", "demo", "context", "generate", "model", "completion"))

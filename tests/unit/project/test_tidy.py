@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from orca import errors
+from orca.cli.subcommands import SUBCOMMANDS
 from tests.support.paths import ROOT
 from tests.unit.project import tidy
 from tests.unit.project.tidy import Module
@@ -28,7 +29,8 @@ NAMED_TEXT = frozenset({".md", ".toml", ".txt", ".py", ".yaml", ".yml", ".html",
 def entry_points() -> list[str]:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     build_steps = [target.rpartition(".")[0] for target in settings["tool"]["setuptools"]["cmdclass"].values()]
-    return [*build_steps, *(target.partition(":")[0] for target in settings["project"]["scripts"].values())]
+    scripts = [target.partition(":")[0] for target in settings["project"]["scripts"].values()]
+    return [*build_steps, *scripts, *(command.module for command in SUBCOMMANDS)]
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
