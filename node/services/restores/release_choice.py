@@ -201,7 +201,7 @@ class ReleaseHistory:
 
         successors = {writer.existing.spec.id for writer in added_writers(self._state, returning)}
         removed = successors.intersection(newer, goals)
-        return goals | {service: replace(goals[service], is_removed=True) for service in removed}
+        return goals | {service: replace(goals[service], is_removed=True) for service in sorted(removed)}
 
     def _stopped_by_restores(self, at_ms: WallMs) -> set[ServiceId]:
         """Return the services that were running before any restore that began after `at_ms`, or has yet to end."""
