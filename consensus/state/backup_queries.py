@@ -73,7 +73,7 @@ def restore_hold(state: ClusterState, service: ServiceId) -> str:
             return "the data of its project is being restored"
     preview = state.project_copies.get(split_service_id(service)[0]) if state.project_copies else None
     if preview is not None and not preview.has_data and service in state.services:
-        return f"its project is a copy that lacks the data of {preview.source}"
+        return f"its project is a preview that lacks the data of {preview.source}"
     return cluster_restore_hold(state, service)
 
 

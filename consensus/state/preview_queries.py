@@ -67,16 +67,18 @@ def preview_conflict(state: ClusterState, entry: PreviewEntry) -> str:
     project, preview = entry.project, state.project_copies.get(entry.project)
     if entry.sources is None:
         is_same = preview is not None and preview.source == entry.source
-        return "" if is_same else f"{project} is no longer a copy of {entry.source}; deploy again"
+        return "" if is_same else f"{project} is no longer a preview of {entry.source}; deploy again"
     if project in {entry.source, DEFAULT_PROJECT}:
-        return f"a copy of {entry.source} needs a project name of its own; choose one with -p"
+        return f"a preview of {entry.source} needs a project name of its own; choose one with -p"
     if preview is None and is_in_use(state, project):
-        return f"{project} exists and is not a copy, so it cannot get the data of {entry.source}; choose another name"
+        return (
+            f"{project} exists and is not a preview, so it cannot get the data of {entry.source}; choose another name"
+        )
     group = state.failover.get(project)
     if preview is None and group is not None and group.deletion is not None:  # a preview would put an end to that group
-        return f"the history of an earlier project {project} is still kept; choose another name for the copy"
+        return f"the history of an earlier project {project} is still kept; choose another name for the preview"
     if preview is not None and not has_failed(state, project):
-        return f"{project} has become a copy meanwhile; deploy again"
+        return f"{project} has become a preview meanwhile; deploy again"
     if preview is not None and entry.pool_node != preview.pool_node and volumes_in(state, project):
         return f"{project} has the volumes of a failed attempt; first run `orca down {project} --volumes`"
     deletions = (one for one in state.leftovers.values() if one.action is Cleanup.DELETE)
@@ -91,11 +93,9 @@ def deploy_obstacle(
     """Return why `specs` cannot be deployed in the preview `project`; empty if they can."""
     preview = state.project_copies.get(project)
     if preview is not None and preview.is_expired:
-        return (
-            f"the copy {project} has expired and is being deleted; deploy again when `orca status` no longer lists it"
-        )
+        return f"the preview {project} has expired and is being deleted; deploy again once `orca status` omits it"
     if preview is not None and has_failed(state, project) and not is_given_data:
-        return f"the copy {project} did not get its data; deploy it with `--data-from {preview.source}` again"
+        return f"the preview {project} did not get its data; deploy it with `--data-from {preview.source}` again"
     return next(_domain_conflicts(state, project, specs), "")
 
 
@@ -107,6 +107,7 @@ def _domain_conflicts(state: ClusterState, project: ProjectName, specs: Sequence
         for other, _ in index.overlapping(pattern):
             if other != ANY_DOMAIN and (other == pattern or not is_shared(state, project, pattern, other)):
                 yield (
-                    f"{display_name(spec.id)} is in a copy, and its domain {pattern[:253]} overlaps one that another "
-                    f"project serves; give it one that has {project} as a label, such as {project}.preview.example.com"
+                    f"{display_name(spec.id)} is in a preview, and its domain {pattern[:253]} overlaps one that "
+                    f"another project serves; give it one that has {project} as a label, such as "
+                    f"{project}.preview.example.com"
                 )

@@ -261,8 +261,8 @@ LIMITS: Final = (
     ),
     Limit(
         Reach.CHECKED,
-        "Copies",
-        "Creates, extends or opens up a [copy](previews.md) only if it has both that project and its source",
+        "Previews",
+        "Creates, extends or opens up a [preview](previews.md) only if it has both that project and its source",
         fields={DeployRequest: "copy", CopyRequest: "source at_ms expires_s allows budget_bytes"},
     ),
     Limit(

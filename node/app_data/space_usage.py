@@ -46,7 +46,7 @@ def describe_largest(state: ClusterState, sizes: Mapping[str, int | None]) -> st
     parts = []
     for size, name in ranked[:NAMED_MAX]:
         preview = state.project_copies.get(ProjectName(name.partition("/")[0]))
-        origin = "" if preview is None else f" (in a copy of {preview.source})"
+        origin = "" if preview is None else f" (in a preview of {preview.source})"
         parts.append(f"{name} {format_bytes(size)}{origin}")
     if not parts:
         return ""

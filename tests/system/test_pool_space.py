@@ -152,7 +152,7 @@ async def test_preview_runs_out_at_its_budget_and_can_go_on_with_more_or_after_d
     shared = SimpleNamespace(stores=host.stores, transfers=SimpleNamespace(state=host.state))
     text = await largest_volumes(shared, only_pooled=True)
     assert text.startswith("largest volumes: pr/files 9")
-    assert text.endswith("(in a copy of shop), shop/files 40 MiB")
+    assert text.endswith("(in a preview of shop), shop/files 40 MiB")
 
     await host.set_budget(128 * MIB)
     write(host.preview / "more", 32 * MIB)

@@ -190,8 +190,8 @@ def _needed_snapshots(situation: SchedulingContext, volumes: Collection[str]) ->
     if all(source.group != group.id for source in needed_sources(state, situation.now_ms)):
         return ""
     return (
-        "would lack a snapshot that a restore or a copy needs; wait until that has ended, and give up its undoing with "
-        f"`orca restore {group.project} --forget`"
+        "would lack a snapshot that a restore or a preview needs; wait until that has ended, and give up its undoing "
+        f"with `orca restore {group.project} --forget`"
     )
 
 

@@ -33,9 +33,9 @@ def checked_previews(state: ClusterState, command: PutServices) -> dict[ProjectN
         if reason := deploy_obstacle(state, project, own, is_given_data=is_given_data):
             raise CommandRejected("conflict", reason)
         if command.actor == CRON_ACTOR and Allowance.SCHEDULES not in preview.allows:
-            raise CommandRejected("conflict", f"{project} is a copy, which runs no schedules")
+            raise CommandRejected("conflict", f"{project} is a preview, which runs no schedules")
         if spec := next((spec for spec in own if confined(spec, preview) != spec), None):
-            raise CommandRejected("conflict", f"{display_name(spec.id)} is not confined to its copy; deploy again")
+            raise CommandRejected("conflict", f"{display_name(spec.id)} is not confined to its preview; deploy again")
         mounted = {one.id for spec in own for slot in slots_of(spec) for one in volumes_of(spec, slot)}
         previews[project] = replace(preview, volumes=tuple(sorted(mounted.union(preview.volumes))))
     return previews
@@ -48,7 +48,7 @@ def _check_entry(state: ClusterState, command: PutServices) -> None:
     check_time("the expiry", entry.expires_at_ms or command.at_ms)
     is_own = all(source.volume.startswith(f"{entry.project}/") for source in entry.sources or ())
     if not is_own or {one.spec.project for one in command.entries} != {entry.project}:
-        raise CommandRejected("invalid_request", "the deploy of a copy must have exactly one project")
+        raise CommandRejected("invalid_request", "the deploy of a preview must have exactly one project")
     if reason := preview_conflict(state, entry):
         raise CommandRejected("conflict", reason)
 

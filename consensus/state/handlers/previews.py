@@ -36,7 +36,7 @@ def expire_preview(state: ClusterState, at: StateRevision, command: ExpirePrevie
     """Take the next step. A deploy that has extended the preview meanwhile wins."""
     project, at_ms, preview = command.project, command.at_ms, state.project_copies.get(command.project)
     if preview is None or preview.expires_at_ms is None or at_ms < preview.expires_at_ms:
-        raise CommandRejected("conflict", "that project is not a copy that has expired")
+        raise CommandRejected("conflict", "that project is not a preview that has expired")
     check_transfer_id(state, command.removal)
     result = NOTHING
     if not preview.is_expired:

@@ -84,11 +84,11 @@ class _Account:
 
         if is_over_budget:
             return (
-                f"the copy has grown by {format_bytes(grown_bytes)}, and its budget is "
+                f"the preview has grown by {format_bytes(grown_bytes)}, and its budget is "
                 f"{format_bytes(self.budget_bytes)}; to raise that, deploy it with `--budget SIZE`"
             )
         if is_pool_short:
-            return "the copy has no room, because the rest of the pool is kept for other projects; free some space"
+            return "the preview has no room, because the rest of the pool is kept for other projects; free some space"
         return ""
 
 

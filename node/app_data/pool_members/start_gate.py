@@ -16,7 +16,7 @@ ISOLATION_S: Final = 30.0
 _ISOLATED: Final = Permit(
     is_over=True, why="its node reaches neither a standby nor the quorum, so another may have taken over"
 )
-_OVER_BUDGET: Final = Permit(is_over=True, why="its copy of the project has used up its space; see `orca status`")
+_OVER_BUDGET: Final = Permit(is_over=True, why="its preview has used up its space; see `orca status`")
 
 
 class MountedVolumes(NamedTuple):

@@ -52,7 +52,7 @@ def standby_fix(scenario: Scenario, volume: str) -> str:
 def protection_fix(scenario: Scenario, volume: str, writers: list[ServiceSpec]) -> str:
     """Return the settings that would let `volume` outlive the node without a command; empty if there are none."""
     if preview := scenario.state.project_copies.get(ProjectName(volume.partition("/")[0])):
-        return f"a copy does not fail over; if it is lost, delete it and copy {preview.source} again"
+        return f"a preview does not fail over; if it is lost, delete it and copy {preview.source} again"
     failover = failover_advice(scenario.state, volume)
     if failover and len(scenario.state.nodes) < 3:
         failover = f"have three nodes, and {failover}"

@@ -4,5 +4,5 @@
 preview's first restore writes that. On the leader, `controller` fails a preview that cannot get its pool, and deletes
 those that have expired. The rules are in `consensus.state.preview_specs` and `consensus.state.handlers.previews`.
 
-The API, the stored records and the messages call a preview a "copy".
+The API and the stored records call a preview a "copy".
 """

@@ -65,7 +65,7 @@ class PreviewController:
                     await self._expire(project)
                 await self._fail_if_blocked(project)
             except OrcaError as error:
-                _log.info("cannot end a copy yet", project=project, reason=error.message)
+                _log.info("cannot end a preview yet", project=project, reason=error.message)
                 self._retry_at[project] = now + RETRY_S
 
     async def _expire(self, project: ProjectName) -> None:

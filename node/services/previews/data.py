@@ -83,7 +83,7 @@ def _wanted_volumes(
                 warnings.append(f"volume {volume} gets only the data of replica {first.item} of {first.origin}")
 
     if unused := sorted(offered.keys() - on_every_node):
-        warnings.append(f"not copied, because no service of the copy writes to them: {', '.join(unused)}")
+        warnings.append(f"not copied, because no service of the preview writes to them: {', '.join(unused)}")
     return wanted, warnings
 
 
@@ -141,5 +141,5 @@ def _missing_error(state: ClusterState, entry: PreviewEntry, missing: Sequence[W
     history = f"deploy {entry.source} with {HISTORY_SETTING}, or " if group is None else ""
     return NotFoundError(
         f"{names} cannot be copied: there is neither a snapshot nor a backup; nothing was changed",
-        hint=f"{history}{backup}; to start a volume empty, mark its mount `x-orca-data: false` for the copy",
+        hint=f"{history}{backup}; to start a volume empty, mark its mount `x-orca-data: false` for the preview",
     )

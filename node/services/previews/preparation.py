@@ -74,7 +74,7 @@ def prepare_deploy(state: ClusterState, request: DeployRequest, now_ms: WallMs) 
 
 
 def _refresh_advice(project: ProjectName) -> str:
-    return f"for other data, delete the copy with `orca down {project} --volumes` and deploy again"
+    return f"for other data, delete the preview with `orca down {project} --volumes` and deploy again"
 
 
 def _checked_entry(
@@ -82,7 +82,7 @@ def _checked_entry(
 ) -> PreviewEntry:
     """Return the entry that creates the preview that is `asked` for, or changes its settings. Raises OrcaError."""
     if len(projects) != 1:
-        raise InvalidRequestError(f"a copy is one project, but this deploy has {len(projects)}")
+        raise InvalidRequestError(f"a preview is one project, but this deploy has {len(projects)}")
     if asked.at_ms is not None and asked.source is None:
         raise InvalidRequestError("--data-at needs --data-from")
 
@@ -91,7 +91,7 @@ def _checked_entry(
     source = asked.source or (None if preview is None else preview.source)
     if source is None:
         raise InvalidRequestError(
-            f"{project} is not a copy, so it cannot expire, have a budget or be allowed anything",
+            f"{project} is not a preview, so it cannot expire, have a budget or be allowed anything",
             hint="create one with --data-from",
         )
 
@@ -175,8 +175,8 @@ def _check_not_nested(spec: ServiceSpec, bind: Volume, written_paths: set[str]) 
     outer_paths = [path for path in sorted(written_paths) if path != bind.path and is_inside(bind.path, path)]
     if outer_paths:
         raise ConflictError(
-            f"{display_name(spec.id)} mounts {bind.path}, which is inside the mounted {outer_paths[0]}; in a copy each "
-            "becomes a volume, and they would no longer share their files",
+            f"{display_name(spec.id)} mounts {bind.path}, which is inside the mounted {outer_paths[0]}; in a preview "
+            "each becomes a volume, and they would no longer share their files",
             hint="mount only the outer directory; nothing was changed",
         )
 
@@ -190,11 +190,11 @@ def _differences(given: ServiceSpec, spec: ServiceSpec, preview: PreviewRecord) 
     """Yield warnings about what `given` asks for and its confined `spec` lacks, apart from what every preview lacks."""
     name = display_name(spec.id)
     if lost := _lost_settings(given, spec):
-        yield f"{name} is in a copy, and runs without {', '.join(lost)}"
+        yield f"{name} is in a preview, and runs without {', '.join(lost)}"
     if given.ports != spec.ports and not spec.routes:
         yield f"{name} has no domain; give it one, or reach it with `orca forward {name}`"
     if spec.schedule is not None and Allowance.SCHEDULES not in preview.allows:
-        yield f"{name} is in a copy, and runs only with `orca run`, unless you deploy with `--allow schedules`"
+        yield f"{name} is in a preview, and runs only with `orca run`, unless you deploy with `--allow schedules`"
 
 
 def _lost_settings(given: ServiceSpec, spec: ServiceSpec) -> list[str]:

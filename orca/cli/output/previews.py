@@ -12,9 +12,9 @@ if TYPE_CHECKING:
 
 
 def preview_line(preview: CopyView, now_ms: int) -> str:
-    """Format a preview as `pr-7: copy of shop; at pr-7.shop.example; no outgoing connections; expires in 3d`."""
+    """Format a preview as `pr-7: preview of shop; at pr-7.shop.example; no outgoing connections; expires in 3d`."""
     if preview.is_expired:
-        return clean(f"{preview.project}: copy of {preview.source}; has expired, and is being deleted")
+        return clean(f"{preview.project}: preview of {preview.source}; has expired, and is being deleted")
     names = {Allowance.OUTGOING: "outgoing connections"}
     withheld = [names.get(one, one.value) for one in Allowance if one.value not in preview.allows]
     expiry = "does not expire"
@@ -23,7 +23,7 @@ def preview_line(preview: CopyView, now_ms: int) -> str:
         expiry = f"expires in {format_duration(left_s)}" if left_s > 0 else "is due to be deleted"
     progress = f"did not get its data: {preview.failure}" if preview.failure else "getting its data"
     parts = (
-        f"copy of {preview.source}",
+        f"preview of {preview.source}",
         "" if preview.has_data else progress,
         f"at {', '.join(preview.domains)}" if preview.domains else "",
         f"no {', no '.join(withheld)}" if withheld else "",

@@ -47,21 +47,21 @@ def _file_options() -> tuple[click.Parameter, ...]:
             help="Variables to use instead of .env (repeatable).",
         ),
         option("--prune", is_flag=True, help="Remove services of these projects that are not in the files."),
-        option("--data-from", metavar="PROJECT", help="Make this new project a copy, with that project's data."),
+        option("--data-from", metavar="PROJECT", help="Make this new project a preview, with that project's data."),
         option(
             "--data-at",
             "data_at_ms",
             type=PointInTime(selects_data=True),
             help="Copy the data of this time, such as 2h or 14:30 (local unless it has a zone).",
         ),
-        option("--expires", "expires_s", type=Duration(), help="Delete the copy and its data after this time."),
-        option("--budget", metavar="SIZE", help="Let the copy's volumes grow by this much, such as 5Gi."),
+        option("--expires", "expires_s", type=Duration(), help="Delete the preview and its data after this time."),
+        option("--budget", metavar="SIZE", help="Let the preview's volumes grow by this much, such as 5Gi."),
         option(
             "--allow",
             "allows",
             multiple=True,
             type=click.Choice(["outgoing", "schedules", "backups"]),
-            help="Lift a restriction of the copy for good (repeatable).",
+            help="Lift a restriction of the preview for good (repeatable).",
         ),
     )
 
@@ -98,7 +98,7 @@ def _preview_request(values: dict[str, Any]) -> "CopyRequest | None":
         budget_bytes=None if values["budget"] is None else _budget_bytes(values["budget"]),
     )
     if request != CopyRequest() and values.get("adopt"):
-        raise InvalidRequestError("a copy cannot --adopt the volumes of a Compose project")
+        raise InvalidRequestError("a preview cannot --adopt the volumes of a Compose project")
     return None if request == CopyRequest() else request
 
 

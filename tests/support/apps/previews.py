@@ -111,12 +111,12 @@ def rehearse_in_preview(docs):
     assert (is_migrated(preview), is_migrated(docs)) == (True, False)
     assert preview.write(docs.host, "only-in-the-preview")[1]
     check_isolation(docs, preview)
-    assert re.search(rf"{NAME}: copy of {docs.name};.*expires\s+in\s+[23]d", cluster.orca("status").out, re.DOTALL)
+    assert re.search(rf"{NAME}: preview of {docs.name};.*expires\s+in\s+[23]d", cluster.orca("status").out, re.DOTALL)
 
     assert "keeps the data" in preview.shell(push).good().err
     assert "only-in-the-preview" in preview.stored()
     refused = docs.shell(f"orca deploy --data-from {NAME}")
-    assert (refused.code != 0, "is not a copy" in refused.err) == (True, True), refused
+    assert (refused.code != 0, "is not a preview" in refused.err) == (True, True), refused
 
     preview.shell(f"DOMAIN={DOMAIN} orca deploy -p {NAME} --expires 1s --detach").good()
     wait_for(lambda: is_gone(cluster), "the preview has expired")

@@ -119,7 +119,7 @@ async def test_copy_waits_for_its_data_on_the_node_of_the_snapshot():
     assert world.placed_in("pr") == {"pr/web": world.group.owner}
     (view,) = preview_views(world.state, ["pr", "shop"])
     assert preview_line(view, view.expires_at_ms - 60_000) == (
-        "pr: copy of shop; at pr.shop.example; no outgoing connections, no schedules, no backups; expires in 1m"
+        "pr: preview of shop; at pr.shop.example; no outgoing connections, no schedules, no backups; expires in 1m"
     )
 
 
@@ -217,9 +217,9 @@ async def test_repeated_deploy_keeps_the_data_and_says_so():
 @pytest.mark.parametrize(
     ("project", "copy", "words"),
     [
-        ("shop", {"source": "pr"}, "is not a copy"),
+        ("shop", {"source": "pr"}, "is not a preview"),
         ("shop", {"source": "shop"}, "name of its own"),
-        ("shop", {"expires_s": 1}, "is not a copy"),
+        ("shop", {"expires_s": 1}, "is not a preview"),
         ("pr", {"source": "shop", "at_ms": 5}, "already has other data"),
         ("pr", {"source": "other"}, "already has other data"),
         ("new", {"source": "typo"}, "no project"),
@@ -252,7 +252,7 @@ async def test_project_that_appears_during_the_deploy_is_not_overwritten():
     request = DeployRequest(specs=(replace(WEB, project="pr"),), copy=CopyRequest(source="shop"))
     request, entry, _ = await with_data(world.operations.sources, prepare_deploy(world.state, request, 0), None)
     world.put(replace(WEB, project="pr", routes=()))
-    assert "is not a copy" in world.put(*request.specs, copy=entry).message
+    assert "is not a preview" in world.put(*request.specs, copy=entry).message
 
 
 async def test_source_without_history_or_repository_is_told_what_to_add():

@@ -37,7 +37,7 @@ export default component(["id"], ({ id: project }) => {
         actions: services.length > 0 && projectActions(project, services.flatMap((service) => [service, ...service.runs])),
       }),
       lock && notice("warn", `Deploys are locked by ${withUserNames(lock.holder)}`, lock.note && `: ${lock.note}`),
-      copy && notice("info", `A copy of ${copy.source}. `, copy.expires_at_ms ? `It is deleted with its data at ${dateTime(copy.expires_at_ms)}.` : "It does not expire."),
+      copy && notice("info", `A preview of ${copy.source}. `, copy.expires_at_ms ? `It is deleted with its data at ${dateTime(copy.expires_at_ms)}.` : "It does not expire."),
       failover && failoverNotices(failover),
       alerts.length > 0 && card("Firing alerts", alertList(alerts)),
       card("Services", serviceTable(byUrgency(services), empty("No services")), link(logsLink({ scope: project }), "Search logs")),
