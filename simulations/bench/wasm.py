@@ -37,7 +37,7 @@ GOAL = 2.0
 IN_MEMORY = Path("/dev/shm")  # an in-memory file system on Linux
 ROOT = Path(__file__).parents[2]
 WAGI = ROOT / "orca" / "examples" / "hello" / "hello.wat"
-COMPONENT = ROOT / "tests" / "node" / "runtime" / "wasm" / "component.wat"
+COMPONENT = ROOT / "tests" / "process" / "node" / "runtime" / "wasm" / "component.wat"
 
 
 class RealClock:
@@ -142,8 +142,7 @@ def measure() -> list[Measurement]:
     with tempfile.TemporaryDirectory() as directory:
         bare = bare_p50_ms()
         took = {"WAGI, fresh instance, p50": trio.run(endpoint_p50_ms, Path(directory), WAGI)}
-        if COMPONENT.exists():
-            took["wasi:http component, p50"] = trio.run(endpoint_p50_ms, Path(directory), COMPONENT)
+        took["wasi:http component, p50"] = trio.run(endpoint_p50_ms, Path(directory), COMPONENT)
         bare = statistics.mean((bare, bare_p50_ms()))
     with tempfile.NamedTemporaryFile(dir=IN_MEMORY if IN_MEMORY.is_dir() else None) as file:
         bare_to_file = bare_p50_ms(Path(file.name))
