@@ -138,7 +138,7 @@ async def endpoint_p50_ms(directory: Path, source: Path) -> float:
 
 
 def measure() -> list[Measurement]:
-    """Measure requests to a module, and to a component if its source is available."""
+    """Measure requests to a module and to a component."""
     with tempfile.TemporaryDirectory() as directory:
         bare = bare_p50_ms()
         took = {"WAGI, fresh instance, p50": trio.run(endpoint_p50_ms, Path(directory), WAGI)}
