@@ -107,7 +107,8 @@ def test_volume_that_was_replaced_is_put_back_when_the_next_cannot_be_read(node)
     write(node, "live")
     max((node.directory / "repository/data").glob("*/*"), key=lambda pack: pack.stat().st_size).unlink()
     volumes = docker("volume", "ls", "-q", "--filter", f"label=orca.cluster={node.cluster}").split()
-    (database,) = (name for name in volumes if name.endswith("db"))
+    # The name ends with the cluster's ID if another test's cluster has a volume of the same name on this engine.
+    (database,) = (name for name in volumes if name.removesuffix(f"-{node.cluster}").endswith("db"))
     file = Path(docker("volume", "inspect", "--format", "{{.Mountpoint}}", database).strip(), "file")
 
     restore(node, "shop", "--at", damaged, "--detach").good()
