@@ -194,7 +194,10 @@ def test_disk_that_fills_up_during_a_drain_leaves_the_service_on_the_drained_hos
     target, spare = cluster.others(owner)
     cluster.orca("cordon", spare.name)
     gate(owner, "stopping").touch()
+    earlier_move = view(cluster, VOLUME)["move"]
     cluster.orca("drain", owner.name, "--with-volumes", "--detach")
+    # The leader begins the drain's move a moment later. Until then, the volume shows the failed one of the last step.
+    wait_for(lambda: view(cluster, VOLUME)["move"]["id"] != earlier_move["id"], "the drain has begun a move")
     wait_for_phase(cluster, VOLUME, "switching")
     disk_path(owner, f"{DISK}/late").write_bytes(os.urandom(2**20))
     assert target.run("cp", "/dev/zero", f"{DISK}/.orca-copies/filler").code
