@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Meta
 
 from consensus.state.commands import ShareDomain, UnshareDomain
+from node.api.caller import Caller
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.core.proposer import Proposer
@@ -46,12 +47,7 @@ class SharedDomainEndpoints:
         summary="List the domains that are shared with projects",
     )
     async def list_shared_domains(self, call: Call[NoQuery, NoBody]) -> SharedDomainsReply:
-        found = (
-            SharedDomain(domain=domain, projects=tuple(filter(call.caller.can_access, projects)))
-            for domain, projects in sorted(self.proposer.state.shared_domains.items())
-        )
-        shown = tuple(one for one in found if one.projects)
-        return SharedDomainsReply(observation=self.reader.observation(), domains=shown)
+        return self._visible_to(call.caller)
 
     @_route(
         "PUT",
@@ -70,7 +66,7 @@ class SharedDomainEndpoints:
             )
         stamp = self.proposer.stamp(call.author, call.body.request_id)
         await self.proposer.commit(ShareDomain(**stamp, pattern=pattern, projects=projects))
-        return await self.list_shared_domains(call)
+        return self._visible_to(call.caller)
 
     @_route(
         "DELETE",
@@ -82,4 +78,12 @@ class SharedDomainEndpoints:
     async def unshare_domain(self, call: Call[UnshareQuery, NoBody]) -> SharedDomainsReply:
         pattern, stamp = pattern_of(call.path["domain"]), self.proposer.stamp(call.author, call.query.request_id)
         await self.proposer.commit(UnshareDomain(**stamp, pattern=pattern, projects=call.query.project))
-        return await self.list_shared_domains(call)
+        return self._visible_to(call.caller)
+
+    def _visible_to(self, caller: Caller) -> SharedDomainsReply:
+        found = (
+            SharedDomain(domain=domain, projects=tuple(filter(caller.can_access, projects)))
+            for domain, projects in sorted(self.proposer.state.shared_domains.items())
+        )
+        shown = tuple(one for one in found if one.projects)
+        return SharedDomainsReply(observation=self.reader.observation(), domains=shown)

@@ -42,8 +42,7 @@ class RegistryEndpoints:
         summary="List stored registry logins, without their credentials",
     )
     async def list_registry_logins(self, call: Call[NoQuery, NoBody]) -> RegistriesReply:
-        logins = (one for one in self.registries.list() if one.project is None or call.caller.can_access(one.project))
-        return RegistriesReply(observation=self.reader.observation(), logins=tuple(logins))
+        return self._visible_to(call.caller)
 
     @_route(
         "PUT",
@@ -66,7 +65,11 @@ class RegistryEndpoints:
         _check_scope(call.caller, call.query.project)
         registry, request_id = registry_name(call.path["registry"]), self.proposer.request_id(call.query.request_id)
         await self.registries.logout(registry, call.query.project, request_id=request_id, by=call.author)
-        return await self.list_registry_logins(call)
+        return self._visible_to(call.caller)
+
+    def _visible_to(self, caller: Caller) -> RegistriesReply:
+        logins = (one for one in self.registries.list() if one.project is None or caller.can_access(one.project))
+        return RegistriesReply(observation=self.reader.observation(), logins=tuple(logins))
 
     async def store_login(self, call: Call[Any, Any], registry: str, request: RegistryLoginRequest) -> RegistriesReply:
         """Store a login for the caller. A worker cannot encrypt it and forwards it to a member."""
@@ -79,7 +82,7 @@ class RegistryEndpoints:
         if reply is not None:
             return reply
         await self.registries.login(registry, request, request_id=request_id, by=call.author)
-        return await self.list_registry_logins(call)
+        return self._visible_to(call.caller)
 
 
 def _check_scope(caller: Caller, project: ProjectName | None) -> None:
