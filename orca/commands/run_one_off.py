@@ -4,7 +4,7 @@ A run is an ordinary job: a service with one replica that never restarts, a gene
 waiting client removes it. Runs that are detached or have lost their client remain for inspection; each project keeps
 its latest `RUNS_KEPT` finished runs.
 
-The CLI attaches to a run (`_attached_run`), and reads its log only on older nodes.
+The CLI attaches to a run (`attached_run`), and reads its log only on older nodes.
 """
 
 import re
