@@ -109,9 +109,8 @@ class Forwarding:
             if self._is_installed:
                 await self._is_adopted.wait()
             if not (self._is_installed and await self._update()):
-                raise RuntimeUnavailableError(
-                    f"cannot keep a copy from connecting to its host: {self._failure or 'that takes root and iptables'}"
-                )
+                reason = self._failure or "that takes root and iptables"
+                raise RuntimeUnavailableError(f"cannot keep a preview from connecting to its host: {reason}")
         if not (self._is_installed and self._tunnels.reachable):
             return
         with trio.move_on_after(ADOPTION_S):

@@ -78,7 +78,12 @@ def test_run_that_cannot_start_reports_why_and_is_removed(node: Node) -> None:
 
 def test_detached_run_is_kept_for_inspection(node: Node) -> None:
     name = node.cli("run", "-d", WEB_IMAGE, "--", "echo", "from afar").good().out.strip()
-    until(lambda: node.service(f"default/{name}")["allocations"][0]["phase"] == "completed" or None, "it has ended")
+
+    def phases():
+        # The command returns before the scheduler has placed the run, so the list is empty at first.
+        return [allocation["phase"] for allocation in node.service(f"default/{name}")["allocations"]]
+
+    until(lambda: phases() == ["completed"], "it has ended")
     assert "from afar" in node.cli("logs", name).good().out
     node.cli("rm", name, "--yes").good()
 

@@ -87,7 +87,7 @@ async def test_copy_starts_only_once_its_bridge_is_closed_to_the_host():
     host = Host(Table(sealed=frozenset({"br-back"})))
     host.forwarding._is_installed = host.is_broken = True
     await host.forwarding.prepare_start("shop")
-    with pytest.raises(RuntimeUnavailableError, match="cannot keep a copy from connecting to its host"):
+    with pytest.raises(RuntimeUnavailableError, match="cannot keep a preview from connecting to its host"):
         await host.forwarding.prepare_start("copy")
     host.is_broken = False
     await host.forwarding.prepare_start("copy")
