@@ -23,7 +23,8 @@ class HistorySpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Keeps the project's volumes on `standbys` more nodes, one of which takes over if their owner fails.
 
-    A response waits for a standby for at most `hold_timeout_s`. A standby that is unreachable for `rebuild_after_s` is
+    A held response fails once no standby has received anything for `hold_timeout_s`. Writes that no response waits for
+    are sent every `snapshot_every_s`, which needs schema 5. A standby that is unreachable for `rebuild_after_s` is
     rebuilt elsewhere, and the contents of each are compared with the owner's every `verify_every_s`.
     With 0 `standbys`, the project only keeps its `history`, and has a standby only while it moves to that node.
     """
@@ -34,6 +35,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     rebuild_after_s: float = 300.0
     verify_every_s: float = 86_400.0
     history: HistorySpec = HistorySpec()
+    snapshot_every_s: float = 2.0
 
     @property
     def fails_over(self) -> bool:
@@ -85,6 +87,16 @@ class CopyFault(enum.Enum):
     """The node is the owner, but does not have the current data."""
 
 
+class HoldDelay(enum.Enum):
+    """The worst that has happened to a project's held responses in the last minutes."""
+
+    NONE = "none"
+    SLOW = "slow"
+    """One waited for seconds, while data was on its way to a standby."""
+    TIMED_OUT = "timed_out"
+    """One failed, because no standby received anything."""
+
+
 class ChangeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The owner has ended one of the two steps of the change of volumes `change`, with a `failure` if that is set."""
 
@@ -98,12 +110,14 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `final` is its newest snapshot. It is set only in an election, when it can no longer change, and has everything that
     was written before `final_at_ms`. `problem` explains the `fault`, or else why responses cannot be confirmed.
-    `was_damaged` stays set for an hour after a damaged copy was found, and decides nothing.
+    `was_damaged` stays set for an hour after a damaged copy was found, and decides nothing. `daily_write_bytes` is what
+    the member's snapshots would write to its disk in a day, at the rate of the last minutes.
 
     The other fields are the owner's. `following` are the standbys that accept its snapshots, and `failures` says why
     others do not. Those in `behind_since_ms` are more than a few seconds behind, and lack what was written since then.
     `is_confirmed` means that a synchronous standby has all that was written before `version`, and `has_stepped_down`
     that the writers have stopped and the successor has everything. `warning` is set while a preview is out of space.
+    `delay` says whether responses have waited long for a standby.
     """
 
     group: str
@@ -122,6 +136,8 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_stepped_down: bool = False
     change: ChangeReport | None = None
     warning: str = ""
+    daily_write_bytes: int = 0
+    delay: HoldDelay = HoldDelay.NONE
 
 
 class PoolReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
