@@ -76,7 +76,7 @@ class Failover:
         return Feature(
             mesh_handlers={
                 Purpose.SNAPSHOT: self.driver.serve,
-                Purpose.CONFIRMATION: self._confirmations.rpc.serve,
+                Purpose.CONFIRMATION: self._confirmations.serve,
                 Purpose.HISTORY: self.history.serve,
             },
             tasks={"failover pool": self.driver.run},

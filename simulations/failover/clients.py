@@ -100,7 +100,7 @@ class Clients:
             member = owner.members.get(hold.group)
             if member is not None and owner.machine.has_daemon and ingress.talks_to(owner.machine):
                 if member is not asked:
-                    asked, waiting = member, member.confirm(hold)
+                    asked, waiting = member, member.confirm(hold, may_journal=True)
                 if next(waiting, _DONE) is _DONE:
                     self.successes += 1
                     self._ledger.on_confirmed(write, group.owner, member.directory.record.group)

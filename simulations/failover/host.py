@@ -42,6 +42,8 @@ class Host:
         machine = self.machine
         for member in self.members.values():
             member.stop_tasks(may_serve=False)
+        for directory in machine.directories.values():
+            directory.reopen()
         self.members, self._gate, self._quorum_at = {}, StartGate(machine.node), machine.plane.world.now
         self._fence = OwnershipFence(machine.node, machine.served_at)
         machine.applied = max(0, machine.applied - machine.rng.between(0, REPLAYED_MAX))
@@ -51,9 +53,10 @@ class Host:
         machine = self.machine
         for allocation in list(self.containers.running):
             self.containers.kill(allocation)
-        for volume in (machine.plain, *(directory.live for directory in machine.directories.values())):
-            if volume is not None:
-                volume.lose_power()
+        if machine.plain is not None:
+            machine.plain.lose_power()
+        for directory in machine.directories.values():
+            directory.lose_power()
         machine.mount, machine.bound = machine.plane.fresh(), None
         self.restart_daemon()
 

@@ -44,7 +44,7 @@ class Ledger:
         keepers = (owner,) if group.is_asynchronous else group.standbys
         is_stored = any(write & self._stored(node, group) for node in keepers)
         if not (is_stored or write & self.weakened or self.is_rebuilding):
-            self._fail("durability", f"{owner} has confirmed a write that is in no snapshot on {', '.join(keepers)}")
+            self._fail("durability", f"{owner} has confirmed a write that is not on the disk of {', '.join(keepers)}")
 
     def on_start(self, machine: Machine, volume: Volume) -> None:
         """Check the data on which a database starts, against what its host knows."""
@@ -116,7 +116,8 @@ class Ledger:
     def _excuse(self, before: FailoverGroup, after: FailoverGroup) -> None:
         """Give up the writes that this election is allowed to lose."""
         if before.accepts_loss:
-            self.acknowledged &= self._stored(after.owner, after)
+            directory = self._directory(after.owner, after)
+            self.acknowledged &= 0 if directory is None else directory.snapshots.get(after.ancestors[-1], 0)
             return
         offered = 0
         for node in (after.owner, *after.witnesses):
@@ -138,4 +139,4 @@ class Ledger:
 
     def _stored(self, node: NodeId, group: FailoverGroup) -> Writes:
         directory = self._directory(node, group)
-        return 0 if directory is None else directory.newest
+        return 0 if directory is None else directory.durable

@@ -12,7 +12,8 @@ from simulations.failover.ledger import Ledger
 from simulations.failover.machine import PROJECT, Machine
 from simulations.failover.ownership import Ownership, Steps
 from simulations.failover.pool import MemberDirectory, Volume
-from simulations.failover.sender import Peers, Receiver, Sender
+from simulations.failover.receiver import Receiver
+from simulations.failover.sender import Peers, Sender
 
 
 def may_confirm(group: FailoverGroup, hold: WriteHold) -> bool:
@@ -28,22 +29,24 @@ class Member:
     ) -> None:
         self._machine, self.directory, self._peers, self._ledger = machine, directory, peers, ledger
         self._is_in_use = is_in_use
-        self.receiver = Receiver(directory)
+        self.receiver = Receiver(machine, directory)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
 
     def report(self) -> CopyReport:
         """Return what it tells the leader."""
-        own = self.directory.record.report(self._machine.mount)
+        record = self.directory.record
+        own = self.receiver.journal.report(record.report(self._machine.mount), record)
         own = own if self.ownership is None else self.ownership.report(own)
         return own if self.sender is None else self.sender.shipping.report(own, self._machine.plane.wall())
 
-    def confirm(self, hold: WriteHold, standby: NodeId | None = None) -> Steps:
+    def confirm(self, hold: WriteHold, standby: NodeId | None = None, *, may_journal: bool = False) -> Steps:
         """Wait until `standby`, or else any that counts, has all that was written so far. This may never end."""
         sender, ticket = None, 0
         while True:
             if self.sender is not None and self.sender is not sender and may_confirm(self.directory.record.group, hold):
-                sender, ticket = self.sender, self.sender.shipping.take_ticket(self._machine.plane.world.now)
+                sender = self.sender
+                ticket = sender.shipping.take_ticket(self._machine.plane.world.now, may_journal=may_journal)
             if sender is not None and sender is self.sender:
                 shipping = sender.shipping
                 if shipping.is_confirmed(ticket) if standby is None else shipping.has_reached(ticket, standby):
@@ -67,7 +70,7 @@ class Member:
             directory.live = Volume(writes, writes)
             directory.store(replace(directory.record, has_live=True, seal=0))
         self._start_tasks()
-        for task in (self.ownership, self.sender):
+        for task in (self.ownership, self.sender, self.receiver):
             if task is not None:
                 task.tick()
         return False

@@ -27,6 +27,7 @@ HOST_FAULTS: Final = (
     "late_gossip",
     "loss",
     "slow_network",
+    "failing_replay",
 )
 """With `lost_control`, gossip and Raft fail while all other connections work."""
 EVENTS: Final = (*HOST_FAULTS, "one_way", "no_quorum", "crash", "drain", "switchover", "turn_off", "settings")

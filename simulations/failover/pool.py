@@ -4,6 +4,8 @@ from dataclasses import dataclass, field, replace
 from typing import Final, TypeAlias
 
 from node.app_data.pool.member_record import MemberRecord
+from node.app_data.replication.journal import Journal
+from node.app_data.replication.messages import Increment
 from orca.model.failover import SnapshotId
 
 Writes: TypeAlias = int
@@ -28,25 +30,70 @@ class Volume:
         self.writes = self.synced
 
 
+def as_stream(changed: Writes) -> bytes:
+    """Return the stream of an increment that adds or removes the writes in `changed`."""
+    return changed.to_bytes(changed.bit_length() // 8 + 1, "little")
+
+
+def applied(increment: Increment, parent: Writes) -> Writes:
+    """Return the contents that an increment makes of those of its parent."""
+    return parent ^ int.from_bytes(increment.stream, "little")
+
+
 @dataclass
 class MemberDirectory:
-    """One group's directory in a pool. Its record and its snapshots are always on disk."""
+    """One group's directory in a pool. Its snapshots are always on disk, and its record unless `on_disk` is set.
+
+    `journal` is the file as a daemon would read it, and `synced_journal` what a power cut leaves of that.
+    """
 
     record: MemberRecord
     snapshots: dict[SnapshotId, Writes] = field(default_factory=dict)
     live: Volume | None = None
+    on_disk: MemberRecord | None = None
+    journal: tuple[Increment, ...] = ()
+    synced_journal: tuple[Increment, ...] = ()
 
     @property
     def newest(self) -> Writes:
         """The contents of the newest snapshot."""
         return 0 if self.record.newest is None else self.snapshots[self.record.newest]
 
+    @property
+    def durable(self) -> Writes:
+        """What the newest snapshot and the journal would have after a power cut."""
+        writes = self.newest
+        for increment in Journal(self.synced_journal).pending(self.record):
+            writes = applied(increment, writes)
+        return writes
+
     def store(self, record: MemberRecord) -> None:
         """Store the record, and delete the snapshots that it does not list."""
         self.record = record
+        self.on_disk = None
         self.snapshots = {snapshot: self.snapshots[snapshot] for snapshot in record.snapshots}
+
+    def store_later(self, record: MemberRecord) -> None:
+        """Change the record only in memory, and delete the snapshots that neither version lists."""
+        self.on_disk = self.on_disk or self.record
+        self.record = record
+        listed = (*self.on_disk.snapshots, *record.snapshots)
+        self.snapshots = {snapshot: self.snapshots[snapshot] for snapshot in listed}
+
+    def reopen(self) -> None:
+        """Read the record from disk, as a daemon does when it starts."""
+        if self.on_disk is not None:
+            self.store_later(self.on_disk.with_found(max(self.snapshots, default=None)))
+
+    def lose_power(self) -> None:
+        """Drop what was not synced."""
+        self.journal = self.synced_journal
+        if self.live is not None:
+            self.live.lose_power()
 
     def image(self) -> "MemberDirectory":
         """Return what an image of the disk would have."""
         live = None if self.live is None else Volume(self.live.synced, self.live.synced)
-        return replace(self, snapshots=dict(self.snapshots), live=live)
+        image = replace(self, snapshots=dict(self.snapshots), live=live, journal=self.synced_journal)
+        image.reopen()
+        return image

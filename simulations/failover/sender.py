@@ -1,4 +1,4 @@
-"""The owner's rounds and offers, and the standby's side of an offer."""
+"""The owner's rounds and offers."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -6,46 +6,20 @@ from functools import partial
 from typing import Final
 
 from node.app_data.replication import record_changes
-from node.app_data.replication.messages import Inventory, Offer
+from node.app_data.replication.messages import Increment, Inventory, Offer
 from node.app_data.replication.shipping import Lane, Round, Shipping
-from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
+from orca.model.units import WallMs
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import Machine
-from simulations.failover.pool import MemberDirectory, Writes
+from simulations.failover.pool import MemberDirectory, Writes, as_stream
+from simulations.failover.receiver import Receiver
 
 RESPONSE_TIMEOUT_S: Final = 10.0
+SYNC_S: Final = 0.02
+LARGE_SHARE: Final = 0.1
+"""The part of the snapshots whose stream is too large for an increment."""
 _NO_MEMBER: Final = "it has no copy of the project"
-
-
-class Receiver:
-    """Stores the snapshots that arrive for `directory`. Only the latest offer may be followed by its data."""
-
-    def __init__(self, directory: MemberDirectory) -> None:
-        self._directory = directory
-        self._current: Offer | None = None
-
-    def interrupt(self) -> None:
-        """Abandon the snapshot that is arriving."""
-        self._current = None
-
-    def on_offer(self, sender: NodeId, offer: Offer) -> Inventory | str:
-        """Return the response to an offer."""
-        if rejection := record_changes.rejection_of(self._directory.record, sender, offer):
-            return rejection
-        self._current = offer
-        return record_changes.inventory_of(self._directory.record)
-
-    def on_data(self, sender: NodeId, offer: Offer, parent: SnapshotId | None, changed: Writes) -> Inventory | str:
-        """Store the snapshot that differs from `parent` in `changed`, and return the response."""
-        directory = self._directory
-        if offer is not self._current or (parent is not None and parent not in directory.snapshots):
-            return "the stream was interrupted"
-        if rejection := record_changes.rejection_of(directory.record, sender, offer):
-            return rejection
-        directory.snapshots[offer.snapshot] = changed ^ (0 if parent is None else directory.snapshots[parent])
-        directory.store(record_changes.with_received(directory.record, offer, seal=1))
-        return record_changes.inventory_of(directory.record)
 
 
 @dataclass(frozen=True)
@@ -71,7 +45,7 @@ class Sender:
         self._machine, self._directory, self._peers, self._ledger = machine, directory, peers, ledger
         self._world = machine.plane.world
         self.shipping = Shipping(directory.record, self._world.now)
-        self._round: Round | None = None
+        self._end_round: Callable[[], None] | None = None
         self._attempts: dict[NodeId, _Attempt] = {}
 
     def close(self) -> None:
@@ -81,11 +55,15 @@ class Sender:
     def tick(self) -> None:
         """Take the next step of the round, and make the offers that are due."""
         shipping, now = self.shipping, self._world.now
-        if self._round is not None:
-            shipping.end_round(self._round)
-            self._round = None
+        if shipping.next_milestone_at() <= now:
+            shipping.make_milestone()
+            self._directory.store(self._directory.record)
+        if self._end_round is not None:
+            self._end_round()
+            self._end_round = None
         elif shipping.next_round_at(now) <= now:
-            self._round = self._begin_round()
+            self._end_round = self._begin_round()
+
         for node, lane in shipping.lanes.items():
             attempt = self._attempts.get(node)
             if attempt is not None and attempt.lane is lane:
@@ -96,30 +74,64 @@ class Sender:
                 attempt = self._attempts[node] = _Attempt(node, lane, offer, now + RESPONSE_TIMEOUT_S)
                 self._call(attempt, partial(Receiver.on_offer, sender=self._machine.node, offer=offer))
 
-    def _begin_round(self) -> Round:
-        shipping, directory = self.shipping, self._directory
-        tickets, at_ms = shipping.begin_round(self._world.now), self._machine.plane.wall()
+    def _begin_round(self) -> Callable[[], None]:
+        """Take a snapshot if one is needed, and return the round's last step."""
+        shipping = self.shipping
+        directory = self._directory
+        tickets = shipping.begin_round(self._world.now)
+        at_ms = self._machine.plane.wall()
         assert directory.live is not None, "only an owner sends"
         directory.live.sync()
-        if shipping.needs_snapshot or directory.live.writes != directory.newest:
-            snapshot = directory.record.next_snapshot()
-            directory.snapshots[snapshot] = directory.live.writes
-            directory.store(
-                record_changes.with_taken(
-                    directory.record, snapshot, at_ms, shipping.holdings(), shipping.in_use(), at_ms
-                )
-            )
-        assert directory.record.newest is not None, "without a snapshot, the data counts as changed"
-        return Round(tickets, directory.record.newest, at_ms)
 
-    def _call(self, attempt: _Attempt, handle: Callable[[Receiver], Inventory | str]) -> None:
+        previous = directory.record.newest
+        increment = None
+        if shipping.needs_snapshot or directory.live.writes != directory.newest:
+            increment = self._take_snapshot(directory.live.writes, at_ms)
+
+        record = directory.record
+        assert record.newest is not None, "without a snapshot, the data counts as changed"
+        ended = Round(tickets, record.newest, at_ms, at_ms)
+        keeps_previous = record.history.entry_of(previous) is not None
+        return partial(shipping.end_round, ended, increment, keeps_previous=keeps_previous)
+
+    def _take_snapshot(self, writes: Writes, at_ms: WallMs) -> Increment | None:
+        shipping = self.shipping
+        directory = self._directory
+        parent = directory.record.newest
+        snapshot = directory.record.next_snapshot()
+        stream = as_stream(writes ^ directory.newest)
+        directory.snapshots[snapshot] = writes
+        record = directory.record
+        record = record_changes.with_taken(record, snapshot, at_ms, shipping.holdings(), shipping.in_use(), at_ms)
+
+        if not shipping.wants_increment or parent is None or self._machine.rng.happens(LARGE_SHARE):
+            directory.store(record)
+            return None
+        directory.store_later(record)
+        return Increment(snapshot=snapshot, parent=parent, stream=stream, data_at_ms=at_ms, taken_at_ms=at_ms)
+
+    def _call(self, attempt: _Attempt, handle: Callable[[Receiver], None]) -> None:
+        """Let the standby `handle` a message, and respond once it has synced."""
         standby = self._peers.machines[attempt.node]
+        find_receiver = partial(self._peers.receiver_of, attempt.node, attempt.offer.group)
+
+        def send_back(response: Inventory | str) -> None:
+            standby.send(self._machine, partial(self._on_response, attempt, response))
+
+        def finish(receiver: Receiver) -> None:
+            if receiver is find_receiver():  # otherwise its daemon has died
+                receiver.sync()
+                send_back(receiver.respond(self._machine.node, attempt.offer))
 
         def serve() -> None:
-            if not standby.suffers("hung_disk"):
-                receiver = self._peers.receiver_of(attempt.node, attempt.offer.group)
-                response = _NO_MEMBER if receiver is None else handle(receiver)
-                standby.send(self._machine, partial(self._on_response, attempt, response))
+            if standby.suffers("hung_disk"):
+                return
+            receiver = find_receiver()
+            if receiver is None:
+                send_back(_NO_MEMBER)
+                return
+            handle(receiver)
+            self._world.after(standby.rng.pause_s(SYNC_S), partial(finish, receiver))
 
         self._machine.send(standby, serve)
 

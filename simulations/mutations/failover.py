@@ -16,16 +16,19 @@ from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate
 from node.app_data.replication import record_changes
-from node.app_data.replication.messages import Offer
+from node.app_data.replication.journal import Journal
+from node.app_data.replication.messages import Increment, Offer
 from node.app_data.replication.shipping import Round, Shipping
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.failover import CopyReport, WriteHold
 from orca.model.ids import AllocationId, NodeId
 from simulations.failover import member
+from simulations.failover.receiver import Receiver
 from simulations.mutations.nodes import NodeBug
 from simulations.mutations.postgres import ElectsTheFirstToReport, IgnoresPositions
 
 _end_round: Final = Shipping.end_round
+_report_journal: Final = Journal.report
 _rejection_of: Final = record_changes.rejection_of
 _with_received: Final = record_changes.with_received
 
@@ -72,18 +75,19 @@ class CountsAnEarlierRound:
     """Confirms a ticket with a round that began before it was taken."""
 
     @staticmethod
-    def put(shipping: Shipping, ended: Round) -> None:
+    def put(shipping: Shipping, ended: Round, increment: Increment | None, *, keeps_previous: bool) -> None:
         """Count the tickets when the round ends."""
-        _end_round(shipping, ended._replace(tickets=shipping._tickets))  # noqa: SLF001
+        ended = ended._replace(tickets=shipping._tickets)  # noqa: SLF001
+        _end_round(shipping, ended, increment, keeps_previous=keeps_previous)
 
 
 class ConfirmsUnchangedAlone:
     """Confirms a snapshot that a standby has already, without asking it again."""
 
     @staticmethod
-    def put(shipping: Shipping, ended: Round) -> None:
+    def put(shipping: Shipping, ended: Round, increment: Increment | None, *, keeps_previous: bool) -> None:
         """Count the round as acknowledged wherever its snapshot was."""
-        _end_round(shipping, ended)
+        _end_round(shipping, ended, increment, keeps_previous=keeps_previous)
         for lane in shipping.lanes.values():
             if lane.acknowledged is not None and lane.acknowledged.snapshot == ended.snapshot:
                 lane.acknowledged = ended
@@ -161,6 +165,53 @@ class KeepsEverySnapshot:
         return record
 
 
+class ReportsBeforeTheReplay:
+    """Reports its newest snapshot in an election although its journal has later writes."""
+
+    @staticmethod
+    def put(_journal: Journal, own: CopyReport, _record: MemberRecord) -> CopyReport:
+        """Leave the journal out of the report."""
+        return own
+
+
+class GivesUpAFailedReplay:
+    """Takes part in an election without the writes that it could not replay."""
+
+    @staticmethod
+    def put(journal: Journal, own: CopyReport, record: MemberRecord) -> CopyReport:
+        """Leave the journal out of the report once its replay has failed."""
+        return own if journal.failure else _report_journal(journal, own, record)
+
+
+class ConfirmsBeforeTheSync:
+    """Confirms increments that are only in the page cache."""
+
+    @staticmethod
+    def put(receiver: Receiver) -> None:
+        """Count the journal as synced."""
+        receiver.journal = receiver.journal._replace(is_synced=True)
+        receiver._is_appending = False  # noqa: SLF001
+
+
+class JournalsAcrossAGap:
+    """Appends an increment whose parent the standby does not have."""
+
+    @staticmethod
+    def put(journal: Journal, record: MemberRecord, offer: Offer) -> tuple[Increment, ...]:
+        """Take every increment that is later than the standby's data."""
+        position = journal.end(record) or record.newest
+        return tuple(increment for increment in offer.increments if position and increment.snapshot > position)
+
+
+class ForgetsAnUnrecordedSnapshot:
+    """Lets an owner that restarts go on from the last snapshot in its stored record."""
+
+    @staticmethod
+    def put(record: MemberRecord, _snapshot: object) -> MemberRecord:
+        """Leave the record as it is."""
+        return record
+
+
 BUGS: Final = (
     NodeBug(part=ElectsWithoutAllWitnesses, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
     NodeBug(part=ElectsAnOlderSnapshot, place=owner_election, name="_most_current", put=IgnoresPositions.put),
@@ -177,4 +228,11 @@ BUGS: Final = (
     NodeBug(part=TakesOverAtOnce, place=failover_controller, name="TAKEOVER_AFTER_MS", put=0),
     NodeBug(part=DropsTheParent, place=record_changes, name="with_received", put=DropsTheParent.put),
     NodeBug(part=KeepsEverySnapshot, place=MemberRecord, name="thinned", put=KeepsEverySnapshot.put),
+    NodeBug(part=ReportsBeforeTheReplay, place=Journal, name="report", put=ReportsBeforeTheReplay.put),
+    NodeBug(part=GivesUpAFailedReplay, place=Journal, name="report", put=GivesUpAFailedReplay.put),
+    NodeBug(part=ConfirmsBeforeTheSync, place=Receiver, name="sync", put=ConfirmsBeforeTheSync.put),
+    NodeBug(part=JournalsAcrossAGap, place=Journal, name="continuation", put=JournalsAcrossAGap.put),
+    NodeBug(
+        part=ForgetsAnUnrecordedSnapshot, place=MemberRecord, name="with_found", put=ForgetsAnUnrecordedSnapshot.put
+    ),
 )

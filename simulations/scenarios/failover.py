@@ -94,7 +94,7 @@ class Failover:
         is_pooled = bool(group.volumes) and group.change is None
         if node != group.owner or (is_pooled and group.is_protected) or not (group.volumes or event == "remove"):
             for directory in cluster.machines[node].directories.values():
-                cluster.ledger.weakened |= directory.newest | (0 if directory.live is None else directory.live.writes)
+                cluster.ledger.weakened |= directory.durable | (0 if directory.live is None else directory.live.writes)
             self._nemesis.destroy(event, node)
 
     def _single_faults(self) -> list[Callable[[], bool]]:

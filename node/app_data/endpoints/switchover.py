@@ -128,7 +128,12 @@ def _surviving_standby(view: FailoverView, wanted: NodeId | None) -> NodeId:
         raise ConflictError(f"the owner of {name}, {view.owner_name}, works", hint="leave out --accept-loss")
     if view.can_fail_over:
         raise ConflictError(f"{name} is failing over by itself and will lose no confirmed write; wait for that")
-    usable = {one.node: one.node_name for one in view.standbys if one.has_data and one.fault in {"", "full"}}
+    # A damaged standby that still has data has intact snapshots, and only cannot replay its journal.
+    usable = {
+        standby.node: standby.node_name
+        for standby in view.standbys
+        if standby.has_data and standby.fault in {"", "full", "damaged"}
+    }
     if wanted is None or wanted not in usable:
         names = ", ".join(sorted(usable.values())) or "none has one"
         raise InvalidRequestError(f"name a node with a complete copy of {name}: {names}")

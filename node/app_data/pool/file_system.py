@@ -34,6 +34,7 @@ LABEL: Final = "orca-pool"
 HUNG_S: Final = 15.0
 SHRINK_RETRY_S: Final = 60.0
 _FILE: Final = "pool.img"
+_SECTOR_BYTES: Final = 512
 _FLUSH_OPTION: Final = "flushoncommit"
 """Without it, a snapshot can have a rename or a new file size but lack the data that was written before that."""
 _NO_CHECKSUMS_OPTION: Final = "nodatasum"
@@ -253,15 +254,24 @@ class Pool:
         """Return whether operations wait while the disk completes nothing. Call it regularly; it never blocks."""
         progress = ""
         if self._pending_writes:
-            with suppress(OSError):
-                for device in (self._sysfs / "devices").iterdir():
-                    counters = (device / "stat").read_text().split()
-                    progress += f"{counters[0]} {counters[4]} "  # the completed reads and writes
+            for counters in self._device_counters():
+                progress += f"{counters[0]} {counters[4]} "  # the completed reads and writes
 
         if not progress or progress != self._progress:
             self._progress = progress
             self._progress_at = now
         return now - self._progress_at >= HUNG_S
+
+    def written_bytes(self) -> int:
+        """Return how much has been written to the pool's devices. It never blocks."""
+        return sum(int(counters[6]) * _SECTOR_BYTES for counters in self._device_counters())
+
+    def _device_counters(self) -> list[list[str]]:
+        """Return the fields of the kernel's `stat` file for each device; none if the pool is gone."""
+        try:
+            return [(device / "stat").read_text().split() for device in (self._sysfs / "devices").iterdir()]
+        except OSError:
+            return []
 
     async def _keep_options(self) -> None:
         """Add the options that a mount lacks: that of an earlier release, or the host's own at any time."""

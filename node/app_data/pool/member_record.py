@@ -25,7 +25,10 @@ class Restored(NamedTuple):
 
 
 class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The stored state of the member on `node`. Every change is on disk before anything that depends on it is done."""
+    """The stored state of the member on `node`. Every change is on disk before anything that depends on it is done.
+
+    The exception is a new snapshot of the owner's, which it can find again after a crash (`with_found`).
+    """
 
     node: NodeId
     group: FailoverGroup
@@ -127,6 +130,20 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         newest = self.newest or NO_SNAPSHOT
         number = newest.number + 1 if newest.epoch == self.group.epoch else 1
         return SnapshotId(self.group.epoch, number)
+
+    def with_found(self, snapshot: SnapshotId | None) -> "MemberRecord":
+        """Return the record after a restart, given the newest complete snapshot in the member's directory.
+
+        A standby may have a snapshot that the owner had yet to record. If the owner forgot it, it would give the same
+        name to other data, and take that standby for a sign that its own disk was restored.
+        """
+        if snapshot is None or snapshot.epoch != self.group.epoch or snapshot <= (self.newest or NO_SNAPSHOT):
+            return self
+
+        # The record that began an election has every snapshot that was offered, and its newest one is final.
+        if not self.has_live or self.group.phase is FailoverPhase.ELECTING:
+            return self
+        return replace(self, snapshots=(*self.snapshots, snapshot), seal=0)
 
     def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "MemberRecord":
         """Return the record with the knowledge that `snapshot` still had everything at `until_ms`."""

@@ -1,8 +1,8 @@
 """A member's directory in the pool: its record, its snapshots and the owner's live data. Raises ConflictError."""
 
 import sys
-from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +12,7 @@ import trio
 from consensus.state.commands.failover import LostSpan
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.pool import btrfs, content_digest, subvolumes
+from node.app_data.pool.disk_wear import DiskWear
 from node.app_data.pool.file_system import Pool
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.mount_table import bind_mounts_from, unbind
@@ -24,6 +25,11 @@ from orca.errors import ConflictError
 from orca.model.failover import NO_SNAPSHOT, SnapshotId
 
 RECORD: Final = "copy.json"
+CLEAN_AT_ONCE_MIN: Final = 5
+"""If so many snapshots are deleted together, btrfs is told to clean up now instead of within half a minute.
+
+Until it has, each of them makes the next snapshot slower, and hundreds pile up under steady writes.
+"""
 
 
 class UnreadableSnapshotError(ConflictError):
@@ -48,7 +54,8 @@ def read_record(directory: Path) -> MemberRecord | None:
 class MemberStore:
     """Changes a member's directory.
 
-    `record` is always what is on disk. A snapshot that it does not list is incomplete or no longer needed.
+    `record` is what is on disk, apart from the changes of `update_later`. A snapshot that it does not list is
+    incomplete or no longer needed.
     """
 
     def __init__(self, pool: Pool, aside: SetAsideArea, record: MemberRecord) -> None:
@@ -59,7 +66,11 @@ class MemberStore:
         self.live = self.directory / "live"
         self.replacement = self.directory / "replacement"
         self.snapshots = self.directory / "snapshots"
+        self.wear = DiskWear()
+        self._on_disk = record
         self._lock = trio.Lock()
+        self._measurements = 0
+        self._measured_from_bytes = 0
         self._claimed: set[Path] = set()
         """The snapshots that are being created or deleted."""
 
@@ -72,17 +83,17 @@ class MemberStore:
         await on_disk(self.snapshots.mkdir, 0o700, parents=True, exist_ok=True)
 
         # If an earlier record was lost, nothing says that its snapshots are duplicates, and they would be collected.
-        orphan = await on_disk(self._newest_on_disk)
+        orphan = await on_disk(self.newest_on_disk)
         if orphan is not None:
             await self.set_snapshot_aside(orphan, "lost the record of its snapshots on this node; the newest of them")
 
         await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(self.record))
         await self.sync()
 
-    def _newest_on_disk(self) -> SnapshotId | None:
+    def newest_on_disk(self) -> SnapshotId | None:
         """Return the newest snapshot that was completed, whatever the record says. Blocks."""
         complete = []
-        for path in self.snapshots.iterdir():
+        for path in self.snapshots.glob("*"):
             epoch, _, number = path.name.partition("-")
             if epoch.isdecimal() and number.isdecimal() and subvolumes.describe(path).is_read_only:
                 complete.append(SnapshotId(int(epoch), int(number)))
@@ -92,20 +103,46 @@ class MemberStore:
         """Store the result of `change`, which may raise to keep the record."""
         async with self._lock:
             changed = change(self.record)
-            if changed != self.record:
-                with self.pool.writing():
+            if changed != self._on_disk:
+                with self.pool.writing(), self.measuring_wear():
                     await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(changed))
+                self._on_disk = changed
+            if changed != self.record:
                 self.record = changed
+
+    async def update_later(self, change: Callable[[MemberRecord], MemberRecord]) -> None:
+        """Change the record in memory. The next `update` or `flush` stores it."""
+        async with self._lock:
+            self.record = change(self.record)
+
+    async def flush(self) -> None:
+        """Store the changes of `update_later`."""
+        await self.update(lambda record: record)
+
+    @contextmanager
+    def measuring_wear(self) -> Generator[None, None, None]:
+        """Count what the pool writes during the block as this member's. Blocks that overlap count it once.
+
+        The kernel does not say whose a write of metadata is, so this includes what others write at the same time.
+        """
+        if not self._measurements:
+            self._measured_from_bytes = self.pool.written_bytes()
+        self._measurements += 1
+        try:
+            yield
+        finally:
+            self._measurements -= 1
+            if not self._measurements:
+                self.wear.add(max(0, self.pool.written_bytes() - self._measured_from_bytes))
 
     async def sync(self) -> None:
         """Write everything in the pool to disk."""
-
-        def sync() -> None:
-            with subvolumes.opened(self.pool.root) as descriptor:
-                btrfs.sync(descriptor)
-
         with self.pool.writing():
-            await on_disk(sync)
+            await on_disk(self._sync)
+
+    def _sync(self) -> None:
+        with subvolumes.opened(self.pool.root) as descriptor:
+            btrfs.sync(descriptor)
 
     @asynccontextmanager
     async def creating(self, snapshot: SnapshotId) -> AsyncGenerator[Path, None]:
@@ -127,13 +164,19 @@ class MemberStore:
     async def collect_garbage(self) -> None:
         """Delete the snapshots that the record does not list, all at once."""
         present = await on_disk(lambda: set(self.snapshots.iterdir()))
-        garbage = present - self._claimed - set(map(self.path_of, self.record.snapshots))
+        listed = {*self.record.snapshots, *self._on_disk.snapshots}  # a crash brings back the record on disk
+        garbage = present - self._claimed - set(map(self.path_of, listed))
+        if not garbage:
+            return
+
         self._claimed |= garbage
         try:
-            if garbage:
-                await btrfs.run("btrfs", "subvolume", "delete", *sorted(garbage))
+            await btrfs.run("btrfs", "subvolume", "delete", *sorted(garbage))
         finally:
             self._claimed -= garbage
+        if len(garbage) >= CLEAN_AT_ONCE_MIN:
+            with self.measuring_wear():
+                await btrfs.run("btrfs", "filesystem", "sync", self.directory)
 
     async def has_changed(self, *, is_exact: bool) -> bool:
         """Return whether the live data differs from the newest snapshot.
@@ -152,12 +195,16 @@ class MemberStore:
             last_write = max(live.changed_in, live.written_in)
             return last_write > snapshot.created_in or snapshot.parent != live.id
 
-        if await on_disk(has_changed):
-            return True
+        def has_changed_exactly() -> bool:
+            if has_changed():
+                return True
+            self._sync()
+            return has_changed()
+
         if not is_exact:
-            return False
-        await self.sync()
-        return await on_disk(has_changed)
+            return await on_disk(has_changed)
+        with self.pool.writing():
+            return await on_disk(has_changed_exactly)
 
     def find_tampering(self) -> str:
         """Return what has happened to the newest snapshot since it was stored; empty if nothing has. Blocks."""
@@ -241,3 +288,16 @@ class MemberStore:
         await self.collect_garbage()
         await self.delete_replacement()
         await on_disk(safe_paths.remove, self.directory)
+
+
+async def load_store(pool: Pool, aside: SetAsideArea, directory: Path) -> MemberStore | None:
+    """Return the store in a group's directory, if that has a record."""
+    record = await on_disk(read_record, directory)
+    if record is None:
+        return None
+
+    store = MemberStore(pool, aside, record)
+    if record.has_live:
+        newest = await on_disk(store.newest_on_disk)
+        await store.update_later(lambda stored: stored.with_found(newest))
+    return store

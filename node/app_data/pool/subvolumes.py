@@ -1,5 +1,6 @@
 """Inspect and create btrfs subvolumes through the kernel. Every function blocks and raises OSError."""
 
+import array
 import errno
 import fcntl
 import os
@@ -15,10 +16,12 @@ _GET_SUBVOL_INFO: Final = 0x81F8943C
 _GET_SUBVOL_ROOTREF: Final = 0xD000943D
 _INODE_LOOKUP: Final = 0xD0009412
 _SUBVOL_CREATE: Final = 0x5000940E
-_SNAP_CREATE: Final = 0x50009401
+_SNAP_CREATE_V2: Final = 0x50009417
+_SEND: Final = 0x40489426
 _SET_RECEIVED_SUBVOL: Final = 0xC0C89425
 _SUBVOL_SETFLAGS: Final = 0x4008941A
 _MAKE_READ_ONLY: Final = 2
+_TOP_DIRECTORY_INODE: Final = 256
 
 
 class Subvolume(NamedTuple):
@@ -98,15 +101,28 @@ def has_nested_subvolumes(subvolume: Path) -> bool:
         raise
 
 
-def create(path: Path, source: Path | None) -> None:
-    """Create a writable subvolume: a snapshot of `source`, or else an empty one."""
+def create(path: Path, source: Path | None, *, is_read_only: bool = False) -> None:
+    """Create a snapshot of `source`, which is on disk when this returns, or else an empty and writable subvolume."""
     name = os.fsencode(path.name)
     with opened(path.parent) as directory:
         if source is None:
             fcntl.ioctl(directory, _SUBVOL_CREATE, bytearray(struct.pack("=q4088s", 0, name)))
             return
+        flags = _MAKE_READ_ONLY if is_read_only else 0
         with opened(source) as original:
-            fcntl.ioctl(directory, _SNAP_CREATE, bytearray(struct.pack("=q4088s", original, name)))
+            fcntl.ioctl(directory, _SNAP_CREATE_V2, bytearray(struct.pack("=q8xQ32x4040s", original, flags, name)))
+
+
+def send(snapshot: Path, parent: Path, output: int) -> None:
+    """Write to the descriptor `output` what `btrfs send -p` would: how `snapshot` differs from `parent`."""
+    with opened(parent) as descriptor:
+        parent_number, _ = look_up_inode(descriptor, _TOP_DIRECTORY_INODE)
+
+    # The stream may refer to the parent's data instead of repeating it.
+    clone_sources = array.array("Q", [parent_number])
+    address, count = clone_sources.buffer_info()
+    with opened(snapshot) as descriptor:
+        fcntl.ioctl(descriptor, _SEND, bytearray(struct.pack("=qQQQ40x", output, count, address, parent_number)))
 
 
 def mark_received(subvolume: Path, sent_id: bytes, sent_in: int) -> None:

@@ -17,13 +17,14 @@ from node.app_data.pool.backup_snapshots import BackupSnapshots
 from node.app_data.pool.context import PoolContext
 from node.app_data.pool.file_system import Pool, PoolLocation
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.pool.member_store import RECORD, MemberStore, directory_of, read_record
+from node.app_data.pool.member_store import RECORD, MemberStore, directory_of, load_store
 from node.app_data.pool.prerequisites import missing_prerequisite
 from node.app_data.pool.preview_budgets import PreviewBudgets
 from node.app_data.pool.set_aside import SetAsideArea, SetAsideNote, entry_name
 from node.app_data.pool.volume_changes import running_replicas
 from node.app_data.pool_members.member import Member
 from node.app_data.pool_members.start_gate import StartGate, must_stop_writers
+from node.app_data.replication.confirmation import OnProgress
 from node.app_data.replication.messages import Offer, read_offer
 from node.app_data.replication.record_changes import rejection_of
 from node.app_data.replication.sender import STALL_TIMEOUT_S
@@ -118,12 +119,12 @@ class PoolDriver:
         member = self._members.get(offer.group)
         return member is not None and not rejection_of(member.store.record, peer, offer)
 
-    async def confirm(self, hold: WriteHold) -> None:
+    async def confirm(self, hold: WriteHold, on_progress: OnProgress) -> None:
         """Confirm the writes to a project that this node owns. Raises OrcaError."""
         member = self._members.get(hold.group)
         if member is None:
             raise NotAvailableError("the node has not opened its copy")
-        await member.confirm(hold)
+        await member.confirm_response(hold, on_progress)
 
     async def query_history(self, query: Query) -> HistoryReply:
         """Respond about a project that this node owns. Raises OrcaError."""
@@ -211,9 +212,9 @@ class PoolDriver:
             # The stored members start whatever the state says, because that may be replayed or lack a quorum.
             for path in await on_disk(lambda: sorted(pool.root.glob(f"*/{RECORD}"))):
                 with suppress(OrcaError):  # reported below if its group still exists
-                    record = await on_disk(read_record, path.parent)
-                    if record is not None:
-                        self._start(nursery, MemberStore(pool, aside, record))
+                    store = await load_store(pool, aside, path.parent)
+                    if store is not None:
+                        self._start(nursery, store)
             self._pool = pool
 
             while True:
@@ -237,9 +238,9 @@ class PoolDriver:
 
     async def _open_store(self, pool: Pool, aside: SetAsideArea, group: FailoverGroup) -> MemberStore | None:
         """Return the store of a group, after creating it if needed; None if this node is no longer a member."""
-        record = await on_disk(read_record, directory_of(pool, group))
-        if record is not None:
-            return MemberStore(pool, aside, record)
+        store = await load_store(pool, aside, directory_of(pool, group))
+        if store is not None:
+            return store
 
         # A state that is being replayed could be from before an election that this node took part in. A new record with
         # that version would accept the offers of the old owner again.

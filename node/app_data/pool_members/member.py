@@ -15,6 +15,8 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.volume_mounts import VolumeMounts
 from node.app_data.pool_members.ownership import Ownership
+from node.app_data.replication.confirmation import OnProgress
+from node.app_data.replication.patience import Patience, RecentDelays
 from node.app_data.replication.receiver import Receiver
 from node.app_data.replication.sender import NESTED, Sender
 from node.app_data.volumes.transfer.context import failure_text
@@ -29,7 +31,7 @@ from orca.model.volume_view import describe_lost_span
 RETRY_S: Final = 1.0
 RECHECK_S: Final = 60.0
 """A standby's data is also checked at each offer, and the live data at each round."""
-GARBAGE_S: Final = 3.0
+GARBAGE_S: Final = 1.0
 CHANGE_TIMEOUT_S: Final = 3600.0
 OUTDATED: Final = "a standby has later data, so its disk must have been restored"
 FAILURE_KEPT_S: Final = 30.0
@@ -58,6 +60,7 @@ class Member:
         self._send_failure = ""
         self._send_failure_until = 0.0
         self._is_checked = False
+        self._delays = RecentDelays()
 
     def report(self) -> CopyReport | None:
         """Return the report; None until the member's data has been checked against its record."""
@@ -68,7 +71,8 @@ class Member:
         if not (self._is_checked or failure):
             return None
 
-        own = record.report(pool.mount)
+        own = self.receiver.journal.report(record.report(pool.mount), record)
+        own = replace(own, daily_write_bytes=self.store.wear.daily_bytes(now))
         if own.final is not None and not record.is_owner and self.receiver.current_at_ms is not None:
             own = replace(own, final_at_ms=max(self.receiver.current_at_ms, own.final_at_ms or 0))
         if failure:
@@ -82,6 +86,7 @@ class Member:
             own = self.ownership.report(own, now)
         if self.sender is not None:
             own = self.sender.shipping.report(own, self._context.clock.wall())
+            own = replace(own, delay=self._delays.worst(now))
             if self.sender.has_nested_subvolumes:
                 own = replace(own, problem=NESTED)
         return own
@@ -94,38 +99,62 @@ class Member:
             return self._failure
         return self._send_failure if now < self._send_failure_until and self.store.record.has_live else ""
 
-    async def confirm(self, hold: WriteHold, standby: NodeId | None = None) -> None:
-        """Wait until `standby`, or else any that counts, has all that was written so far.
+    async def confirm_response(self, hold: WriteHold, on_progress: OnProgress) -> None:
+        """Wait until a standby has all that was written so far, for as long as one receives data.
 
-        Raises ConflictError if the epoch of `hold` has ended, and NotAvailableError if its time has.
+        Raises ConflictError if the epoch of `hold` has ended, and NotAvailableError if nothing progresses for its time.
         """
-        sender = None
-        ticket = 0
-        with trio.move_on_after(hold.timeout_s):
+        patience = Patience(hold.timeout_s, self._delays, trio.current_time())
+        is_confirmed = self._confirmation(hold, None, may_journal=True)
+        look_at = trio.current_time() + patience.look_every_s
+        try:
             while True:
                 heard = self._progress.count
-                group = self.store.record.group
+                if is_confirmed():
+                    return
 
-                # The write went to the live data of the hold's epoch. A later epoch may lack it, even on this node: a
-                # reboot loses what was not synced. Its snapshots would confirm a write that they do not have.
-                if group.id != hold.group or group.epoch > hold.epoch:
-                    raise ConflictError("the owner of the volumes has changed")
+                now = trio.current_time()
+                if now >= look_at:
+                    look_at = now + patience.look_every_s
+                    if self.sender is not None and patience.look(self.sender.progress_at, now):
+                        await on_progress()
+                    if now >= patience.deadline:
+                        raise NotAvailableError("no standby has confirmed the data")
+                await self._progress.wait(heard, look_at - now)
+        except BaseException:
+            patience.on_unconfirmed(trio.current_time())
+            raise
 
-                # An election that is called off gives the epoch a new sender, which knows nothing of earlier tickets.
-                if self.sender is not None and self.sender is not sender and group.epoch == hold.epoch:
-                    sender = self.sender
-                    ticket = sender.shipping.take_ticket(trio.current_time())
-                    self._progress.notify()
+    def _confirmation(self, hold: WriteHold, standby: NodeId | None, *, may_journal: bool) -> Callable[[], bool]:
+        """Return a check whether `standby`, or else any that counts, has all that was written before its first call.
 
-                if sender is not None and sender is self.sender:
-                    if standby is None:
-                        is_confirmed = sender.shipping.is_confirmed(ticket)
-                    else:
-                        is_confirmed = sender.shipping.has_reached(ticket, standby)
-                    if is_confirmed:
-                        return
-                await self._progress.wait(heard)
-        raise NotAvailableError("no standby has confirmed the data")
+        Call the check after each progress. It raises ConflictError if the epoch of `hold` has ended.
+        """
+        sender: Sender | None = None
+        ticket = 0
+
+        def is_confirmed() -> bool:
+            nonlocal sender, ticket
+            group = self.store.record.group
+
+            # The write went to the live data of the hold's epoch. A later epoch may lack it, even on this node: a
+            # reboot loses what was not synced. Its snapshots would confirm a write that they do not have.
+            if group.id != hold.group or group.epoch > hold.epoch:
+                raise ConflictError("the owner of the volumes has changed")
+
+            # An election that is called off gives the epoch a new sender, which knows nothing of earlier tickets.
+            if self.sender is not None and self.sender is not sender and group.epoch == hold.epoch:
+                sender = self.sender
+                ticket = sender.shipping.take_ticket(trio.current_time(), may_journal=may_journal)
+                self._progress.notify()
+
+            if sender is None or sender is not self.sender:
+                return False
+            if standby is None:
+                return sender.shipping.is_confirmed(ticket)
+            return sender.shipping.has_reached(ticket, standby)
+
+        return is_confirmed
 
     async def run(self) -> None:
         """Run until this node no longer has a part in the group, and the member's directory is gone."""
@@ -244,6 +273,8 @@ class Member:
             await self._stop_tasks(may_serve=is_same_epoch and after.may_serve(mount))
         if not is_same_epoch or group.phase is FailoverPhase.ELECTING:
             self.receiver.interrupt()
+        if not (is_same_epoch or store.record.has_live):
+            await self.receiver.replay()  # after a forced takeover, the journal may have writes that the winner lacks
 
         # Set data aside first. The new record no longer lists it, so after a crash it could be deleted as garbage.
         before = store.record
@@ -291,6 +322,8 @@ class Member:
         store = self.store
         await self._stop_tasks(may_serve=False)
         self.receiver.interrupt()
+        if not (is_known_to_be_safe or store.record.has_live):
+            await self.receiver.replay()
 
         if await on_disk(store.live.exists):
             if is_known_to_be_safe and store.record.has_live:
@@ -325,11 +358,17 @@ class Member:
             self._owning = StoppableTask(nursery, self.ownership.run)
 
     async def _confirm_own(self, hold: WriteHold, standby: NodeId | None) -> None:
-        """Confirm the owner's own work. While replicas are stopped for it, that may take no longer than a response."""
+        """Wait until `standby`, or else any that counts, has stored the owner's own work. Raises OrcaError."""
         group = self.store.record.group
-        if group.closed_ids:
-            hold = replace(hold, timeout_s=group.settings.hold_timeout_s)
-        await self.confirm(hold, standby)
+        is_confirmed = self._confirmation(hold, standby, may_journal=False)
+        # Replicas that are stopped for the work must not wait for long.
+        with trio.move_on_after(group.settings.hold_timeout_s if group.closed_ids else hold.timeout_s):
+            while True:
+                heard = self._progress.count
+                if is_confirmed():
+                    return
+                await self._progress.wait(heard)
+        raise NotAvailableError("no standby has confirmed the data")
 
     async def _keep(self) -> SnapshotId:
         if self.sender is None:

@@ -1,9 +1,8 @@
 """Ask the owner of a project's volumes to confirm the writes of a request, on behalf of this node's ingress."""
 
-import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 import trio
@@ -11,14 +10,28 @@ import trio
 from consensus.state.cluster import ClusterState
 from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
+from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.message_decoder import reader
-from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
-from orca.errors import NotAvailableError, OrcaError
+from orca.errors import NotAvailableError, OrcaError, PeerProtocolError
 from orca.model.failover import WriteHold
 from orca.model.ids import NodeId
 
+OnProgress: TypeAlias = Callable[[], Awaitable[None]]
+"""Called regularly while a standby receives data that a confirmation waits for."""
+
 RETRY_S: Final = 0.2
+_PROGRESS: Final = b""
+
+
+class _Request(WriteHold, frozen=True, kw_only=True):
+    """The owner responds with the hold. Before that it sends `_PROGRESS`, except to a node of 0.3.0."""
+
+    reads_progress: bool = False
+
+
+_read_request: Final = reader(msgspec.msgpack.Decoder(_Request), "confirmation")
+_read_hold: Final = reader(msgspec.msgpack.Decoder(WriteHold), "confirmation")
 
 
 class Confirmations:
@@ -32,35 +45,47 @@ class Confirmations:
         mesh: Mesh,
         state: Callable[[], ClusterState],
         changed: Wakeup,
-        confirm_here: Callable[[WriteHold], Awaitable[None]],
+        confirm_here: Callable[[WriteHold, OnProgress], Awaitable[None]],
     ) -> None:
+        self._mesh = mesh
         self._state = state
         self._changed = changed
+        self._confirm_here = confirm_here
 
-        async def handle(_peer: NodeId, hold: WriteHold) -> WriteHold:
-            await confirm_here(hold)
-            return hold
+    async def serve(self, peer: NodeId, frames: FrameStream) -> None:
+        """Serve the request of another node's ingress."""
+        request = _read_request(await frames.receive(), peer)
+        hold = WriteHold(project=request.project, group=request.group, epoch=request.epoch, timeout_s=request.timeout_s)
 
-        read_hold = reader(msgspec.msgpack.Decoder(WriteHold), "confirmation")
-        self.rpc = Rpc(mesh, Purpose.CONFIRMATION, handle, read_hold, read_hold, timeout_s=math.inf)
+        async def on_progress() -> None:
+            if request.reads_progress:
+                await frames.send((_PROGRESS,))
+
+        await self._confirm_here(hold, on_progress)
+        await frames.send((msgspec.msgpack.encode(hold),))
 
     async def confirm(self, hold: WriteHold) -> None:
         """Return once everything that was written so far would survive a takeover. Raises NotAvailableError.
 
         Only the owner of the hold's epoch is asked. Its successor may lack the write, and could not know that.
+        The hold's timeout begins again whenever the owner reports progress.
         """
         is_confirmed = False
+
+        async def on_progress() -> None:
+            patience.deadline = trio.current_time() + hold.timeout_s
 
         async def ask(owner: NodeId) -> None:
             nonlocal is_confirmed
             while not is_confirmed:
                 with suppress(OrcaError):  # its daemon may be restarting
-                    response = await self.rpc.call(owner, hold)
-                    is_confirmed = response == hold
-                await trio.sleep(0 if is_confirmed else RETRY_S)
+                    await self._ask(owner, hold, on_progress)
+                    is_confirmed = True
+                if not is_confirmed:
+                    await trio.sleep(RETRY_S)
             nursery.cancel_scope.cancel()
 
-        with trio.move_on_after(hold.timeout_s):
+        with trio.move_on_after(hold.timeout_s) as patience:
             async with trio.open_nursery() as nursery:
                 owner = self._owner(hold)
                 if owner is not None:
@@ -73,6 +98,22 @@ class Confirmations:
         if not is_confirmed:
             reason = "its owner has changed" if self._owner(hold) is None else "no standby has it"
             raise NotAvailableError(f"the data of {hold.project} is not confirmed: {reason}")
+
+    async def _ask(self, owner: NodeId, hold: WriteHold, on_progress: OnProgress) -> None:
+        """Return once `owner` has confirmed the writes. Raises OrcaError."""
+        if owner == self._mesh.node:
+            await self._confirm_here(hold, on_progress)
+            return
+
+        request = _Request(**msgspec.structs.asdict(hold), reads_progress=True)
+        async with self._mesh.connect(owner, Purpose.CONFIRMATION) as frames:
+            await frames.send((msgspec.msgpack.encode(request),))
+            response = await frames.receive()
+            while response == _PROGRESS:
+                await on_progress()
+                response = await frames.receive()
+        if _read_hold(response, owner) != hold:
+            raise PeerProtocolError(f"{owner} has confirmed other writes than it was asked for")
 
     def _owner(self, hold: WriteHold) -> NodeId | None:
         """Return the owner of the hold's epoch; None if the state has another epoch."""

@@ -1,5 +1,6 @@
 """The messages between the owner of a project's volumes and its standbys. No I/O."""
 
+import enum
 from typing import Final
 
 import msgspec
@@ -11,12 +12,27 @@ from orca.model.ids import NodeId, ProjectName
 from orca.model.units import WallMs
 
 
+class Increment(msgspec.Struct, frozen=True, kw_only=True):
+    """The whole `stream` that turns `parent` into `snapshot`. The times are those of an `Offer`.
+
+    A standby stores it in its journal, so its fields are a stored format.
+    """
+
+    snapshot: SnapshotId
+    parent: SnapshotId
+    stream: bytes
+    data_at_ms: WallMs
+    taken_at_ms: WallMs | None = None
+
+
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
     """The owner of `epoch` has `snapshot`, with everything that was written before `data_at_ms`.
 
     The standby responds with its `Inventory`. If that lacks the snapshot, the output of `btrfs send` follows, and then
     another `Inventory`. `holdings` are the snapshots of all members, and `in_use` those being sent or compared.
     The snapshot has nothing from after `taken_at_ms`, and `pins` are those of the owner's history.
+
+    If the standby `may_journal`, it is enough that its journal ends with the snapshot. The `increments` lead there.
 
     With `is_comparison`, the digest of a snapshot that both have follows instead.
     """
@@ -31,18 +47,49 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     is_comparison: bool = False
     taken_at_ms: WallMs | None = None
     pins: tuple[Pin, ...] = ()
+    may_journal: bool = False
+    increments: tuple[Increment, ...] = ()
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     """The intact `snapshots` of a standby that accepts the offer's epoch. `newest` may also be a damaged one.
 
     A standby of 0.3.0 does not set `reads_extensions`: it knows only the kernel's commands (see `send_stream`).
+    Nor does it have a journal. `journal_end` is the snapshot of the last pending increment, which confirms writes only
+    if `is_journal_open`.
     """
 
     snapshots: tuple[SnapshotId, ...] = ()
     newest: SnapshotId | None = None
     verified_at_ms: WallMs | None = None
     reads_extensions: bool = False
+    journal_end: SnapshotId | None = None
+    is_journal_open: bool = False
+
+
+class Standing(enum.Enum):
+    """How a standby's data compares with an offered snapshot."""
+
+    BEHIND = enum.auto()
+    """It waits for the snapshot's stream."""
+    JOURNALLED = enum.auto()
+    STORED = enum.auto()
+    DAMAGED = enum.auto()
+    """Its newest snapshot is the offered one, but cannot be trusted."""
+    AHEAD = enum.auto()
+
+
+def standing_of(inventory: Inventory, offered: SnapshotId, *, may_journal: bool) -> Standing:
+    """Return what a response means. Both sides call this, and so agree on whether a stream follows."""
+    # Storing an earlier snapshot than the journal's end would not make the journal obsolete, but unusable.
+    latest = inventory.journal_end or inventory.newest
+    if latest is not None and latest > offered:
+        return Standing.AHEAD
+    if inventory.newest == offered:
+        return Standing.STORED if offered in inventory.snapshots else Standing.DAMAGED
+    if may_journal and inventory.is_journal_open and inventory.journal_end == offered:
+        return Standing.JOURNALLED
+    return Standing.BEHIND
 
 
 read_offer: Final = reader(msgspec.msgpack.Decoder(Offer), "snapshot offer")

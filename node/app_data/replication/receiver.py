@@ -1,7 +1,9 @@
-"""Store the owner's snapshots on a standby, and compare their contents when it asks."""
+"""Store the owner's snapshots on a standby, keep its journal, and compare its contents when the owner asks."""
 
+import math
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext, suppress
 from typing import Final
 
 import msgspec
@@ -11,12 +13,16 @@ from msgspec.structs import replace
 from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
-from node.app_data.replication.messages import Offer
-from node.app_data.replication.record_changes import inventory_of, rejection_of, with_offered_pins, with_received
+from node.app_data.replication.journal import Journal
+from node.app_data.replication.journal_file import JournalFile
+from node.app_data.replication.messages import Increment, Offer, Standing, standing_of
+from node.app_data.replication.record_changes import rejection_of, with_offered_pins, with_received, with_replayed
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from node.app_data.volumes.transfer.local_volumes import on_disk
+from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
-from orca.errors import ConflictError
+from orca.errors import ConflictError, OrcaError
+from orca.model.failover import SnapshotId
 from orca.model.units import WallMs
 
 FULL_STREAM_BYTES_MAX: Final = 8 * 2**20
@@ -24,6 +30,8 @@ FULL_STREAM_BYTES_MAX: Final = 8 * 2**20
 DAMAGE_REPORT_S: Final = 3600.0
 """How long damage is reported. Small volumes are replaced before an alert could fire, but the disk may be failing."""
 DIFFERED: Final = "differed between its owner and a standby, and either disk may be at fault; the standby's copy"
+REPLAY_POLL_S: Final = 0.25
+REPLAY_RETRY_S: Final = 5.0
 
 
 class Receiver:
@@ -35,9 +43,21 @@ class Receiver:
         self._writer = SnapshotWriter(store.pool, store.snapshots)
         self._current = trio.CancelScope()
         self._lock = trio.Lock()
-        self.current_at_ms: WallMs | None = None
-        """When the owner last found that the newest snapshot had everything."""
+        self.journal = Journal()
+        """It is complete once `check_intact` has returned."""
+        self._journal_file = JournalFile(store.directory, store.record.group.id)
+        self._is_journal_read = False
+        self._reading_journal = trio.Lock()
+        self._journal_grew = Wakeup()
+        self._offered_at = -math.inf
+        self._current_until_ms: dict[SnapshotId | None, WallMs] = {}
+        """When the owner last found that a snapshot had everything, for the newest one and for later ones."""
         self._damaged_at: float | None = None
+
+    @property
+    def current_at_ms(self) -> WallMs | None:
+        """When the owner last found that the newest snapshot had everything."""
+        return self._current_until_ms.get(self._store.record.newest)
 
     @property
     def was_damaged(self) -> bool:
@@ -46,7 +66,9 @@ class Receiver:
 
     async def run(self) -> None:
         """Run until cancelled, for as long as offers are served."""
-        await self._writer.run()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._writer.run)
+            nursery.start_soon(self._replay_when_due)
 
     def interrupt(self) -> None:
         """Abandon the snapshot that is arriving."""
@@ -62,37 +84,84 @@ class Receiver:
         self.interrupt()  # the owner has given up any earlier offer
         with trio.CancelScope() as self._current:
             async with self._lock:
-                await self.check_intact()
-                await self._store.update(lambda record: with_offered_pins(record, offer))
-                record = await self._respond(offer, stream)
-                if record.newest is None or record.newest < offer.snapshot:
-                    await self._receive(offer, stream)
-                    record = await self._respond(offer, stream)
-                if record.newest == offer.snapshot:
-                    self.current_at_ms = offer.data_at_ms
+                try:
+                    await self._serve(offer, stream)
+                finally:
+                    self._offered_at = trio.current_time()
+
+    async def _serve(self, offer: Offer, stream: ChunkStream) -> None:
+        await self.check_intact()
+        await self._store.update(lambda record: with_offered_pins(record, offer))
+        await self._append(offer, stream)
+        standing = await self._respond(offer, stream)
+        if standing is Standing.BEHIND:
+            await self._receive(offer, stream)
+            standing = await self._respond(offer, stream)
+            await self._clear_journal()
+
+        if standing in {Standing.JOURNALLED, Standing.STORED}:
+            self._current_until_ms[offer.snapshot] = offer.data_at_ms
 
     async def check_intact(self) -> None:
-        """Mark the member's data as damaged if its newest snapshot is not as it was stored."""
+        """Read the journal, and mark the member's data as damaged if that or the newest snapshot is not as stored."""
+        if not self._is_journal_read:
+            async with self._reading_journal:
+                await self._read_journal()
         tampering = await on_disk(self._store.find_tampering)
         if tampering:
             await self._mark_damaged(tampering)
 
-    async def _respond(self, offer: Offer, stream: ChunkStream) -> MemberRecord:
-        """Send the inventory, and return the record that it describes."""
+    async def _respond(self, offer: Offer, stream: ChunkStream) -> Standing:
+        """Send the inventory, and return what it tells the owner."""
         # This response can confirm writes, and an election may have been stored since the offer arrived.
         record = self._store.record
         _check_accepted(record, offer, stream)
-        await stream.send(msgspec.msgpack.encode(replace(inventory_of(record), reads_extensions=True)))
-        return record
+        inventory = self.journal.inventory(record, has_room=self._has_room())
+        await stream.send(msgspec.msgpack.encode(inventory))
+        return standing_of(inventory, offer.snapshot, may_journal=offer.may_journal)
+
+    def _has_room(self) -> bool:
+        """Return whether the pool is sure to have the space for a replay."""
+        return not self._store.pool.space.is_low
+
+    # Snapshots.
 
     async def _receive(self, offer: Offer, stream: ChunkStream) -> None:
-        """Write the offered snapshot, sync it, and only then add it to the record."""
+        store = self._store
+        received_bytes = 0
+
+        async def next_chunk() -> bytes:
+            nonlocal received_bytes
+            chunk = await stream.receive()
+            received_bytes += len(chunk)
+            if received_bytes > FULL_STREAM_BYTES_MAX and store.pool.space.is_full:
+                raise ConflictError("its pool is full")
+            return chunk
+
+        def with_snapshot(record: MemberRecord, seal: int) -> MemberRecord:
+            # This runs under the store's lock, so no snapshot is added after the member has reported in an election.
+            _check_accepted(record, offer, stream)
+            if store.pool.space.is_full:  # keep no parents for the other members
+                return with_received(record, replace(offer, holdings={}, in_use=()), seal)
+            return with_received(record, offer, seal)
+
+        # A first copy says nothing about what the next days will write.
+        with store.measuring_wear() if store.record.intact_snapshots else nullcontext():
+            await self._store_snapshot(offer.snapshot, next_chunk, with_snapshot)
+
+    async def _store_snapshot(
+        self,
+        snapshot: SnapshotId,
+        next_chunk: Callable[[], Awaitable[bytes]],
+        with_snapshot: Callable[[MemberRecord, int], MemberRecord],
+    ) -> None:
+        """Write a snapshot, sync it, and only then add it to the record, with its seal."""
         store = self._store
         # A sync reports only the writes that failed since its descriptor was opened, so open that first.
         descriptor = await on_disk(os.open, store.snapshots, os.O_RDONLY)
         try:
-            async with store.creating(offer.snapshot) as path:
-                await self._write(stream)
+            async with store.creating(snapshot) as path:
+                await self._writer.write(next_chunk)
 
                 def finish() -> subvolumes.Subvolume:
                     btrfs.sync(descriptor)
@@ -102,35 +171,100 @@ class Receiver:
                     found = await on_disk(finish)
                 if not (found.is_received and found.is_read_only):
                     raise ConflictError("the snapshot is incomplete")
-                await self._record_snapshot(offer, stream, seal=found.changed_in)
+
+                def change(record: MemberRecord) -> MemberRecord:
+                    return with_snapshot(record.with_current(record.newest, self.current_at_ms), found.changed_in)
+
+                await store.update(change)
         finally:
             os.close(descriptor)
+
+        known = self._current_until_ms.items()
+        self._current_until_ms = {later: at_ms for later, at_ms in known if later is not None and later >= snapshot}
         self._changed()
 
-    async def _record_snapshot(self, offer: Offer, stream: ChunkStream, seal: int) -> None:
-        if self._store.pool.space.is_full:  # keep no parents for the other members
-            offer = replace(offer, holdings={}, in_use=())
+    # The journal.
 
-        def with_snapshot(record: MemberRecord) -> MemberRecord:
-            # This runs under the store's lock, so no snapshot is added after the member has reported in an election.
-            _check_accepted(record, offer, stream)
-            record = record.with_current(record.newest, self.current_at_ms)
-            return with_received(record, offer, seal)
+    async def _read_journal(self) -> None:
+        if self._is_journal_read:  # an offer and the member's own check can both get here
+            return
+        try:
+            increments = await on_disk(self._journal_file.read)
+        except ConflictError as error:
+            # It may have had confirmed writes, so this member must not be elected with what is left.
+            await self._mark_damaged(f"its journal cannot be read: {error.message}")
+            increments = ()
 
-        await self._store.update(with_snapshot)
+        self._is_journal_read = True
+        self.journal = Journal(increments, is_synced=False)  # a daemon may have died before its sync
+        self._journal_grew.notify()
 
-    async def _write(self, stream: ChunkStream) -> None:
-        received_bytes = 0
+    async def _append(self, offer: Offer, stream: ChunkStream) -> None:
+        """Add an offer's increments to the journal, if it can take them. Otherwise the snapshot's stream follows."""
+        store = self._store
+        record = store.record
+        _check_accepted(record, offer, stream)
+        if not self.journal.is_open(record, has_room=self._has_room()):
+            return
+        added = self.journal.continuation(record, offer)
+        if not added:
+            return
+
+        # They count as pending before they are written. If an election is stored meanwhile, the member then waits for
+        # their replay, instead of reporting a final snapshot that the replay would pass.
+        pending = self.journal.pending(record)
+        self.journal = Journal((*pending, *added), is_synced=False)
+        self._journal_grew.notify()
+        with store.pool.writing(), store.measuring_wear():
+            await on_disk(self._journal_file.append, added, is_first=not pending)
+        self.journal = self.journal._replace(is_synced=True)
+
+    async def _clear_journal(self) -> None:
+        if not self.journal.pending(self._store.record):
+            self.journal = Journal()
+            with suppress(ConflictError):  # the next increments replace them anyway
+                await on_disk(self._journal_file.clear)
+
+    async def _replay_when_due(self) -> None:
+        while True:
+            while not self.journal.pending(self._store.record):
+                await self._journal_grew.wait(self._journal_grew.count)
+            await trio.sleep(REPLAY_RETRY_S if self.journal.failure else REPLAY_POLL_S)
+
+            silence_s = 0.0 if self._lock.locked() else trio.current_time() - self._offered_at
+            if self.journal.is_replay_due(self._store.record, silence_s):
+                await self.replay()
+
+    async def replay(self) -> None:
+        """Store the snapshots of the pending increments, in order. A failure is kept in `journal`."""
+        async with self._lock:
+            try:
+                await self.check_intact()
+                for increment in self.journal.pending(self._store.record):
+                    await self._replay(increment)
+            except OrcaError as error:
+                self.journal = self.journal._replace(failure=error.message)
+            await self._clear_journal()
+        self._changed()
+
+    async def _replay(self, increment: Increment) -> None:
+        chunks = iter((increment.stream, b""))
 
         async def next_chunk() -> bytes:
-            nonlocal received_bytes
-            chunk = await stream.receive()
-            received_bytes += len(chunk)
-            if received_bytes > FULL_STREAM_BYTES_MAX and self._store.pool.space.is_full:
-                raise ConflictError("its pool is full")
-            return chunk
+            return next(chunks)
 
-        await self._writer.write(next_chunk)
+        def check_is_next(record: MemberRecord) -> None:
+            if record.damage or record.newest != increment.parent or record.group.epoch != increment.snapshot.epoch:
+                raise ConflictError("it does not continue the newest snapshot")
+
+        def with_snapshot(record: MemberRecord, seal: int) -> MemberRecord:
+            check_is_next(record)
+            return with_replayed(record, increment, seal)
+
+        check_is_next(self._store.record)
+        await self._store_snapshot(increment.snapshot, next_chunk, with_snapshot)
+
+    # Comparisons.
 
     async def _compare(self, offer: Offer, stream: ChunkStream) -> None:
         """Compare a snapshot with the owner's, and respond. The owner sends its digest only if it could read."""

@@ -8,7 +8,7 @@ from consensus.state.failover_records import FailoverPhase
 from node.app_data.history.retention import compacted
 from node.app_data.pool.history_record import History, Pin
 from node.app_data.pool.member_record import Holdings, MemberRecord
-from node.app_data.replication.messages import Inventory, Offer
+from node.app_data.replication.messages import Increment, Offer
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
@@ -31,11 +31,6 @@ def rejection_of(record: MemberRecord, sender: NodeId, offer: Offer) -> str:
     if group.phase is FailoverPhase.ELECTING:
         return "it is electing an owner"
     return ""
-
-
-def inventory_of(record: MemberRecord) -> Inventory:
-    """Return a standby's response to an offer that it accepts."""
-    return Inventory(snapshots=record.intact_snapshots, newest=record.newest, verified_at_ms=record.verified_at_ms)
 
 
 def common_parent(own: Iterable[SnapshotId], others: tuple[SnapshotId, ...]) -> SnapshotId | None:
@@ -89,8 +84,24 @@ def with_received(record: MemberRecord, offer: Offer, seal: int) -> MemberRecord
     return added.thinned(offer.holdings, (*offer.in_use, *held_by_owner))
 
 
+def with_replayed(record: MemberRecord, increment: Increment, seal: int) -> MemberRecord:
+    """Return a standby's record with the snapshot of an increment from its journal.
+
+    It keeps all earlier ones until the next offer, which says again what the other members have.
+    """
+    return replace(
+        record,
+        snapshots=(*record.snapshots, increment.snapshot),
+        data_at_ms=increment.data_at_ms,
+        seal=seal,
+        history=_extended(record, record.history, increment.snapshot, increment.taken_at_ms),
+    )
+
+
 def with_offered_pins(record: MemberRecord, offer: Offer) -> MemberRecord:
     """Return a standby's record with the owner's pins. Those of a snapshot that is yet to arrive are stored with it."""
+    if offer.pins == record.history.pins:
+        return record
     pins = [pin for pin in offer.pins if record.newest is not None and pin.snapshot <= record.newest]
     return replace(record, history=record.history.with_pins(pins))
 

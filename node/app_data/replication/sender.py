@@ -18,9 +18,9 @@ from consensus.state.failover_records import FailoverGroup
 from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
-from node.app_data.replication.messages import Offer, read_inventory
+from node.app_data.replication.messages import Increment, Offer, read_inventory
 from node.app_data.replication.record_changes import parent_for, with_taken
-from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
+from node.app_data.replication.send_stream.reader import IncrementReader, send_extended_stream, send_kernel_stream
 from node.app_data.replication.shipping import Lane, Round, Shipping
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.stoppable_task import StoppableTask
@@ -64,11 +64,14 @@ class Sender:
         self._rejections: dict[NodeId, int] = {}
         """How many increments in a row each standby could not apply."""
         self._being_read: set[SnapshotId] = set()
+        self._increments = IncrementReader()
 
     async def run(self) -> None:
         """Run until cancelled."""
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._increments.run)
             nursery.start_soon(self._take_snapshots)
+            nursery.start_soon(self._make_milestones)
             while True:
                 heard = self._progress.count
                 for node, lane in self.shipping.lanes.items():
@@ -111,6 +114,11 @@ class Sender:
         await self.wait_until(
             lambda: all(lane.failures or shipping.has_reached(ticket, node) for node, lane in shipping.lanes.items())
         )
+
+    @property
+    def progress_at(self) -> float:
+        """When data last moved towards the confirmation of a new ticket."""
+        return -math.inf if self.has_nested_subvolumes else self.shipping.progress_at
 
     def with_current(self, record: MemberRecord) -> MemberRecord:
         """Return `record` with the last time at which its newest snapshot was found to have everything."""
@@ -158,30 +166,58 @@ class Sender:
         if not needs_snapshot:
             needs_snapshot = await store.has_changed(is_exact=is_exact)
         self._is_settled = not needs_snapshot
-        if needs_snapshot:
-            snapshot = store.record.next_snapshot()
-            async with store.creating(snapshot) as path:
-                with store.pool.writing():
-                    await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
-                await store.update(partial(self._with_taken, snapshot, began_ms, self._clock.wall()))
+        previous = store.record.newest
+        increment = await self._take_snapshot(began_ms) if needs_snapshot else None
 
         # A snapshot lacks what was written to a nested subvolume, so such a round must confirm no new ticket.
-        if is_exact or needs_snapshot:
+        # Creating or deleting one is a change of the live data.
+        if needs_snapshot or previous is None or not shipping.is_latest(previous):
             self.has_nested_subvolumes = await on_disk(subvolumes.has_nested_subvolumes, store.live)
         if self.has_nested_subvolumes:
             tickets = 0 if shipping.latest is None else shipping.latest.tickets
 
-        assert store.record.newest is not None, "without a snapshot, the data counts as changed"
-        shipping.end_round(Round(tickets, store.record.newest, began_ms))
+        record = store.record
+        assert record.newest is not None, "without a snapshot, the data counts as changed"
+        entry = record.history.entry_of(record.newest)
+        ended = Round(tickets, record.newest, began_ms, None if entry is None else entry.at_ms)
+        shipping.end_round(ended, increment, keeps_previous=record.history.entry_of(previous) is not None)
+
+    async def _take_snapshot(self, began_ms: WallMs) -> Increment | None:
+        """Add a snapshot to the record. Return its increment if that is wanted, and small enough."""
+        store = self._store
+        parent = store.record.newest
+        snapshot = store.record.next_snapshot()
+        async with store.creating(snapshot) as path:
+            stream = b""
+            with store.pool.writing(), store.measuring_wear():
+                if self.shipping.wants_increment and parent is not None:
+                    stream = await self._increments.take_snapshot(store.live, path, store.path_of(parent))
+                else:
+                    await btrfs.run("btrfs", "subvolume", "snapshot", "-r", store.live, path)
+
+            has_volumes = store.record.group.volumes or store.record.group.closed_ids
+            taken_at_ms = WallMs(self._clock.wall() + 1) if has_volumes else None
+            with_snapshot = partial(self._with_taken, snapshot, began_ms, taken_at_ms)
+            if parent is None or not stream:
+                await store.update(with_snapshot)
+                return None
+            await store.update_later(with_snapshot)  # the snapshot itself is on disk, and is found after a crash
+        return Increment(snapshot=snapshot, parent=parent, stream=stream, data_at_ms=began_ms, taken_at_ms=taken_at_ms)
 
     def _with_taken(
-        self, snapshot: SnapshotId, began_ms: WallMs, ended_ms: WallMs, record: MemberRecord
+        self, snapshot: SnapshotId, began_ms: WallMs, taken_at_ms: WallMs | None, record: MemberRecord
     ) -> MemberRecord:
         # A full pool keeps no parents for the standbys that do not follow.
         holdings = self.shipping.holdings(only_following=self._store.pool.space.is_full)
-        has_volumes = record.group.volumes or record.group.closed_ids
-        taken_at_ms = WallMs(ended_ms + 1) if has_volumes else None
         return with_taken(self.with_current(record), snapshot, began_ms, holdings, self.shipping.in_use(), taken_at_ms)
+
+    async def _make_milestones(self) -> None:
+        while True:
+            await self._sleep_until(lambda _now: self.shipping.next_milestone_at())
+            self.shipping.make_milestone()
+            self._progress.notify()
+            with suppress(OrcaError):  # the next change of the record stores this one too
+                await self._store.flush()
 
     # Offers.
 
@@ -226,7 +262,7 @@ class Sender:
                 await self.wait_until(is_free)
         if not is_free():
             self.shipping.supersede(snapshot)
-            await self.wait_until(lambda: is_free() or not self.shipping.is_latest(snapshot))
+            await self.wait_until(lambda: is_free() or not self.shipping.is_offered(snapshot))
         return is_free()
 
     @contextmanager
@@ -255,6 +291,7 @@ class Sender:
             self._rejections[node] = self._rejections.get(node, 0) + 1 if is_incremental else 0
             raise
         self._rejections.pop(node, None)
+        lane.has_applied_increment = parent is not None and not lane.failures
 
     async def _send(
         self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None, *, is_extended: bool
@@ -262,6 +299,7 @@ class Sender:
         async def send(chunk: bytes) -> None:
             await stream.send(chunk)
             lane.heard_at = trio.current_time()
+            lane.progress_at = lane.heard_at
 
         store = self._store
         parent_path = None if parent is None else store.path_of(parent)
@@ -278,11 +316,11 @@ class Sender:
             every_s = self.shipping.group.settings.verify_every_s
             await trio.sleep(min(every_s / 2, COMPARISON_RETRY_S))
             is_due = lane.verified_at_ms is not None and self._clock.wall() - lane.verified_at_ms >= every_s * 1000
-            if not is_due or lane.acknowledged is None or lane.failures:
+            if not is_due or lane.stored is None or lane.failures:
                 continue
 
-            lane.comparing = lane.acknowledged.snapshot
-            offer = self.shipping.offer_of(lane.acknowledged, self._store.record)
+            lane.comparing = lane.stored.snapshot
+            offer = self.shipping.offer_of(lane.stored, self._store.record)
             with suppress(OrcaError):  # it is tried again
                 await self._compare(node, lane, replace(offer, is_comparison=True, data_at_ms=self._clock.wall()))
             lane.comparing = None

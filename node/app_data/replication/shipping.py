@@ -4,6 +4,11 @@ A caller that needs its writes confirmed takes a *ticket*. A *round* begins late
 writes from before it: a new one, or the last if nothing has changed. The round's tickets are confirmed when a
 synchronous standby responds to an offer of that snapshot. Even an unchanged one is offered again, because the response
 also proves that no other owner has been elected.
+
+A standby need not store every snapshot: most reach only its `journal`, as increments. The others are *milestones*. A
+standby stores the last milestone before it gets later increments, so all members have the same snapshots as parents and
+in their history. A snapshot is a milestone if it is large, if no response waits for it, if a caller needs it stored, if
+the owner's history keeps it, or if the journals have become old or long.
 """
 
 import math
@@ -14,20 +19,24 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.replication.messages import Inventory, Offer
+from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 from orca.token_bucket import TokenBucket
 
-CHECK_S: Final = 2.0
-"""The time between looks for writes that no response waits for."""
 HISTORY_CHECK_S: Final = 10.0
-"""The same without a standby, when snapshots only serve the history."""
+"""The least time between looks for writes without a standby, when snapshots only serve the history."""
 HEARTBEAT_S: Final = 15.0
 """The time between offers while nothing changes."""
-ROUNDS_PER_S: Final = 10.0
+SNAPSHOTS_PER_S: Final = 25.0
 """The sustained limit, so that a flood of requests cannot saturate the disk. They share the rounds instead."""
+JOURNAL_S: Final = 1.5
+JOURNAL_BYTES: Final = 4 * 2**20
+"""The age and the size of the increments at which the latest snapshot becomes a milestone.
+
+Nobody has applied an increment yet, so this limits what a takeover has to replay, and what depends on that working.
+"""
 OVERLAP_AFTER_S: Final = 1.0
 """How long new tickets wait for the previous round to be confirmed."""
 GATHER_GAP_S: Final = 0.04
@@ -38,15 +47,21 @@ A snapshot delays the app's own syncs, so an app that has a queue of requests fi
 """
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 2.0
+HOPELESS_AFTER_FAILURES: Final = 3
+"""After so many failures in a row, data that reaches a standby no longer counts as progress."""
 BEHIND_MS: Final = 5_000
 
 
 class Round(NamedTuple):
-    """`snapshot` has everything that was written before `data_at_ms`, and before ticket number `tickets` was taken."""
+    """`snapshot` has everything that was written before `data_at_ms`, and before ticket number `tickets` was taken.
+
+    It has nothing from after `taken_at_ms`, which is None unless it belongs in a history.
+    """
 
     tickets: int
     snapshot: SnapshotId
     data_at_ms: WallMs
+    taken_at_ms: WallMs | None = None
 
 
 @dataclass(kw_only=True)
@@ -57,15 +72,33 @@ class Lane:
     requested: tuple[SnapshotId, ...] = ()
     """The snapshot whose data it has asked for. It may have stored that without its response arriving."""
     acknowledged: Round | None = None
+    stored: Round | None = None
+    """The last acknowledged round whose snapshot it has stored, and not only in its journal."""
     sending: Round | None = None
+    may_journal: bool = False
+    """Whether the journal is enough for the round that is being sent."""
+    is_journal_open: bool = False
+    has_applied_increment: bool = False
+    """Whether it has stored this owner's last stream on top of a parent, which shows that a replay would work."""
     comparing: SnapshotId | None = None
     heard_at: float = -math.inf
+    progress_at: float = -math.inf
+    """When it last took a part of a stream."""
     retry_at: float = -math.inf
     failures: int = 0
     failure: str = ""
     lacks_since_ms: WallMs | None = None
     """When the live data was last known to equal the standby's; None while it has the latest snapshot."""
     verified_at_ms: WallMs | None = None
+
+    @property
+    def has_journal(self) -> bool:
+        """Whether it may confirm writes from its journal."""
+        return self.is_journal_open and self.has_applied_increment
+
+    def has_stored(self, wanted: Round) -> bool:
+        """Return whether it has stored the snapshot of a round, or a later one."""
+        return self.stored is not None and self.stored.snapshot >= wanted.snapshot
 
 
 class Shipping:
@@ -77,18 +110,30 @@ class Shipping:
         assumed = record.snapshots[-1:]
         self.lanes = {node: Lane(holdings=record.holdings.get(node) or assumed) for node in record.group.standbys}
         self.latest: Round | None = None
-        self.needs_snapshot = record.newest is None or record.newest.epoch != record.group.epoch
+        self.milestone: Round | None = None
+        self._increments: list[Increment] = []
+        """The increments from the milestone to the latest snapshot."""
+        self._increments_since = math.inf
+        # The history lacks a snapshot that was found after a crash.
+        is_in_history = not record.history.entries or record.history.entry_of(record.newest) is not None
+        self.needs_snapshot = record.newest is None or record.newest.epoch != record.group.epoch or not is_in_history
         """Whether the next round takes a snapshot even if nothing has changed."""
+        self.wants_increment = False
+        """Whether the round that has begun should end with an increment."""
         self.is_outdated = False
         """Whether a standby has a later snapshot than this node, whose disk must have been restored."""
         self._tickets = 1
         self._version_ticket = 1
         """The ticket for all that was written before the present version of the group."""
+        self._storing_ticket = 1
+        """The last ticket whose snapshot must be stored."""
+        self._has_changed = True
+        """Whether the last round took a snapshot."""
         self._began_at = -math.inf
         self._created_at = now
         self._waiting_since: list[float] = []
         """When the first and the last ticket since the last round began were taken."""
-        self._budget = TokenBucket(ROUNDS_PER_S, 2 * ROUNDS_PER_S, now)
+        self._budget = TokenBucket(SNAPSHOTS_PER_S, 2 * SNAPSHOTS_PER_S, now)
 
     def adopt(self, group: FailoverGroup) -> None:
         """Count the standbys of `group` from now on, and find out when one has all that came before."""
@@ -97,10 +142,13 @@ class Shipping:
             self.lanes = {node: self.lanes.get(node) or Lane() for node in group.standbys}
             self._tickets += 1
             self._version_ticket = self._tickets
+            self._storing_ticket = self._tickets
 
-    def take_ticket(self, now: float) -> int:
-        """Return a ticket for everything that has been written so far."""
+    def take_ticket(self, now: float, *, may_journal: bool = False) -> int:
+        """Return a ticket for all that has been written so far. Unless it `may_journal`, its snapshot gets stored."""
         self._tickets += 1
+        if not may_journal:
+            self._storing_ticket = self._tickets
         self._waiting_since = [*self._waiting_since[:1], now]
         return self._tickets
 
@@ -121,6 +169,12 @@ class Shipping:
         return lane is not None and lane.acknowledged is not None and lane.acknowledged.tickets >= ticket
 
     @property
+    def progress_at(self) -> float:
+        """When a standby that can confirm writes last took a part of a stream."""
+        lanes = [self.lanes[node] for node in self.group.synchronous if node in self.lanes]
+        return max((lane.progress_at for lane in lanes if lane.failures < HOPELESS_AFTER_FAILURES), default=-math.inf)
+
+    @property
     def has_new_tickets(self) -> bool:
         """Whether someone waits for the next round."""
         return self.latest is None or self.latest.tickets < self._tickets
@@ -138,13 +192,15 @@ class Shipping:
         return max(now + self._budget.wait_s(now), free_at, self._gathered_at())
 
     def _check_interval_s(self) -> float:
+        """Return the time between looks for writes that no response waits for."""
+        settings = self.group.settings
         if self.lanes:
-            return CHECK_S
-        return HISTORY_CHECK_S if self.group.settings.history.keep_s else math.inf
+            return settings.snapshot_every_s
+        return max(HISTORY_CHECK_S, settings.snapshot_every_s) if settings.history.keep_s else math.inf
 
     def _gathered_at(self) -> float:
         match self._waiting_since:
-            case [first, last]:
+            case [first, last] if self._has_changed:
                 return min(first + GATHER_S, last + GATHER_GAP_S)
             case _:
                 return -math.inf
@@ -154,45 +210,94 @@ class Shipping:
 
         Call it before looking at the data. A ticket that is taken later may be for a write that the snapshot misses.
         """
+        is_only_for_responses = self.latest is not None and self._storing_ticket <= self.latest.tickets < self._tickets
+        has_journal = any(lane.has_journal for lane in self.lanes.values())
+        self.wants_increment = is_only_for_responses and has_journal and not self.needs_snapshot
         self._began_at = now
         self._waiting_since = []
-        self._budget.charge(now)
         return self._tickets
 
-    def end_round(self, ended: Round) -> None:
-        """Record a round whose snapshot is on disk."""
+    def end_round(self, ended: Round, increment: Increment | None = None, *, keeps_previous: bool = False) -> None:
+        """Record a round whose snapshot is on disk. `keeps_previous` says that the history keeps the one before it."""
         previous = self.latest
         self.latest = ended
-        if previous is None or previous.snapshot != ended.snapshot:
+        self._has_changed = previous is None or previous.snapshot != ended.snapshot
+        if not self._has_changed:
+            if not self.wants_increment:
+                self._set_milestone(ended)
+            return
+
+        self._budget.charge(self._began_at)
+        for lane in self.lanes.values():
+            lane.lacks_since_ms = lane.lacks_since_ms or (previous or ended).data_at_ms
+
+        if increment is None or previous is None or increment.parent != previous.snapshot:
             self.needs_snapshot = False
-            for lane in self.lanes.values():
-                lane.lacks_since_ms = lane.lacks_since_ms or (previous or ended).data_at_ms
+            self._set_milestone(ended)
+            return
+        size_bytes = sum(len(earlier.stream) for earlier in self._increments) + len(increment.stream)
+        if keeps_previous or size_bytes > JOURNAL_BYTES:
+            self._set_milestone(previous)
+        self._increments.append(increment)
+        self._increments_since = min(self._increments_since, self._began_at)
+
+    def next_milestone_at(self) -> float:
+        """Return when `make_milestone` is due."""
+        return self._increments_since + JOURNAL_S
+
+    def make_milestone(self) -> None:
+        """Have the standbys store the latest snapshot."""
+        assert self.latest is not None, "there are increments"
+        self._set_milestone(self.latest)
+
+    def _set_milestone(self, milestone: Round) -> None:
+        self.milestone = milestone
+        self._increments = []
+        self._increments_since = math.inf
 
     def is_latest(self, snapshot: SnapshotId) -> bool:
         """Return whether the latest round has ended with `snapshot`."""
         return self.latest is not None and self.latest.snapshot == snapshot
 
+    def is_offered(self, snapshot: SnapshotId) -> bool:
+        """Return whether a standby may still be offered `snapshot`."""
+        return self.is_latest(snapshot) or (self.milestone is not None and self.milestone.snapshot == snapshot)
+
     def supersede(self, snapshot: SnapshotId) -> None:
-        """Make sure that there will be a later snapshot than this one, even if nothing changes."""
-        if self.is_latest(snapshot):
+        """Make sure that a later snapshot is offered instead of this one, even if nothing changes."""
+        if self.is_offered(snapshot):
             self.needs_snapshot = True
 
     def next_offer_at(self, node: NodeId) -> float:
-        """Return when the latest round should be offered to `node`."""
+        """Return when `node` should get its next offer."""
         lane = self.lanes[node]
         latest = self.latest
-        if latest is None or self.is_outdated:
+        if latest is None or self.milestone is None or self.is_outdated:
             return math.inf
-        if lane.acknowledged is None or lane.failures:
+        if lane.acknowledged is None or lane.failures or not lane.has_stored(self.milestone):
             return lane.retry_at
         is_current = lane.acknowledged.tickets == latest.tickets and lane.acknowledged.snapshot == latest.snapshot
         return lane.heard_at + HEARTBEAT_S if is_current else lane.retry_at
 
     def begin_offer(self, node: NodeId, record: MemberRecord) -> Offer:
-        """Return the offer of the latest round."""
-        assert self.latest is not None, "there is no round to offer"
-        self.lanes[node].sending = self.latest
-        return self.offer_of(self.latest, record)
+        """Return the offer of the latest round, or of the milestone if the standby has to store that first."""
+        latest = self.latest
+        milestone = self.milestone
+        assert latest is not None, "there is no round to offer"
+        assert milestone is not None, "the first round is a milestone"
+        lane = self.lanes[node]
+        lane.sending = latest
+        lane.may_journal = lane.has_journal and lane.has_stored(milestone)
+
+        if not lane.may_journal:
+            if lane.has_journal and milestone.snapshot != latest.snapshot:
+                lane.sending = milestone
+            return self.offer_of(lane.sending, record)
+
+        assert lane.acknowledged is not None, "it has stored the milestone"
+        position = lane.acknowledged.snapshot
+        increments = tuple(increment for increment in self._increments if increment.snapshot > position)
+        return replace(self.offer_of(latest, record), may_journal=True, increments=increments)
 
     def offer_of(self, offered: Round, record: MemberRecord) -> Offer:
         """Return the message that describes a round."""
@@ -205,7 +310,7 @@ class Shipping:
             data_at_ms=offered.data_at_ms,
             holdings={**self.holdings(), record.node: record.snapshots},
             in_use=self.in_use(),
-            taken_at_ms=None if entry is None else entry.at_ms,
+            taken_at_ms=offered.taken_at_ms if entry is None else entry.at_ms,
             pins=record.history.pins,
         )
 
@@ -217,22 +322,26 @@ class Shipping:
         lane.holdings = inventory.snapshots
         lane.heard_at = now
         lane.verified_at_ms = inventory.verified_at_ms
+        lane.is_journal_open = inventory.is_journal_open
         lane.requested = ()
 
-        if inventory.newest is None or inventory.newest < offered.snapshot:
+        standing = standing_of(inventory, offered.snapshot, may_journal=lane.may_journal)
+        if standing is Standing.BEHIND:
             lane.requested = (offered.snapshot,)
             return True
 
-        if inventory.newest > offered.snapshot:
+        if standing is Standing.AHEAD:
             # If this node went on, its snapshots would soon pass the standby's and replace confirmed writes.
             self.is_outdated = True
             self.on_failure(node, "it has later data than the owner", now)
-        elif offered.snapshot not in inventory.snapshots:
+        elif standing is Standing.DAMAGED:
             # The damaged snapshot stays until another is complete, and two must not have the same identity.
             self.supersede(offered.snapshot)
             self.on_failure(node, "its copy is damaged, and is being replaced", now)
         else:
             lane.acknowledged = offered
+            if standing is Standing.STORED:
+                lane.stored = offered
             lane.sending = None
             lane.failures = 0
             lane.failure = ""
@@ -244,6 +353,7 @@ class Shipping:
         lane = self.lanes[node]
         lane.retry_at = now + min(RETRY_MAX_S, RETRY_MIN_S * 2 ** min(lane.failures, 10))
         lane.sending = None
+        lane.has_applied_increment = False
         lane.failures += 1
         lane.failure = reason
 
@@ -257,7 +367,7 @@ class Shipping:
 
     def in_use(self) -> tuple[SnapshotId, ...]:
         """Return the snapshots that are being sent or compared, or are about to be."""
-        snapshots = set() if self.latest is None else {self.latest.snapshot}
+        snapshots = {offered.snapshot for offered in (self.latest, self.milestone) if offered is not None}
         for lane in self.lanes.values():
             if lane.sending is not None:
                 snapshots.add(lane.sending.snapshot)

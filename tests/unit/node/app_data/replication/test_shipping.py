@@ -8,7 +8,6 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Inventory
 from node.app_data.replication.record_changes import with_taken
 from node.app_data.replication.shipping import (
-    CHECK_S,
     GATHER_GAP_S,
     GATHER_S,
     HEARTBEAT_S,
@@ -118,7 +117,7 @@ def test_damaged_standby_is_replaced_with_a_new_snapshot():
 def test_new_tickets_wait_a_moment_for_the_round_that_is_being_sent():
     shipping = shipping_of()
     run_round(shipping, 2)
-    assert shipping.next_round_at(0.0) == CHECK_S
+    assert shipping.next_round_at(0.0) == shipping.group.settings.snapshot_every_s
     shipping.take_ticket(0.0)
     assert shipping.next_round_at(0.0) == OVERLAP_AFTER_S
     respond(shipping, "b", 2)
