@@ -30,6 +30,7 @@ from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import PutServices
 from consensus.state.schema_gates import SchemaGate
 from orca.errors import NotAvailableError
+from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.ids import NodeId
 from orca.model.options_for_older_nodes import without_file_owners
 from orca.model.spec import ContainerImage, ServiceSpec, without_lifecycle_options, without_wasm_options
@@ -41,6 +42,8 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
+    if _sets_snapshot_interval(spec):
+        return SchemaGate.SNAPSHOT_INTERVAL
     if _failover_key(spec):
         return 4
     if spec != without_file_owners(spec) or (spec.schedule is not None and spec.schedule.timeout_s is not None):
@@ -55,8 +58,14 @@ def schema_of_spec(spec: ServiceSpec) -> int:
     return 2 if is_resolved or has_options or spec != without_lifecycle_options(without_storage_options(spec)) else 1
 
 
+def _sets_snapshot_interval(spec: ServiceSpec) -> bool:
+    return spec.failover is not None and spec.failover.snapshot_every_s != DEFAULT_SNAPSHOT_EVERY_S
+
+
 def _failover_key(spec: ServiceSpec) -> str:
-    """Return `failover`, `history` or `hold` if `spec` has that setting; otherwise an empty string."""
+    """Return the key of the newest setting of failover, history or held responses in `spec`; empty if it has none."""
+    if _sets_snapshot_interval(spec):
+        return "failover.snapshot_every"
     if spec.failover is not None:
         return spec.failover.key
     rules = (spec.ingress.rules, *(route.rules for route in spec.routes))

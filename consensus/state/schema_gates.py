@@ -48,3 +48,4 @@ class SchemaGate:
     HISTORY_AFTER_REMOVAL: Final = 5  # a project's history outlasts the removal of its volumes
     PREVIEW_BUDGETS: Final = 5  # a preview records its space budget
     REVISION_KINDS: Final = 5  # a revision records whether a deploy or a rollback made it
+    SNAPSHOT_INTERVAL: Final = 5  # a spec may set `failover.snapshot_every`

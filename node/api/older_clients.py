@@ -15,6 +15,7 @@ from orca.http import Request
 from orca.model.alert import AlertRule, CauseKind, EvidenceKind, RulesReply
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
+from orca.model.failover import FailoverSpec
 from orca.model.job_derivation import job_of
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.options_for_older_nodes import for_released_client
@@ -59,6 +60,9 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
     (0, 3): {
         ServiceSpec: "failover",
         RouteRules: "hold",
+    },
+    (0, 4): {
+        FailoverSpec: "snapshot_every_s",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

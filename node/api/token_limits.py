@@ -153,7 +153,7 @@ LIMITS: Final = (
         "them fail over",
         fields={
             ServiceSpec: "failover",
-            FailoverSpec: "standbys prefer hold_timeout_s rebuild_after_s verify_every_s history",
+            FailoverSpec: "standbys prefer hold_timeout_s snapshot_every_s rebuild_after_s verify_every_s history",
             HistorySpec: "keep_s bytes_max",
             MountSpec: "target kind source read_only shared is_data must_exist options",
             MountOptions: "no_copy selinux tmpfs",

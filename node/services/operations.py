@@ -34,7 +34,7 @@ from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.host_ties import host_tie
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import restored_revisions
-from consensus.state.schema import schema_of_spec
+from consensus.state.schema import explain_failover_lag, schema_of_spec
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
 from node.app_data.restores.sources import SourceFinder
@@ -218,8 +218,8 @@ class ServiceOperations:
         needed = max(map(schema_of_spec, request.specs), default=1)
         if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
             return request, warnings
-        if key := next((spec.failover.key for spec in request.specs if spec.failover), ""):
-            raise NotAvailableError(f"`{key}` works only once every node is upgraded; {lag}")
+        if any(spec.failover for spec in request.specs):
+            raise NotAvailableError(explain_failover_lag(self._replica.state, request.specs))
         if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):
             raise NotAvailableError(f"schedule.timeout works only once every node is upgraded; {lag}")
         if any(spec.postgres for spec in request.specs):

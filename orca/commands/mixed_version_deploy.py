@@ -1,7 +1,7 @@
 """Deploy to a cluster in which some nodes still run a release without storage and lifecycle options."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -18,6 +18,13 @@ from orca.model.spec import LIFECYCLE_PENDING, ServiceSpec, without_lifecycle_op
 from orca.model.storage import needs_storage_options, without_storage_options
 
 _Reply = TypeVar("_Reply")
+_ESSENTIAL_KEYS: Final = {
+    "failover": "failover",
+    "snapshot_every_s": "failover.snapshot_every",
+    "hold": "hold",
+    "copy": "copy",
+}
+"""The fields that are never left out, each with the key by which a user knows it."""
 
 
 async def send_specs(
@@ -28,13 +35,13 @@ async def send_specs(
 ) -> _Reply:
     """Send `request`, and again without what the node or the cluster is too old for.
 
-    `failover`, `hold` and `copy` are never left out: NotAvailableError is raised instead.
+    The `_ESSENTIAL_KEYS` are never left out: NotAvailableError is raised instead.
     """
     try:
         return await _send_supported(send, request, unshipped, report)
     except InvalidRequestError as error:
-        for key in ("failover", "hold", "copy"):
-            if f"unknown field `{key}`" in error.message:
+        for field, key in _ESSENTIAL_KEYS.items():
+            if f"unknown field `{field}`" in error.message:
                 raise NotAvailableError(
                     f"`{key}` works only once every node is upgraded; this node runs an earlier release",
                     hint="upgrade the nodes, and deploy again",

@@ -11,6 +11,7 @@ from orca.model.units import WallMs
 
 HELD_METHODS: Final = ("POST", "PUT", "PATCH", "DELETE")
 """The requests whose responses are held, unless a route names others."""
+DEFAULT_SNAPSHOT_EVERY_S: Final = 2.0
 
 
 class HistorySpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -35,7 +36,13 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     rebuild_after_s: float = 300.0
     verify_every_s: float = 86_400.0
     history: HistorySpec = HistorySpec()
-    snapshot_every_s: float = 2.0
+    snapshot_every_s: float = DEFAULT_SNAPSHOT_EVERY_S
+
+    def __post_init__(self) -> None:
+        # msgspec omits only the default object itself. An equal value from a file or a request would be encoded, and
+        # a node of schema 4 would stop at that log entry.
+        if self.snapshot_every_s == DEFAULT_SNAPSHOT_EVERY_S:
+            msgspec.structs.force_setattr(self, "snapshot_every_s", DEFAULT_SNAPSHOT_EVERY_S)
 
     @property
     def fails_over(self) -> bool:

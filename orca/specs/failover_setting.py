@@ -15,6 +15,7 @@ from orca.specs.value_checks import between
 
 STANDBYS_MAX: Final = 4
 _DAY_S: Final = 86_400
+_KEYS: Final = ("standbys", "prefer", "hold_timeout", "snapshot_every", "rebuild_after", "verify_every")
 _NO_HISTORY: Final = HistorySpec(keep_s=0.0)
 
 
@@ -41,17 +42,18 @@ def read_service_failover(
 
 
 def _with_failover(item: Item, inherited: FailoverSpec | None) -> FailoverSpec | None:
-    """Read `true`, `false` or `{ standbys, prefer, hold_timeout, rebuild_after, verify_every }`."""
+    """Read `true`, `false` or a table of the `_KEYS`."""
     base, without = inherited or FailoverSpec(), None
     if not base.fails_over:
         base, without = FailoverSpec(history=base.history), inherited
     if not item.is_table:
         return base if item.boolean() else without
-    table = Section(item, ("standbys", "prefer", "hold_timeout", "rebuild_after", "verify_every"))
+    table = Section(item, _KEYS)
     return FailoverSpec(
         standbys=table.read("standbys", _read_standbys, base.standbys),
         prefer=table.read("prefer", lambda one: one.choice({each.value: each for each in Priority}), base.prefer),
         hold_timeout_s=table.read("hold_timeout", Item.duration, base.hold_timeout_s),
+        snapshot_every_s=table.read("snapshot_every", Item.duration, base.snapshot_every_s),
         rebuild_after_s=table.read("rebuild_after", Item.duration, base.rebuild_after_s),
         verify_every_s=table.read("verify_every", Item.duration, base.verify_every_s),
         history=base.history,
@@ -97,6 +99,7 @@ def find_failover_faults(spec: ServiceSpec) -> Iterator[Fault]:
 def _range_faults(failover: FailoverSpec) -> Iterator[Fault]:
     yield from between(0, STANDBYS_MAX)("failover.standbys", failover.standbys)
     yield from between(1, 3600, " s")("failover.hold_timeout", failover.hold_timeout_s)
+    yield from between(1, 3600, " s")("failover.snapshot_every", failover.snapshot_every_s)
     yield from between(1, 31 * _DAY_S, " s")("failover.rebuild_after", failover.rebuild_after_s)
     yield from between(5, 366 * _DAY_S, " s")("failover.verify_every", failover.verify_every_s)
     if failover.history.keep_s or not failover.fails_over:

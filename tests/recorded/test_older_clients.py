@@ -16,6 +16,7 @@ from orca.http import Request
 from orca.model.alert import AlertView, SilenceRequest
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
+from orca.model.failover import FailoverSpec
 from orca.model.spec import ServiceSpec
 from orca.version import VERSION
 from tests.support.node.api.endpoints import ROUTES
@@ -137,6 +138,15 @@ def test_client_of_0_3_sees_failover_and_hold_and_can_remove_them():
     assert older_release(released) == (0, 3)
     assert msgspec.json.encode(for_client(released, stored)) == msgspec.json.encode(stored)
     assert with_hidden_settings((0, 3), stored, plain) == plain
+
+
+def test_client_of_0_3_does_not_see_the_snapshot_interval_and_keeps_it():
+    stored = replace(DATABASE, failover=FailoverSpec(snapshot_every_s=60))
+    shown = for_client(request(("user-agent", "orca/0.3.0")), stored)
+    assert b"snapshot_every" not in msgspec.json.encode(shown)
+
+    written = replace(shown, failover=FailoverSpec(standbys=1))
+    assert with_hidden_settings((0, 3), stored, written).failover == FailoverSpec(standbys=1, snapshot_every_s=60)
 
 
 def test_unknown_kinds_pass_through_except_to_clients_before_0_3():

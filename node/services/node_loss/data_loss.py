@@ -22,6 +22,7 @@ from consensus.state.volume_queries import has_moved_away
 from node.services.node_loss.scenario import Scenario
 from node.services.node_loss.takeover import STANDBY_FIX
 from orca.model.event import Severity
+from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.failover_view import UNCONFIRMED_WRITES
 from orca.model.ids import NodeId, ProjectName
 from orca.model.node import NodeAvailability
@@ -109,12 +110,16 @@ def _pooled_volume(
     scenario: Scenario, group: FailoverGroup, volume: str, path: str, writers: list[ServiceSpec]
 ) -> LossImpact:
     if ProjectVolumes(scenario.state, group).has_every_write(scenario.remaining):
+        window = "the last seconds"
+        if group.settings.snapshot_every_s > DEFAULT_SNAPSHOT_EVERY_S:
+            window = f"about the last {format_duration(group.settings.snapshot_every_s)}"
+
         return LossImpact(
             topic=LossTopic.DATA,
             severity=Severity.INFO,
             subject=f"volume {volume_label(volume, path)}",
             project=group.project,
-            message=f"keeps every confirmed write; {UNCONFIRMED_WRITES} of the last seconds may be lost",
+            message=f"keeps every confirmed write; {UNCONFIRMED_WRITES} of {window} may be lost",
         )
     lost = _lost_volume(scenario, volume, path, writers)
     return replace(lost, message=f"may have writes that no standby has; at worst it {lost.message}", fix=STANDBY_FIX)

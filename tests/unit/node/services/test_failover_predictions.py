@@ -69,6 +69,12 @@ def test_loss_of_the_owner_is_a_takeover_that_keeps_confirmed_writes():
     assert "no data is lost" in loss.summary
 
 
+@pytest.mark.parametrize(("every_s", "window"), [(2, "of the last seconds"), (600, "of about the last 10m")])
+def test_loss_of_the_owner_names_the_window_of_unconfirmed_writes(every_s, window):
+    world = FailoverWorld.running(app(failover=FailoverSpec(snapshot_every_s=every_s)), schema=5)
+    assert window in about(predict(world, "n-a"), "data")["volume shop/data"].message
+
+
 def test_loss_of_one_of_two_standbys_stops_nothing():
     loss = predict(FailoverWorld.running(), "n-b")
     assert [one.message for one in loss.impacts] == ["loses a standby and keeps serving: its volumes are on a"]

@@ -34,3 +34,12 @@ async def test_failover_is_never_left_out_for_an_older_node():
     request = DeployRequest(specs=(with_options(make_spec(failover=FailoverSpec()), tty=True),))
     with pytest.raises(NotAvailableError, match="`failover` works only once every node is upgraded"):
         await send_specs(send, request, (), [].append)
+
+
+async def test_node_without_the_snapshot_interval_is_reported_with_that_key():
+    async def send(sent):
+        raise InvalidRequestError("Object contains unknown field `snapshot_every_s` - at `$.specs[0].failover`")
+
+    request = DeployRequest(specs=(make_spec(failover=FailoverSpec(snapshot_every_s=60)),))
+    with pytest.raises(NotAvailableError, match=r"`failover\.snapshot_every` works only once"):
+        await send_specs(send, request, (), [].append)

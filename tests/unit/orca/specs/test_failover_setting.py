@@ -1,5 +1,6 @@
 """`failover` at the top level and in a service, and the `hold` rule."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -75,6 +76,8 @@ def test_services_inherit_the_top_level_setting(top, own, expected):
         ("x-orca: {history: true}", "standby: true", 4, "cannot be combined with `history`"),
         ("x-orca: {failover: {verify_every: 4s}}", "", 1, "out of range"),
         ("x-orca: {failover: {hold_timeout: 0}}", "", 1, "out of range"),
+        ("x-orca: {failover: {snapshot_every: 900ms}}", "", 1, "out of range"),
+        ("", "failover: {snapshot_every: 61m}", 4, "out of range"),
         ("x-orca: {failover: {standby: 1}}", "", 1, "did you mean 'standbys'"),
         ("x-orca: {failover: $UNSET}", "", 1, "true or false"),
         ("x-orca: {failovr: true, shared: &a {}}", "", 1, "did you mean 'failover'"),
@@ -154,6 +157,27 @@ def test_route_inherits_or_overrides_hold(ingress, route, expected):
     assert spec.routes[0].rules.held_methods == expected
     assert (inexact_fields(spec), schema_of_spec(spec)) == ((), 4)
     assert schema_of_spec(toml(own="ingress = { hold = true }")) == 1
+
+
+def test_snapshot_interval_is_inherited_exported_and_compared():
+    rare = FailoverSpec(snapshot_every_s=600)
+    assert settings(compose("x-orca: {failover: {snapshot_every: 10m}}", "failover: {standbys: 2}")) == [rare, rare]
+
+    before = toml("failover = { standbys = 1 }")
+    after = toml('failover = { standbys = 1, snapshot_every = "10m" }')
+    assert load_text(export_specs([after]), filename="service.toml").specs == (after,)
+    assert [change.key for change in field_changes(before, after)] == ["failover.snapshot_every_s"]
+    assert (schema_of_spec(before), schema_of_spec(after)) == (4, 5)
+
+
+def test_default_snapshot_interval_is_never_encoded_for_a_node_that_would_reject_it():
+    from_file = toml('failover = { snapshot_every = "2s" }')
+    from_request = msgspec.json.decode('{"snapshot_every_s": 2}', type=FailoverSpec)
+    changed_back = replace(FailoverSpec(snapshot_every_s=60), snapshot_every_s=float("2"))
+
+    assert schema_of_spec(from_file) == 4
+    for setting in (from_file.failover, from_request, changed_back):
+        assert b"snapshot_every" not in msgspec.msgpack.encode(setting)
 
 
 def test_raw_spec_is_validated():
