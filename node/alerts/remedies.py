@@ -42,6 +42,8 @@ def remedies_of(
         return ()
     if alert.root_service not in {None, service.id} or alert.root_node:
         return ()  # changing this service cannot fix its dependency or a host
+    if alert.causes and alert.causes[0].kind is CauseKind.REPLICATION:
+        return ()  # its replicas work, and new ones would wait for the same standbys
     found = [_rollback(alert, service, completed), _raise_memory(alert, service, spec), _scale(alert, service, spec)]
     if _has_rule(alert, _RULES[RemedyAction.RESTART]) and alert.rule not in _RESTARTING_RULES and not service.is_job:
         text = f"replace all replicas of {display_name(service.id)}"

@@ -10,6 +10,7 @@ from orca.model.core_api_view import (
     RollbackRequest,
     ScaleRequest,
     ServiceReply,
+    ServicesReply,
     StatusReply,
 )
 from orca.model.ids import ProjectName, ServiceId, SpecRevision
@@ -22,6 +23,9 @@ class ServiceReads(Protocol):
 
     async def status(self) -> StatusReply:
         """Return all nodes and services."""
+
+    async def services(self, project: ProjectName | None = None, only: tuple[ServiceId, ...] = ()) -> ServicesReply:
+        """Return all services, those of `project`, or those in `only`, with the failover views of their projects."""
 
     def service(self, service: ServiceId) -> ServiceReply:
         """Return one service with its spec. Raises NotFoundError."""

@@ -83,6 +83,11 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         "failover.down failover.up failover.degraded failover.protected "
         "restore.finished restore.failed restore.stalled restore.resumed",
     },
+    (0, 4): {
+        AlertRule: "failover-slow",
+        CauseKind: "replication",
+        EventKind: "failover.slow failover.caught_up",
+    },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {
     AlertRule: AlertRule.OWN,

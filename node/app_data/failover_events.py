@@ -25,13 +25,24 @@ DEGRADED: Final = Condition(
     "has no problem with its failover any more",
     has_many_causes=True,
 )
+SLOW: Final = Condition(
+    EventKind.FAILOVER_SLOW,
+    EventKind.FAILOVER_CAUGHT_UP,
+    Severity.WARNING,
+    150.0,
+    "is no longer delayed by replication",
+    has_many_causes=True,
+)
+"""An owner reports a delay for two minutes. This waits longer, so that neither one late response nor the end of an
+outage raises an alert."""
 
 
 class FailoverEvents:
     """Reports each change of owner, and the problems that last."""
 
     def __init__(self, retained: Iterable[NodeEvent] = ()) -> None:
-        self._conditions = ConditionEvents((DOWN, DEGRADED), retained, _title, "no longer fails over with this service")
+        gone = "no longer fails over with this service"
+        self._conditions = ConditionEvents((DOWN, DEGRADED, SLOW), retained, _title, gone)
         self._takeovers: dict[ProjectName, TakeoverView | None] = {}
 
     def step(
@@ -51,6 +62,8 @@ class FailoverEvents:
                 found[service, DOWN] = view.problem or view.change or f"the owner {view.owner_name} is not ready"
             elif view.concerns:
                 found[service, DEGRADED] = "; ".join(view.concerns)
+            if view.delay_problem:
+                found[service, SLOW] = view.delay_problem
 
         problems = self._conditions.step(found, running, now, is_leader=is_leader)
         return changes + problems if is_leader else problems

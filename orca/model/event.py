@@ -100,6 +100,8 @@ class EventKind(OpenEnum):
     FAILOVER_UP = "failover.up"
     FAILOVER_DEGRADED = "failover.degraded"
     FAILOVER_PROTECTED = "failover.protected"
+    FAILOVER_SLOW = "failover.slow"
+    FAILOVER_CAUGHT_UP = "failover.caught_up"
     RESTORE_FINISHED = "restore.finished"
     RESTORE_FAILED = "restore.failed"
     RESTORE_STALLED = "restore.stalled"

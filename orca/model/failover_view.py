@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S, HoldDelay
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.open_enum import OpenEnum
 from orca.model.units import WallMs
@@ -42,10 +43,11 @@ class _View(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FailoverStandbyView(_View, frozen=True, kw_only=True):
-    """A standby. One that `is_following` is at most a few seconds behind, or lacks all writes after `behind_since_ms`.
+    """A standby. One that `is_following` gets each snapshot in seconds, or lacks all writes after `behind_since_ms`.
 
     One that `is_synchronous` confirms responses, and can be the target of a switchover. `fault` is empty, `full`,
-    `damaged` or `unavailable`. `problem` explains it, or why the standby does not follow.
+    `damaged` or `unavailable`. `problem` explains it, or why the standby does not follow. `daily_write_bytes` is
+    what its snapshots would write to its disk in a day, at the recent rate.
     """
 
     node: NodeId
@@ -57,6 +59,7 @@ class FailoverStandbyView(_View, frozen=True, kw_only=True):
     behind_since_ms: WallMs | None = None
     fault: str = ""
     problem: str = ""
+    daily_write_bytes: int = 0
 
 
 class TakeoverView(_View, frozen=True, kw_only=True):
@@ -91,6 +94,11 @@ class FailoverView(_View, frozen=True, kw_only=True):
     One that `is_history_only` does not fail over, and depends on its owner as a plain volume does on its node.
     If volumes were removed, the history has them as of `deleted_at_ms`, and stays until `history_until_ms`.
     `restore` describes the project's running restore.
+
+    Writes that no response waits for are sent every `snapshot_every_s`. `daily_write_bytes` is what snapshots would
+    write to the owner's disk in a day, at the recent rate. `delay` says whether replication has recently slowed down or
+    failed held responses. `delay_problem` explains that and what to do, unless `problem` has a worse reason. A delay is
+    not among the `concerns`, because it does not reduce the protection.
     """
 
     project: ProjectName
@@ -116,6 +124,10 @@ class FailoverView(_View, frozen=True, kw_only=True):
     deleted_at_ms: WallMs | None = None
     history_until_ms: WallMs | None = None
     restore: str = ""
+    snapshot_every_s: float = DEFAULT_SNAPSHOT_EVERY_S
+    daily_write_bytes: int = 0
+    delay: HoldDelay = HoldDelay.NONE
+    delay_problem: str = ""
 
     @property
     def members(self) -> tuple[NodeId, ...]:
@@ -124,7 +136,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
 
     @property
     def concerns(self) -> tuple[str, ...]:
-        """Everything that needs attention, the most urgent first."""
+        """Everything about its protection that needs attention, the most urgent first."""
         lack = "has no history" if self.is_history_only else "cannot fail over"
         excluded = (f"volume {one.volume} {lack}: {one.reason}" for one in self.excluded)
         return tuple(filter(None, (self.problem, *self.warnings, *excluded)))

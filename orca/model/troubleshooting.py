@@ -30,7 +30,7 @@ _RULES_BY_SECTION: Final = {
         AlertRule.NO_SUBNET,
     ),
     "data-is-missing": (AlertRule.VOLUME_LOST, AlertRule.RESTORE_STALLED),
-    "writes-hang-or-fail": (AlertRule.DATABASE_DOWN, AlertRule.FAILOVER_DOWN),
+    "writes-hang-or-fail": (AlertRule.DATABASE_DOWN, AlertRule.FAILOVER_DOWN, AlertRule.FAILOVER_SLOW),
     "data-is-not-protected": (
         AlertRule.DATABASE_DEGRADED,
         AlertRule.DATABASE_UNMONITORED,

@@ -19,7 +19,7 @@ from consensus.scheduler.failover.volumes import FailoverProject, failover_proje
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from orca.model.failover import CopyFault, CopyReport, FailoverSpec
+from orca.model.failover import CopyFault, CopyReport, FailoverSpec, HoldDelay
 from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView, TakeoverView
 from orca.model.ids import NodeId, ProjectName
 from orca.model.postgres import Priority
@@ -31,6 +31,13 @@ _FAULTS: Final = {
     CopyFault.UNAVAILABLE: "its pool cannot be used",
     CopyFault.MISSING: "its data is missing; check that its disk is mounted",
 }
+_DELAYS: Final = {
+    HoldDelay.SLOW: "replication has recently delayed responses, which waited while data was sent to a standby. "
+    "Spread out large writes, or give the nodes a faster network or faster disks",
+    HoldDelay.TIMED_OUT: "replication has recently failed requests with 504, because no standby received anything "
+    "within hold_timeout. Check the standbys, their disks and the network to them",
+}
+"""These have no figures, because an alert is reported again whenever its text changes."""
 
 
 def uses_failover(state: ClusterState) -> bool:
@@ -86,6 +93,10 @@ class _GroupStatus:
         elif state is FailoverState.PROTECTED and (view.pending or view.excluded):
             state = FailoverState.PARTIAL if view.excluded or group.failure else FailoverState.PREPARING
         deletion = group.recent_deletion(self._situation.now_ms)
+
+        own = self._reports.get(group.owner)
+        delay = HoldDelay.NONE if own is None else own.delay
+        can_confirm = view.is_history_only or not group.volumes or self._can_confirm()
         return replace(
             view,
             state=state,
@@ -99,7 +110,11 @@ class _GroupStatus:
             standbys=standbys,
             volumes=tuple(sorted(group.volume_ids)),
             can_fail_over=bool(group.volumes) and not view.is_history_only and can_fail_over(group, self._reports),
-            can_confirm=view.is_history_only or not group.volumes or self._can_confirm(),
+            can_confirm=can_confirm,
+            snapshot_every_s=group.settings.snapshot_every_s,
+            daily_write_bytes=0 if own is None else own.daily_write_bytes,
+            delay=delay,
+            delay_problem=_describe_delay(delay, state) if can_confirm else "",
             successor=group.successor,
             change=self._change()
             or view.change
@@ -223,7 +238,9 @@ class _GroupStatus:
         behind_since_ms = None if owner is None else owner.behind_since_ms.get(node)
         if not problem and owner is not None:
             problem = owner.failures.get(node, "")
-        is_late = behind_since_ms is not None and self._evidence.now_ms - behind_since_ms > _LAG_MS_MAX
+        # A standby lacks a whole interval of writes when a snapshot is taken, however fast it receives that.
+        lag_ms_max = _LAG_MS_MAX + self._group.settings.snapshot_every_s * 1000
+        is_late = behind_since_ms is not None and self._evidence.now_ms - behind_since_ms > lag_ms_max
         if not problem and is_late and node in self._following:
             problem = "it is more than a minute behind"
         return FailoverStandbyView(
@@ -236,6 +253,7 @@ class _GroupStatus:
             behind_since_ms=behind_since_ms,
             fault="" if report is None or report.fault is CopyFault.NONE else report.fault.value,
             problem=problem if is_alive else "it is unreachable",
+            daily_write_bytes=0 if report is None else report.daily_write_bytes,
         )
 
     def _warnings(self, view: FailoverView, standbys: tuple[FailoverStandbyView, ...]) -> Iterator[str]:
@@ -281,6 +299,14 @@ def _describe_fault(report: CopyReport) -> str:
     if report.fault is CopyFault.FULL and report.problem:
         return report.problem
     return _FAULTS[report.fault] + (f" ({report.problem})" if report.problem else "")
+
+
+def _describe_delay(delay: HoldDelay, state: FailoverState) -> str:
+    if delay is HoldDelay.NONE:
+        return ""
+    if state is FailoverState.PROTECTED:
+        return f"{_DELAYS[delay]}. The project is still protected"
+    return _DELAYS[delay]
 
 
 def _standby_line(standby: FailoverStandbyView) -> str:

@@ -5,6 +5,7 @@ replicas, listening sockets, limits, recent changes, and the same for the servic
 
 1. `host_faults.py` lists the faulty hosts, and `host_causes.py` decides which services each explains.
 2. `replica_causes.py` reads what Orca itself saw: start errors, OOM kills, failed health checks and sockets.
+   `replication_causes.py` blames Orca's own held responses before any log is considered.
 3. `log_analysis.py` picks the decisive line in the `log_window.py`, and matches it against `cause_catalog.py`.
 4. `dependency_causes.py` decides whether another service is at fault, and `root_cause.py` follows such links.
    `attribution.py` decides whether a line concerns this service and time, or is only a guess.

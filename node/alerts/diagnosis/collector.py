@@ -29,6 +29,7 @@ from node.alerts.diagnosis.observations import (
     failing_revision,
     open_failures,
 )
+from node.alerts.diagnosis.replication_causes import may_wait_for_replication
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery, StatsQuery
@@ -39,6 +40,7 @@ from orca.errors import NotFoundError, OrcaError
 from orca.model.alert import AlertRule, AlertView
 from orca.model.core_api_view import LogRecord, RolloutState, ServiceView, StatsView
 from orca.model.event import NodeEvent
+from orca.model.failover_view import FailoverView
 from orca.model.ids import AllocationId, ProjectName, ServiceId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import ServiceSpec
@@ -183,6 +185,7 @@ class Collector:
         reachable = (*self._services.project_specs(seen.view.project), *visible)
         used = dependencies_of(seen.spec, reachable, remote.file_hosts, errors)
         job = seen.view.rollout.waits_for
+        failover = await self._failover(seen, round_.alerts.get(service))
         round_.observed[service] = msgspec.structs.replace(
             seen,
             lines=remote.lines,
@@ -190,7 +193,15 @@ class Collector:
             log_problem=remote.log_problem,
             stats=remote.stats,
             dependencies=used if job in {None, *used} else (job, *used),
+            failover=failover,
         )
+
+    async def _failover(self, seen: Observation, alert: AlertView | None) -> FailoverView | None:
+        """Return the view of the service's project if that can explain `alert`. It says nothing about the past."""
+        if alert is None or alert.resolved_at_ms is not None or not may_wait_for_replication(seen):
+            return None
+        reply = await self._services.services(only=(seen.view.id,))
+        return next(iter(reply.failover), None)
 
     def _local(self, service: ServiceId, round_: _Round) -> Observation:
         """Return what this node's state and the events show. Raises NotFoundError."""

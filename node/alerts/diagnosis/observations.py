@@ -10,6 +10,7 @@ from node.core.event_identity import OOM_KILL
 from orca.model.alert import AlertRule
 from orca.model.core_api_view import RevisionView, ServiceView, StatsView
 from orca.model.event import EventKind, NodeEvent
+from orca.model.failover_view import FailoverView
 from orca.model.ids import NodeId, ServiceId, SpecRevision, display_name
 from orca.model.listener import Listener, noted_listeners
 from orca.model.spec import ServiceSpec
@@ -48,7 +49,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     dependency without an alert has the `since_ms` and `onset_ms` of its user. `nodes` have its replicas or data, and
     `reporters` raised its alert. `logged_ms` is the last time that it logged its best line. `rollback_scope` is what
     to roll back in its place, or empty if no rollback helps. `log_problem` says why its logs could not be read.
-    `busy_hosts` names those of its nodes whose CPU is saturated.
+    `busy_hosts` names those of its nodes whose CPU is saturated. `failover` is its project's present view, if
+    held responses could be the cause of its alert.
     """
 
     view: ServiceView
@@ -69,6 +71,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     rollback_scope: str | None = None
     log_problem: str = ""
     busy_hosts: tuple[str, ...] = ()
+    failover: FailoverView | None = None
 
     def is_quiet_since(self, at_ms: int) -> bool:
         """Return whether its alert may be only the remainder of a cause that ended at `at_ms`."""

@@ -22,6 +22,7 @@ from node.alerts.diagnosis.replica_causes import (
     setting_causes,
     start_causes,
 )
+from node.alerts.diagnosis.replication_causes import replication_diagnosis
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import server_limit
 from node.alerts.possible_causes import usual_causes
@@ -81,10 +82,27 @@ def _diagnose(seen: Observation, project: Project, path: tuple[ServiceId, ...], 
     if (fault := stranding_fault(seen, project.faults)) is not None:
         # What its replicas logged and how they exited is a result of the fault, and would mislead.
         return _of_host(Diagnosis(root=service, causes=()), fault)
+
+    replication = replication_diagnosis(seen)
+    if replication is None:
+        return _diagnose_with_hosts(seen, project, path, done)
+
+    if seen.failover is not None and seen.failover.has_owner_failed:
+        # The loss of the owner's host is one incident, and this alert must stay a part of it.
+        fault = _diagnose_with_hosts(seen, project, path, done).fault
+        if fault is not None:
+            return _of_host(replication, fault)
+    return replication
+
+
+def _diagnose_with_hosts(seen: Observation, project: Project, path: tuple[ServiceId, ...], done: _Done) -> Diagnosis:
+    """Diagnose the service and its dependencies, and blame a host instead if its fault explains the result."""
     found = _diagnose_service(seen, project, path, done)
     root, kind = project.observed.get(found.root), found.causes[0].kind if found.causes else None
     if found.fault is not None or root is None:
         return found
+
+    fault = None
     if kind is _K.DISK_FULL or (kind is _K.OUT_OF_MEMORY and not server_limit(found.line)):
         fault = exhausted_host(root, kind, project.faults)
     elif kind in CONNECTION_ERRORS or found.is_recovering or not (found.is_clear or found.line):

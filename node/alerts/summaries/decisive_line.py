@@ -49,6 +49,8 @@ _PREFIX: Final = f"{_TASK}\n\n" + "".join(f"Line: {line}\nLabel:{label}\n\n" for
 
 def candidate_lines(alert: AlertView, template: str) -> tuple[str, ...]:
     """Return the messages to choose from; none if the rules have found the decisive line, or a cause elsewhere."""
+    if alert.causes and alert.causes[0].kind is CauseKind.REPLICATION:
+        return ()
     is_unclear = not alert.causes or alert.causes[0].kind is CauseKind.OTHER or "possibly because" in template
     if alert.root_node or alert.root_service not in {None, alert.service} or ("“" in template and not is_unclear):
         return ()

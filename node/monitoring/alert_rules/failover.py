@@ -38,6 +38,20 @@ RULES: Final = (
         ),
     ),
     RuleSpec(
+        rule=AlertRule.FAILOVER_SLOW,
+        subject=SubjectKind.SERVICE,
+        raised_by=frozenset({EventKind.FAILOVER_SLOW}),
+        clears=GONE | {EventKind.FAILOVER_CAUGHT_UP},
+        window_s=7 * DAY,
+        unit="service",
+        fires="when held responses have repeatedly waited 5s or more for a standby, or timed out, for 150s",
+        headline="Replication delays the modifying requests of the project of {name}.",
+        causes=(
+            ("it writes faster than a standby can receive", "responses wait for a standby", "orca status {name}"),
+            ("a standby's disk or network is slow or stalls", "responses wait for a standby", "orca doctor"),
+        ),
+    ),
+    RuleSpec(
         rule=AlertRule.RESTORE_STALLED,
         subject=SubjectKind.SERVICE,
         severity=Severity.ERROR,

@@ -5,8 +5,9 @@ from typing import TYPE_CHECKING, Final
 
 from orca.backup_times import format_time
 from orca.cli.output.text_layout import clean, wrap
+from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView
-from orca.model.units import format_duration
+from orca.model.units import format_bytes, format_duration
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
@@ -38,7 +39,7 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
     if view.history_until_ms is not None and not (view.volumes or view.services):
         return clean(f"{view.project}: no volumes; their history is kept until {format_time(view.history_until_ms)}")
     if view.is_history_only:
-        return _history_line(view)
+        return "; ".join((_history_line(view), *_snapshot_notes(view)))
     if view.state is FailoverState.UNNEEDED:
         return clean(f"{view.project}: failover has no volumes to protect")
     standbys = standbys_text(view, now_ms)
@@ -47,8 +48,22 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
         view.owner_name and f"owner {view.owner_name}",
         standbys and f"standby{'s' * (len(view.standbys) > 1)} {standbys}",
         view.change,
+        *_snapshot_notes(view),
     )
     return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
+
+
+def _snapshot_notes(view: FailoverView) -> list[str]:
+    """Describe an unusual time between snapshots, and what they write to the busiest member's disk."""
+    notes = []
+    if view.snapshot_every_s != DEFAULT_SNAPSHOT_EVERY_S:
+        # A standby that is called current still lacks the writes since the last snapshot.
+        notes.append(f"unconfirmed writes are sent every {format_duration(view.snapshot_every_s)}")
+
+    daily_write_bytes = max([view.daily_write_bytes, *(standby.daily_write_bytes for standby in view.standbys)])
+    if daily_write_bytes:
+        notes.append(f"snapshots write up to {format_bytes(daily_write_bytes)} a day per node")
+    return notes
 
 
 def _history_line(view: FailoverView) -> str:
@@ -86,6 +101,8 @@ def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console"
         _print(summary_line(view, now_ms), "dim", console)
         for text in view.concerns:
             _print(f"! {view.project}: {text}", "red" if view.state is FailoverState.DOWN else "yellow", console)
+        if view.delay_problem:
+            _print(f"! {view.project}: {view.delay_problem}", "yellow", console)
         if (last := view.takeover) is not None and not last.is_planned and now_ms - last.at_ms < TAKEOVER_SHOWN_MS:
             from orca.takeover_window import describe_window  # `orca status` must start fast
 

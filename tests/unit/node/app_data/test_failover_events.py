@@ -4,7 +4,7 @@ from consensus.state.commands import StopService
 from consensus.state.commands.failover import SwitchProject
 from node.app_data.failover_events import FailoverEvents
 from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.failover import CopyFault
+from orca.model.failover import CopyFault, HoldDelay
 from tests.support.consensus.scheduler.failover_world import FailoverWorld
 
 
@@ -44,6 +44,19 @@ def test_each_new_cause_is_reported_and_the_last_one_resolves():
     assert draft.message == "project shop: the standby on c: its copy is damaged"
     world.faults = {}
     assert record(world, events, 5).keys() == {EventKind.FAILOVER_PROTECTED}
+
+
+def test_lasting_delay_is_reported_without_calling_the_project_unprotected():
+    world, events = FailoverWorld.running(), FailoverEvents()
+    world.faults["a"] = {"delay": HoldDelay.SLOW}
+    assert not record(world, events, 125), "one late response is reported for two minutes"
+
+    (draft,) = record(world, events, 30).values()
+    assert (draft.kind, draft.severity) == (EventKind.FAILOVER_SLOW, Severity.WARNING)
+    assert draft.message.endswith("The project is still protected")
+
+    world.faults = {}
+    assert record(world, events, 5).keys() == {EventKind.FAILOVER_CAUGHT_UP}
 
 
 def test_outage_is_an_error_until_a_forced_switchover_that_admits_its_loss():

@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+import pytest
 from msgspec.structs import replace
 
 from node.alerts.ask import data_answers
@@ -10,13 +11,14 @@ from node.api.caller import Caller
 from node.app_data.volumes.volume_views import volume_views
 from node.workloads.stale_status import seen_by
 from orca.cli.output import response_tables
-from orca.cli.output.failover import show_protection
+from orca.cli.output.failover import show_failover, show_protection
 from orca.cli.output.volumes import volumes_table
 from orca.cli.services import plan_diff
 from orca.commands.plan import with_sizes
 from orca.commands.progress import SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.ps import replicas_of
+from orca.model.failover import FailoverSpec, HoldDelay
 from orca.model.plan_view import FailoverPlan, PlanReply, PoolRoom
 from orca.model.volume_view import VolumesReply
 from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, PlanningClient, app
@@ -58,6 +60,50 @@ def test_every_listing_shows_the_owner_the_lag_and_the_last_takeover():
         assert "shop: failover protected; owner b; standbys a (unreachable), c (12s behind)" in text
         assert "! shop: the standby on a: it is unreachable" in text
         assert "shop: b took over from a 5s ago; unconfirmed writes (workers, WebSockets, raw TCP) of the 3s" in text
+
+
+def status_text(world, **reports):
+    world.faults = reports
+    world.report_pools()
+    return printed(show_failover, [world.view()], world.at_ms)
+
+
+def test_status_shows_the_disk_wear_of_the_busiest_member_and_warns_of_nothing():
+    world = FailoverWorld.running()
+    assert status_text(world) == "shop: failover protected; owner a; standbys b (current), c (current)"
+
+    text = status_text(world, a={"daily_write_bytes": 20 * 2**30}, b={"daily_write_bytes": 30 * 2**30})
+    assert text.endswith("c (current); snapshots write up to 30 GiB a day per node")
+    view = world.view()
+    assert [member.daily_write_bytes // 2**30 for member in (view, *view.standbys)] == [20, 30, 0]
+
+
+def test_status_shows_the_disk_wear_of_history():
+    world = FailoverWorld.running(app(failover=FailoverSpec(standbys=0)))
+    text = status_text(world, a={"daily_write_bytes": 20 * 2**30})
+    assert text == "shop: history on a, without failover; snapshots write up to 20 GiB a day per node"
+
+
+def test_status_names_a_long_snapshot_interval_and_does_not_take_it_for_a_problem():
+    world = FailoverWorld.running(app(failover=FailoverSpec(snapshot_every_s=600)), schema=5)
+    text = status_text(world, a={"behind_since_ms": {"n-b": world.at_ms - 605_000}})
+    assert text.endswith("c (current); unconfirmed writes are sent every 10m")
+    assert "more than a minute behind" in status_text(world, a={"behind_since_ms": {"n-b": world.at_ms - 665_000}})
+
+
+@pytest.mark.parametrize(
+    ("delay", "effect"), [(HoldDelay.SLOW, "delayed responses"), (HoldDelay.TIMED_OUT, "failed requests with 504")]
+)
+def test_status_says_when_replication_delays_responses(delay, effect):
+    world = FailoverWorld.running()
+    text = status_text(world, a={"delay": delay})
+    assert text.startswith("shop: failover protected")
+    assert f"! shop: replication has recently {effect}" in text
+    assert (world.view().delay, world.view().concerns) == (delay, ())
+
+    text = status_text(world, a={"delay": delay, "following": ()})
+    assert "cannot be confirmed" in text
+    assert "recently" not in text
 
 
 def test_copy_on_a_standby_is_not_listed_as_another_volume():

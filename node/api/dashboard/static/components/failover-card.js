@@ -1,6 +1,6 @@
 // The owner and the standbys of a project that fails over, and its last takeover.
 
-import { capitalize, dateTime, duration, nodeNow, printable } from "../app/format.js";
+import { bytes, capitalize, dateTime, duration, nodeNow, printable } from "../app/format.js";
 import { failoverHealth } from "../app/health.js";
 import { nodeLink } from "../app/router.js";
 import { el } from "../app/vue.js";
@@ -33,21 +33,24 @@ const COLUMNS = [
   { title: "Role", cell: (one) => [badge(one.role), one.problem && el("div.detail", printable(one.problem))] },
   { title: "Confirms responses", kind: "wide", cell: (one) => (one.is_synchronous ? "Yes" : none()) },
   { title: "Lag", kind: "number", cell: lag },
+  { title: "Snapshot writes a day", kind: "number", cell: (one) => (one.daily_write_bytes ? bytes(one.daily_write_bytes) : none()) },
 ];
 
 /** Everything that needs attention, the most urgent first. */
-export function failoverNotices({ state, problem, warnings, excluded, is_history_only }) {
+export function failoverNotices({ state, problem, warnings, excluded, is_history_only, delay_problem }) {
   const lack = is_history_only ? "has no history" : "cannot fail over";
-  const texts = [problem, ...warnings, ...excluded.map(({ volume, reason }) => `volume ${volume} ${lack}: ${reason}`)];
+  const texts = [problem, delay_problem, ...warnings, ...excluded.map(({ volume, reason }) => `volume ${volume} ${lack}: ${reason}`)];
   return texts.filter(Boolean).map((text) => notice(state === "down" && text === problem ? "bad" : "warn", withCode(capitalize(printable(text)))));
 }
 
 export function failoverCard(failover) {
   const role = failover.has_owner_failed ? { label: "Owner, failed", tone: "bad" } : { label: "Owner", tone: "good" };
-  const owner = failover.owner ? [{ node: failover.owner, node_name: failover.owner_name, role }] : [];
+  const owner = failover.owner ? [{ node: failover.owner, node_name: failover.owner_name, role, daily_write_bytes: failover.daily_write_bytes }] : [];
   const members = [...owner, ...failover.standbys.map((one) => ({ ...one, role: standbyRole(one) }))];
+  const interval = failover.snapshot_every_s && !failover.is_history_only ? `Sent every ${failover.snapshot_every_s} s` : "";
   const details = facts([
     ["Volumes", failover.volumes.join(", ") || "None in the pool"],
+    ["Unconfirmed writes", interval],
     ["In progress", capitalize(printable(failover.change))],
     ["Last change of owner", failover.takeover && lastTakeover(failover.takeover)],
   ]);
