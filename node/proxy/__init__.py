@@ -48,7 +48,8 @@ connection died before the first response byte, for at most a fifth of all reque
 
 Holding. On the routes of a service that fails over, a success of a modifying request waits until a standby has its
 writes (`output_gate`). Such a request always takes the slow path and is never sent twice. It is confirmed under the
-`WriteHold` of the route that chose its target, and stays in flight until then, so that a drain waits for it.
+`WriteHold` of the route that chose its target, and stays in flight until then, so that a drain waits for it. Its
+body pauses for a confirmation after each `upload_window`, so that other responses do not wait behind a large upload.
 
 Draining. Before a replica stops, its node asks every live node to drain it (`cluster_drain`). Each acknowledges when
 the target has left its table and again when its last request has finished, so no request fails. A node that shuts down

@@ -3,9 +3,12 @@
 A confirmation covers what was written before it was asked for. So it is asked for after the replica has responded, and
 before the client gets any of that response. If the replica was still sending then, it may also have been writing, and
 the end of the response waits for a second confirmation.
+
+A confirmation also waits for the writes of other requests. Uploads are therefore paced, so that they leave no backlog.
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, TypeAlias
 
 import trio
@@ -13,15 +16,21 @@ import trio
 from node.proxy.errors import BadBodyError, RejectedRequestError, UpstreamLostError
 from node.proxy.http1.body_framing import BodyReader
 from node.proxy.transport.buffered_socket import BufferedSocket
-from orca.errors import NotAvailableError
+from node.proxy.upload_window import UploadWindow
+from orca.errors import NotAvailableError, OrcaError
 from orca.model.failover import WriteHold
 
 ConfirmWrites: TypeAlias = Callable[[WriteHold], Awaitable[None]]
-"""Returns once a standby has everything that was written before the call. Raises OrcaError after a bounded wait."""
+"""Returns once a standby has everything that was written before the call, which can take minutes.
+
+Raises OrcaError if no standby receives anything for the hold's `timeout_s`. The proxy adds no limit of its own.
+"""
 
 READ_AHEAD_S: Final = 0.01
 """How long to wait for the rest of a response. A second confirmation would take about ten times as long."""
 READ_AHEAD_BYTES: Final = 256 * 1024
+PAUSE_MAX_S: Final = 10.0
+"""An upload that waits this long is behind a backlog that it did not cause, and its app may give up on the body."""
 _UNCONFIRMED: Final = (
     "The service received this request, but its changes could not be confirmed as safely stored. "
     "They may or may not have taken effect. Please check before you send it again."
@@ -51,3 +60,59 @@ async def read_ahead(wire: BufferedSocket, body: BodyReader) -> bytes:
     except BadBodyError as error:
         raise UpstreamLostError(f"truncated upstream response: {error}") from error
     return bytes(start)
+
+
+class UploadPacer:
+    """Slows the body of one request down to what a standby can take. Without a `hold`, it never pauses.
+
+    Its confirmations promise the client nothing. If one fails or takes too long, the rest of the body is not paced, and
+    the response still depends on its own confirmation.
+    """
+
+    def __init__(self, confirm_writes: ConfirmWrites, hold: WriteHold | None, client: BufferedSocket) -> None:
+        self._confirm_writes = confirm_writes
+        self._hold = hold
+        self._client = client
+        self._window = UploadWindow()
+        self._is_stopped = False
+        self._pause_scope = trio.CancelScope()
+
+    async def admit(self, piece_bytes: int) -> None:
+        """Wait until the next piece of the body may be sent. Raises ClientGoneError if the client resets meanwhile."""
+        if self._hold is None or self._is_stopped:
+            return
+        if self._window.is_full:
+            await self._pause(self._hold)
+        self._window.add(piece_bytes)
+
+    def stop(self) -> None:
+        """End the present pause, and make no more."""
+        self._is_stopped = True
+        self._pause_scope.cancel()
+
+    async def _pause(self, hold: WriteHold) -> None:
+        began_at = trio.current_time()
+        is_confirmed = False
+
+        async def confirm() -> None:
+            nonlocal is_confirmed
+            with suppress(OrcaError):
+                await self._confirm_writes(hold)
+                is_confirmed = True
+            self._pause_scope.cancel()
+
+        self._pause_scope = trio.CancelScope(deadline=began_at + PAUSE_MAX_S)
+        has_client_left = False
+        with self._pause_scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(confirm)
+                await self._client.wait_reset()
+                has_client_left = True
+                self._pause_scope.cancel()
+
+        if has_client_left:
+            raise self._client.reset_error()
+        if is_confirmed:
+            self._window.on_confirmed(trio.current_time() - began_at)
+        else:
+            self.stop()

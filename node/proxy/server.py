@@ -1,6 +1,7 @@
 """The proxy server: accepts connections and is the node's interface to the proxy."""
 
 import errno
+import math
 import os
 import socket
 import sys
@@ -137,7 +138,12 @@ class ProxyServer:
 
     async def _bridge_http2(self, near: trio.SocketStream, far: trio.SocketStream) -> None:
         """Run the HTTP/2 bridge to a replica; never raises."""
-        wires = [BufferedSocket(bare_socket(one), TransportError, self.limits.stall_timeout_s) for one in (near, far)]
+        # The proxy's side needs no timeout, because the exchange has its own. While that waits for a standby, it may
+        # leave a response unread for minutes.
+        wires = [
+            BufferedSocket(bare_socket(near), TransportError, math.inf),
+            BufferedSocket(bare_socket(far), TransportError, self.limits.stall_timeout_s),
+        ]
         try:
             await _load_http2()
             from node.proxy.http2.upstream import Http2Upstream

@@ -21,7 +21,7 @@ from node.proxy.http1.header_forwarding_rules import (
     without,
 )
 from node.proxy.http1.header_parser import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
-from node.proxy.output_gate import read_ahead, unconfirmed
+from node.proxy.output_gate import UploadPacer, read_ahead, unconfirmed
 from node.proxy.routing.route_policy import RoutePolicy, cookie_in
 from node.proxy.routing.route_table import Route, Target
 from node.proxy.serving.fast_path_upstream import Handover
@@ -381,10 +381,14 @@ class Exchange:
         """Upload the request body while relaying the response."""
         failure: UpstreamLostError | ClientGoneError | RejectedRequestError | None = None
         is_reusable = False
+        pacer = UploadPacer(self._traffic.confirm_writes, self._hold, self._client)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._upload, wire, payload, nursery.cancel_scope)
+            nursery.start_soon(self._upload, wire, payload, pacer, nursery.cancel_scope)
             try:
-                is_reusable = await self._relay_response(wire, await self._wait_for_response(wire, pilot))
+                answer = await self._wait_for_response(wire, pilot)
+                # The rest of the response may wait for the rest of the body, so pauses would use up its stall timeout.
+                pacer.stop()
+                is_reusable = await self._relay_response(wire, answer)
             except (UpstreamLostError, ClientGoneError, RejectedRequestError) as error:
                 failure = error
             nursery.cancel_scope.cancel()
@@ -394,13 +398,16 @@ class Exchange:
             raise failure
         return is_reusable and self._is_uploaded
 
-    async def _upload(self, wire: BufferedSocket, payload: bytes, exchange_scope: trio.CancelScope) -> None:
+    async def _upload(
+        self, wire: BufferedSocket, payload: bytes, pacer: UploadPacer, exchange_scope: trio.CancelScope
+    ) -> None:
         try:
             if payload:
                 await wire.send(payload)
             while not self._body.is_over:
                 piece = self._take_upload()
                 if piece:
+                    await pacer.admit(len(piece))
                     await wire.send(piece)
                 elif not self._body.is_over and not await self._client.fill(self._stall_timeout_s):
                     self._upload_failure = ClientGoneError("client disconnected during the request body")

@@ -176,7 +176,7 @@ class WorkerProcess:
             found.close()  # The request was cancelled.
 
     async def _confirm_writes(self, hold: WriteHold) -> None:
-        """Ask the node for a confirmation; the node bounds the wait. Raises NotAvailableError."""
+        """Ask the node for a confirmation; the node decides when to give up. Raises NotAvailableError."""
         number = next(self._numbers)
         self._confirmations[number], reply = trio.open_memory_channel[bool](1)
         self._channel.send(Confirm(number=number, hold=hold))
