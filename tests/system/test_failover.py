@@ -1,9 +1,10 @@
 """A stateless service under constant load, while daemons, engines, hosts, links and clocks fail.
 
-`ORCA_BED_ROUNDS` repeats the scenario on new hosts.
+The last step adds a project with `failover` behind a slow link. `ORCA_BED_ROUNDS` repeats the scenario on new hosts.
 """
 
 import contextlib
+import hashlib
 import itertools
 import os
 import shutil
@@ -14,8 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.support import tour
+from tests.support.apps.small_projects import FileStore
 from tests.support.hosts.cluster import member_state, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
+from tests.support.hosts.slow_links import limited_rate
 from tests.support.screen import screen
 from tests.support.service_files import WEB_IMAGE, worker
 from tests.support.waiting import pause, until
@@ -32,8 +35,11 @@ ROLLOUTS = ("deploy orca/", "scale", "restart", "rollback", "stop")
 """The slow steps of the tour. `test_remote_access.py` runs them across hosts, with Wasm."""
 
 
-def use_jumping_clock(host):
+def configure(host):
+    """Give the daemon a clock that can jump, and a small pool, because the hosts' files may be in memory."""
     host.program = (shutil.copy(jumping_clock.__file__, host.directory), str(host.directory / "clock"))
+    host.path("/etc/cluster.toml").write_text(f"[failover]\nfile_bytes_max = {2**30}\n")
+    host.options = ("--config", "/etc/cluster.toml")
 
 
 @pytest.fixture(scope="module", params=range(1, ROUNDS + 1), ids="round{}".format)
@@ -43,7 +49,7 @@ def round_number(request):
 
 @pytest.fixture(scope="module")
 def cluster(round_number):
-    with running_cluster([current_docker()] * 4, size=3, configure=use_jumping_clock) as running:
+    with running_cluster([current_docker()] * 4, size=3, configure=configure) as running:
         yield running
 
 
@@ -320,3 +326,26 @@ def test_node_joins_during_a_rollout(cluster, web):
         wait_for(lambda: new.request("/web/") == "during-join\n", "the new node serves the new version")
     assert load.failures() == []
     assert len({one["revision"] for host in cluster.live for one in observed_replicas(host)}) == 1
+
+
+def test_file_that_outlasts_the_hold_timeout_fails_neither_its_request_nor_another(cluster, web):
+    """At 20 Mbit/s, one copy of the file takes over twice the timeout. It appears at once, so pacing cannot help."""
+    hold_timeout_s = 3
+    video = os.urandom(16_000_000)
+    files = FileStore(cluster, "files")
+    owner = files.deploy(hold_timeout=f"{hold_timeout_s}s")
+    others = cluster.others(owner)
+
+    with ThreadPoolExecutor(1) as thread, limited_rate(owner.network, 20):
+        upload = thread.submit(files.post, owner, "video", [video], "collect")
+        until(lambda: upload.done() or files.find(owner, "live", "video", "-print"), "the file is in the volume")
+        began = time.monotonic()
+        comment = files.post(others[0], "comment", [b"x"])
+        waited_s = time.monotonic() - began
+        assert (upload.result().status, comment.status) == (201, 201)
+    assert waited_s > hold_timeout_s, "the small request did not wait behind the file"
+
+    def digests_on_standbys():
+        return [word for host in others for word in files.find(host, "snapshots", "video", "-exec sha256sum {} +")]
+
+    wait_for(lambda: hashlib.sha256(video).hexdigest() in digests_on_standbys(), "a standby has the whole file")

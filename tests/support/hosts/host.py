@@ -428,6 +428,10 @@ class Host:
         """Query the API, which is cheaper to poll than the command line."""
         return _get_json(self.data / "api.sock", path)
 
+    def post(self, path, body):
+        """Send `body` to the API as JSON, and return the response's body."""
+        return _request_json(self.data / "api.sock", "POST", path, json.dumps(body).encode())
+
     def get(self, path):
         """Like `ask`, but return {} while the daemon starts."""
         assert not self.has_ended, f"the daemon on {self.name} exited:\n{self.log[-4000:]}"
@@ -442,11 +446,15 @@ class Host:
 
 
 def _get_json(socket_path, path):
+    return _request_json(socket_path, "GET", path)
+
+
+def _request_json(socket_path, method, path, body=None):
     connection = http.client.HTTPConnection("localhost")
     with socket.socket(socket.AF_UNIX) as connection.sock:
         connection.sock.settimeout(60)
         connection.sock.connect(str(socket_path))
-        connection.request("GET", path)
+        connection.request(method, path, body, {"content-type": "application/json"} if body else {})
         with connection.getresponse() as response:
             return json.loads(response.read())
 
