@@ -1,17 +1,25 @@
 """Measure what failover costs and how long a takeover takes: `python -m simulations.bench takeover`.
 
 Three hosts keep their data on this machine's disk. Isso and WordPress each run twice on the same host, with and without
-`failover`, and are measured in turns.
+`failover`, and are measured in turns. The parts run in the order of `PARTS`. Those after `latency` find its files and
+history in the pool, if it was selected.
 """
 
 import argparse
+import contextlib
+import functools
 import json
+import os
 import re
 import statistics
 import subprocess
+import sys
 import time
+import traceback
 import xmlrpc.client
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
 import psutil
 
@@ -19,23 +27,39 @@ from simulations.bench.report import Measurement, print_progress, show
 from tests.support.apps.failover import SETTING, failover_view, measure_outage_s, set_failover, wait_for_protection
 from tests.support.apps.images import push_app_images
 from tests.support.apps.sites import Blog, Comments
-from tests.support.hosts.cluster import running_cluster
+from tests.support.apps.small_projects import BackgroundWriter, FileStore
+from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
+from tests.support.hosts.slow_links import delayed_packets, limited_rate, round_trip_s
 
 BENCH = "takeover"
-PARTS = ("idle", "throughput", "latency", "steady", "power-cut")
+PARTS = (
+    "idle", "wear", "throughput", "latency", "no-write", "delay", "busy", "upload", "steady", "more-files", "power-cut",
+)  # fmt: skip
+"""`wear` is early, because the deletion of other projects' snapshots would count as its writes."""
 ROUNDS = 3
 LOAD_S = 8
 IDLE_PROJECTS = 10
 IDLE_S = 45
-SAMPLES = 600
+SAMPLE_GAP_S = 0.1
+"""An owner begins at most ten rounds a second. Without a gap, the samples would measure that limit."""
+DAY_OF_SNAPSHOTS = 96
+BUSY_PROJECTS = 5
+ROUND_TRIP_S = 0.02
+LINK_MEGABITS_PER_S = 100
+WEAR_S = 40
+"""A multiple of both snapshot intervals."""
+DAY_S = 86_400
+FILE_BYTES = 4200
+"""More than a block, so that btrfs cannot keep a file in its metadata."""
 FILL = """
 import os, sys
-for number in range(int(sys.argv[1])):
+first, end, size = map(int, sys.argv[1:])
+for number in range(first, end):
     directory = f"/db/filler/{number // 1000}"
     os.makedirs(directory, exist_ok=True)
     with open(f"{directory}/{number}", "wb") as file:
-        file.write(os.urandom(20_000))
+        file.write(os.urandom(size))
 """
 IDLE_PROJECT = """services:
   redis:
@@ -46,6 +70,18 @@ IDLE_PROJECT = """services:
 volumes:
   data:
 """
+
+
+class Latency(NamedTuple):
+    """The milliseconds that failover adds to a request."""
+
+    p50: float
+    p99: float
+
+
+def absolute(what, result, unit, goal=None):
+    """Return a measurement whose goal limits the result itself."""
+    return Measurement(bench=BENCH, what=what, unit=unit, result=result, goal=goal, is_goal_of_ratio=False)
 
 
 def install_pair(cluster, kind):
@@ -80,54 +116,87 @@ def compare_throughput(pair, what, goal, *load):
 
 
 def measure_throughput(cluster, comments):
+    comment = json.dumps({"text": "A comment", "title": "Post"})
+    load = (32, "/new?uri=/load", comment, "application/json")
+    yield compare_throughput(comments, "Isso comments, 32 clients", 1 / 0.75, *load)
+
     blogs = install_pair(cluster, Blog)
     upload = {"name": "file.txt", "type": "text/plain", "bits": b"text"}
     call = xmlrpc.client.dumps((1, *Blog.LOGIN, upload), "wp.uploadFile")
-    comment = json.dumps({"text": "A comment", "title": "Post"})
-    found = [
-        compare_throughput(blogs, "WordPress page views", 1 / 0.9, 4, "/"),
-        compare_throughput(blogs, "WordPress uploads, 32 clients", 2, 32, "/xmlrpc.php", call, "text/xml"),
-        compare_throughput(comments, "Isso comments, 32 clients", 2, 32, "/new?uri=/load", comment, "application/json"),
-    ]
-    for site in blogs:
-        site.shell(f"orca down {site.name} --volumes --yes").good()
-    return found
+    try:
+        yield compare_throughput(blogs, "WordPress page views", 1 / 0.9, 4, "/")
+        yield compare_throughput(blogs, "WordPress uploads, 32 clients", 1 / 0.85, 32, "/xmlrpc.php", call, "text/xml")
+    finally:
+        for site in blogs:
+            site.shell(f"orca down {site.name} --volumes --yes").good()
 
 
 def write_ms(site):
+    """Time a comment through a host that is not the owner. The client is a socket of this process."""
     began = time.monotonic()
     response, is_acknowledged = site.write(site.cluster.hosts[1], "A comment")
     assert is_acknowledged, response
     return 1000 * (time.monotonic() - began)
 
 
-def fill(site, files):
-    owner, (replica,) = wait_for_protection(site), site.replicas("isso")
-    command = ["docker", "-H", owner.docker_url, "exec", replica.container["Id"], "python3", "-c", FILL, str(files)]
-    subprocess.run(command, check=True)
-    while (
-        any(standby["behind_since_ms"] for standby in failover_view(site)["standbys"])
-        or not site.write(owner, "...")[1]
-    ):
+def count_ms(site):
+    """Time a POST that only reads the database."""
+    began = time.monotonic()
+    response = site.request("/count", json.dumps(["/post"]), through=site.cluster.hosts[1])
+    assert response.status == 200, response
+    return 1000 * (time.monotonic() - began)
+
+
+def added_latency(pair, request_ms, samples):
+    """Send a request to both apps in turns, and subtract the plain app's percentiles from the other's."""
+    plain_site, failover_site = pair
+    plain_ms = []
+    failover_ms = []
+    for _ in range(samples):
+        plain_ms.append(request_ms(plain_site))
+        failover_ms.append(request_ms(failover_site))
+        time.sleep(SAMPLE_GAP_S)
+
+    plain = statistics.quantiles(plain_ms, n=100, method="inclusive")
+    failover = statistics.quantiles(failover_ms, n=100, method="inclusive")
+    print_progress(f"p50, p99: plain {plain[49]:.1f}, {plain[98]:.1f}; failover {failover[49]:.1f}, {failover[98]:.1f}")
+    return Latency(p50=failover[49] - plain[49], p99=failover[98] - plain[98])
+
+
+def fill(site, first, end):
+    """Write the files with these numbers beside Isso's database, and wait until the standbys have them."""
+    owner = wait_for_protection(site)
+    (replica,) = site.replicas("isso")
+    program = ("python3", "-c", FILL, str(first), str(end), str(FILE_BYTES))
+    subprocess.run(["docker", "-H", owner.docker_url, "exec", replica.container["Id"], *program], check=True)
+
+    # This has no time limit, because a million files can take longer than `wait_for` allows.
+    while not site.write(owner, "...")[1] or is_any_standby_behind(site):
         time.sleep(1)
+
+
+def is_any_standby_behind(site):
+    return any(standby["behind_since_ms"] for standby in failover_view(site)["standbys"])
+
+
+def stored_record(site, host):
+    return json.loads(host.run("sh", "-c", f"cat {host.pool_file.with_name('mnt')}/{site.name}-*/copy.json").good().out)
+
+
+def keep_a_day_of_snapshots(site):
+    """Pin as many snapshots as a day of history has. The plan of a restore pins its snapshot for an hour."""
+    owner = wait_for_protection(site)
+    pins = stored_record(site, owner).get("history", {}).get("pins", ())
+    for _ in range(len(pins), DAY_OF_SNAPSHOTS):
+        write_ms(site)
+        plan = owner.post(f"/v1/projects/{site.name}/restore/plan", {"at_ms": round(1000 * time.time()) + 1})
+        assert {source["kind"] for source in plan.get("sources", ())} == {"snapshot"}, plan
+
+    wait_for(lambda: not is_any_standby_behind(site), "the standbys have caught up")
     subprocess.run(["sync"], check=True)
-
-
-def measure_latency(pair, files):
-    fill(pair[1], files)
-    samples = [[write_ms(site) for site in pair] for _ in range(SAMPLES)]
-    plain, failover = (statistics.quantiles(column, n=100) for column in zip(*samples, strict=True))
-    return [
-        Measurement(
-            bench=BENCH,
-            what=f"added to a POST with {files:,} files, p{percentile}",
-            unit="ms",
-            result=failover[percentile - 1] - plain[percentile - 1],
-            goal=goal,
-            is_goal_of_ratio=False,
-        )
-        for percentile, goal in ((50, 120), (99, 1000))
-    ]
+    count = len(stored_record(site, owner)["snapshots"])
+    print_progress(f"the owner has {count} snapshots")
+    assert count >= DAY_OF_SNAPSHOTS, f"the owner has only {count} snapshots"
 
 
 def pool_usage(host):
@@ -135,6 +204,162 @@ def pool_usage(host):
     root = str(host.pool_file.with_name("mnt"))
     device, used = host.run("findmnt", "-bn", "-o", "SOURCE,USED", root).good().out.split()
     return int(used), 512 * int(Path("/sys/block", Path(device).name, "stat").read_text().split()[6])
+
+
+@contextlib.contextmanager
+def counting_pool_writes(cluster):
+    """Yield a dictionary that afterwards has, for each host, the bytes written to its pool during the block."""
+    before = {host: pool_usage(host)[1] for host in cluster.hosts}
+    written = {}
+    yield written
+    for host in cluster.hosts:
+        written[host] = pool_usage(host)[1] - before[host]
+
+
+class HeldPosts:
+    """The parts that time single POSTs to Isso. They share its files, its history and the first result."""
+
+    def __init__(self, cluster, files, samples):
+        self._cluster = cluster
+        self._files = files
+        self._samples = samples
+        self._median_samples = max(2, samples // 3)  # a median needs fewer than a p99
+
+    @functools.cached_property
+    def pair(self):
+        return install_pair(self._cluster, Comments)
+
+    @functools.cached_property
+    def _baseline(self):
+        """The latency beside the files and the history, and the bytes that its samples wrote to each pool."""
+        fill(self.pair[1], 0, self._files)
+        keep_a_day_of_snapshots(self.pair[1])
+        with counting_pool_writes(self._cluster) as written:
+            latency = added_latency(self.pair, write_ms, self._samples)
+        return latency, written
+
+    def measure_latency(self):
+        latency, written = self._baseline
+        what = f"added to a POST beside {self._files:,} files and a day of history"
+        yield absolute(f"{what}, p50", latency.p50, "ms", goal=40)
+        yield absolute(f"{what}, p99", latency.p99, "ms", goal=200)
+
+        owner = wait_for_protection(self.pair[1])
+        standby_bytes = max(written[host] for host in self._cluster.others(owner))
+        for copy, copy_bytes in (("the owner's", written[owner]), ("a standby's", standby_bytes)):
+            yield absolute(f"written to {copy} pool for each POST", copy_bytes / 1e6 / self._samples, "MB", goal=1)
+
+    def measure_no_write(self):
+        write_ms(self.pair[0])  # so that both have a thread to count
+        write_ms(self.pair[1])
+        latency = added_latency(self.pair, count_ms, self._median_samples)
+        yield absolute("added to a POST that writes nothing, p50", latency.p50, "ms", goal=3)
+
+    def measure_delay(self):
+        """Count the round trips that failover adds. The client is no further away than before."""
+        cluster = self._cluster
+        owner, ingress, _ = cluster.hosts
+        near = added_latency(self.pair, write_ms, self._median_samples)
+        near_s = round_trip_s(ingress.network, owner.address, 80)
+
+        with contextlib.ExitStack() as delays:
+            for host in cluster.hosts:
+                delays.enter_context(delayed_packets(host.network, ROUND_TRIP_S / 2, "!", "-s", cluster.client.address))
+            far_s = round_trip_s(ingress.network, owner.address, 80)
+            assert far_s >= ROUND_TRIP_S, f"a round trip takes only {far_s} s"
+            far = added_latency(self.pair, write_ms, self._median_samples)
+
+        added_ms = 1000 * (far_s - near_s)
+        what = f"round trips added to a POST with {added_ms:.1f} ms between hosts, p50"
+        yield absolute(what, (far.p50 - near.p50) / added_ms, "", goal=2)
+
+    def measure_busy_pool(self):
+        baseline, _ = self._baseline
+        owner = wait_for_protection(self.pair[1])
+        projects = [BackgroundWriter(self._cluster, f"busy{number}", 0.5) for number in range(BUSY_PROJECTS)]
+
+        def start(project):
+            project.deploy()
+            project.move_to(owner)
+
+        with ThreadPoolExecutor(BUSY_PROJECTS) as threads:
+            try:
+                list(threads.map(start, projects))
+                latency = added_latency(self.pair, write_ms, self._samples)
+                yield from compare_latency("beside five busy projects", latency, baseline)
+            finally:
+                list(threads.map(BackgroundWriter.remove, projects))
+
+    def measure_more_files(self):
+        baseline, _ = self._baseline
+        fill(self.pair[1], self._files, 10 * self._files)
+        keep_a_day_of_snapshots(self.pair[1])  # the first pins may have expired
+        latency = added_latency(self.pair, write_ms, self._samples)
+        yield from compare_latency(f"beside {10 * self._files:,} files", latency, baseline)
+
+
+def compare_latency(situation, latency, baseline):
+    for percentile, result, limit in zip(Latency._fields, latency, baseline, strict=True):
+        what = f"added to a POST {situation}, {percentile}"
+        yield Measurement(bench=BENCH, what=what, unit="ms", result=result, limit=limit, limit_name="before", goal=2)
+
+
+def measure_upload(cluster, megabytes):
+    """Time small POSTs beside an upload. Both enter through the owner, so only replication needs its limited link."""
+    files = FileStore(cluster, "files")
+    owner = files.deploy()
+    chunks = [os.urandom(1_000_000)] * megabytes
+    waits_s = []
+    responses = []
+
+    with ThreadPoolExecutor(1) as thread, limited_rate(owner.network, LINK_MEGABITS_PER_S):
+        upload_began = time.monotonic()
+        upload = thread.submit(files.post, owner, "video", chunks)
+        while not upload.done():
+            began = time.monotonic()
+            responses.append(files.post(owner, "comment", [b"x"]))
+            waits_s.append(time.monotonic() - began)
+            time.sleep(0.25)
+        upload_s = time.monotonic() - upload_began
+        responses.append(upload.result())
+
+    failures = [response for response in responses if response.status != 201]
+    print_progress(f"{len(waits_s)} small POSTs, median {statistics.median(waits_s):.2f} s; failures: {failures[-3:]}")
+    what = f"an upload of {megabytes} MB at {LINK_MEGABITS_PER_S} Mbit/s"
+    yield absolute(f"longest wait of a small POST beside {what}", max(waits_s), "s", goal=3)
+    yield absolute("failed requests, including the upload", len(failures), "", goal=0)
+    link_s = 8 * megabytes / LINK_MEGABITS_PER_S
+    yield Measurement(bench=BENCH, what=what, unit="s", result=upload_s, limit=link_s, limit_name="for one copy")
+
+    stored = files.find(owner, "live", "video", "-printf %s")
+    files.remove()
+    assert stored == [str(megabytes * 1_000_000)], f"the stored file has {stored} bytes"
+
+
+def measure_wear(cluster):
+    """Each setting gets a new project, so that Orca's estimate has seen no other rate."""
+    for name, settings in (("default", {}), ("10s", {"snapshot_every": "10s"})):
+        project = BackgroundWriter(cluster, f"wear-{name}", 1)
+        owner = project.deploy(**settings)
+        try:
+            subprocess.run(["sync"], check=True)
+            with counting_pool_writes(cluster) as written:
+                time.sleep(WEAR_S)
+            view = failover_view(project)
+        finally:
+            project.remove()
+
+        views = {standby["node_name"]: standby for standby in view["standbys"]} | {owner.name: view}
+        for host in (owner, *cluster.others(owner)):
+            role = "the owner" if host is owner else f"standby {host.name}"
+            yield Measurement(
+                bench=BENCH,
+                what=f"a day of one write a second, snapshot_every {name}, on {role}",
+                unit="GB",
+                result=written[host] / 1e9 * DAY_S / WEAR_S,
+                limit=views[host.name].get("daily_write_bytes", 0) / 1e9,
+                limit_name="estimated",
+            )
 
 
 def measure_steady_writes(site, minutes):
@@ -190,15 +415,10 @@ def measure_idle(cluster):
     taken = newest_snapshots(cluster) - before
     for name in names:
         host.orca("down", name, "--volumes", "--yes").good()
-    absolute = {"bench": BENCH, "is_goal_of_ratio": False}
     return [
-        Measurement(what="ten idle projects: snapshots", unit="", result=taken, goal=0, **absolute),
-        Measurement(
-            what="ten idle projects: added CPU of a node", unit="%", result=cpu - plain_cpu, goal=1, **absolute
-        ),
-        Measurement(
-            what="ten idle projects: added memory", unit="MB", result=resident_mb - plain_mb, goal=20, **absolute
-        ),
+        absolute("ten idle projects: snapshots", taken, "", goal=0),
+        absolute("ten idle projects: added CPU of a node", cpu - plain_cpu, "%", goal=1),
+        absolute("ten idle projects: added memory", resident_mb - plain_mb, "MB", goal=20),
     ]
 
 
@@ -211,33 +431,53 @@ def measure_power_cuts(cluster, site):
         outages_s.append(measure_outage_s(site, began))
         cluster.power_on(owner)
     print_progress(f"power cuts: {[round(seconds, 1) for seconds in outages_s]} s")
-    what, result = "power cut until Isso takes writes, with its start", statistics.median(outages_s)
-    return [Measurement(bench=BENCH, what=what, unit="s", result=result, goal=15, is_goal_of_ratio=False)]
+    return [absolute("power cut until Isso takes writes, with its start", statistics.median(outages_s), "s", goal=15)]
 
 
-def main(parts, files, minutes):
+def main(options):
+    """Run the selected parts, and return whether all of them finished."""
     found = []
+    failed = []
     with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True) as cluster:
         push_app_images(cluster.registry)
-        if "idle" in parts:
-            found += measure_idle(cluster)
-        comments = install_pair(cluster, Comments) if parts != {"idle"} else ()
+        posts = HeldPosts(cluster, options.files, options.samples)
         steps = {
-            "throughput": lambda: measure_throughput(cluster, comments),
-            "latency": lambda: measure_latency(comments, files),
-            "steady": lambda: measure_steady_writes(comments[1], minutes),
-            "power-cut": lambda: measure_power_cuts(cluster, comments[1]),
+            "idle": lambda: measure_idle(cluster),
+            "wear": lambda: measure_wear(cluster),
+            "throughput": lambda: measure_throughput(cluster, posts.pair),
+            "latency": posts.measure_latency,
+            "no-write": posts.measure_no_write,
+            "delay": posts.measure_delay,
+            "busy": posts.measure_busy_pool,
+            "upload": lambda: measure_upload(cluster, options.upload_mb),
+            "steady": lambda: measure_steady_writes(posts.pair[1], options.minutes),
+            "more-files": posts.measure_more_files,
+            "power-cut": lambda: measure_power_cuts(cluster, posts.pair[1]),
         }
-        for part in filter(parts.__contains__, steps):
+        selected = [part for part in PARTS if part in (options.only or PARTS)]
+        for part in selected:
             print_progress(f"takeover: {part} ...")
-            found += steps[part]()
+            began = time.monotonic()
+            try:
+                for measurement in steps[part]():
+                    print_progress("  ".join(filter(None, measurement.cells())))
+                    found.append(measurement)
+            except Exception:  # noqa: BLE001 - the other parts can still use the cluster, which is slow to set up
+                traceback.print_exc()
+                failed.append(part)
+            print_progress(f"takeover: {part} took {time.monotonic() - began:.0f} s")
+
     show(found)
+    if failed:
+        print_progress(f"these parts failed: {', '.join(failed)}")
+    return not failed
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", action="append", choices=PARTS)
-    parser.add_argument("--files", type=int, default=100_000, help="files of 20 kB beside Isso's database")
+    parser.add_argument("--files", type=int, default=100_000, help="files beside Isso's database")
+    parser.add_argument("--samples", type=int, default=300, help="POSTs for a p99; a p50 alone takes a third of them")
+    parser.add_argument("--upload-mb", type=int, default=1000, help="the size of the large upload")
     parser.add_argument("--minutes", type=float, default=60, help="how long the steady writes last")
-    given = parser.parse_args()
-    main(set(given.only or PARTS), given.files, given.minutes)
+    sys.exit(0 if main(parser.parse_args()) else 1)
