@@ -8,8 +8,8 @@ from typing import Final
 
 PAUSE_TARGET_S: Final = 0.5
 """Short enough for a user who waits behind it, and long enough that the fixed cost of a confirmation matters little."""
-WINDOW_BYTES_FIRST: Final = 1024 * 1024
-WINDOW_BYTES_MIN: Final = 256 * 1024
+WINDOW_BYTES_MIN: Final = 1024 * 1024
+"""In a busy project, any confirmation can miss the target. A smaller window would then only slow the upload."""
 WINDOW_BYTES_MAX: Final = 32 * 1024 * 1024
 _GROWTH_MAX: Final = 2.0
 """One quick confirmation proves little: the app may not have written the window yet."""
@@ -19,7 +19,7 @@ class UploadWindow:
     """Counts the bytes of one upload since its last pause. The next pause is due after `size_bytes`."""
 
     def __init__(self) -> None:
-        self.size_bytes = WINDOW_BYTES_FIRST
+        self.size_bytes = WINDOW_BYTES_MIN
         self._sent_bytes = 0
 
     @property

@@ -13,7 +13,8 @@ import pytest
 from node.app_data.history.retention import thinned
 from node.app_data.pool.member_store import directory_of, read_record
 from node.app_data.pool.set_aside import SetAsideArea, entry_name
-from node.app_data.replication.record_changes import inventory_of, parent_for
+from node.app_data.replication.journal import Journal
+from node.app_data.replication.record_changes import parent_for
 from orca.model.failover import SnapshotId
 from tests.recorded.pool_images import NODES
 from tests.recorded.recordings import POOLS, covers, meaning
@@ -68,7 +69,7 @@ def test_owner_goes_on_with_an_increment_to_the_newest_snapshot(recording):
     standby = record_of(recording, "standby")
     assert owner.may_send(owner.group.mount)
     assert owner.next_snapshot() == SnapshotId(1, 5)
-    assert parent_for(owner, inventory_of(standby).snapshots) == SnapshotId(1, 4)
+    assert parent_for(owner, Journal().inventory(standby, has_room=True).snapshots) == SnapshotId(1, 4)
 
 
 def test_data_that_was_set_aside_is_still_reported(recording, tmp_path):

@@ -96,8 +96,8 @@ class Pair:
             except OrcaError as error:
                 self.refusal = error.message
 
-    async def confirm(self):
-        ticket = self.sender.shipping.take_ticket(trio.current_time())
+    async def confirm(self, *, may_journal=False):
+        ticket = self.sender.shipping.take_ticket(trio.current_time(), may_journal=may_journal)
         await self.sender.wait_until(lambda: self.sender.shipping.is_confirmed(ticket))
 
     @property
@@ -106,11 +106,13 @@ class Pair:
 
 
 @asynccontextmanager
-async def shipping_pair(directory, setting="", verify_every_s=3600, others=(), *, owner_setting="", file_bytes=SMALL):
+async def shipping_pair(
+    directory, setting="", verify_every_s=3600, others=(), *, owner_setting="", file_bytes=SMALL, **settings
+):
     group = FailoverGroup(
         id="g",
         project="shop",
-        settings=FailoverSpec(verify_every_s=verify_every_s),
+        settings=FailoverSpec(verify_every_s=verify_every_s, **settings),
         members=("owner", "standby", *others),
         owner="owner",
         synchronous=("standby",),

@@ -13,7 +13,7 @@ from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.mount_table import read_mounts, unbind
 from node.app_data.pool.space import MIB
 from node.app_data.replication.send_stream.commands import MAGIC, Attribute, Kind, encode_command
-from node.app_data.replication.send_stream.reader import send_extended_stream, send_kernel_stream
+from node.app_data.replication.send_stream.reader import IncrementReader, send_extended_stream, send_kernel_stream
 from node.app_data.replication.send_stream.writer import SnapshotWriter
 from orca.errors import ConflictError
 from tests.support.file_operations import RandomOperations, describe, everything_in, flags_of, toggle_flag
@@ -45,12 +45,13 @@ class Project:
 
     def __init__(self, owner, standby):
         self.owner, self.standby = owner, standby
-        self.newest = self.sent_bytes = 0
+        self.newest = self.sent_bytes = self.increment_count = 0
+        self.increments = IncrementReader()
         subvolumes.create(owner.live, None)
         owner.volume.mkdir()
 
-    async def stream(self, *, is_extended=True):
-        """Take a snapshot, and return its chunks."""
+    async def stream(self, *, is_extended=True, as_increment=False):
+        """Take a snapshot, and return its chunks. A small one can be read `as_increment` for a journal."""
         parent = self.owner.snapshots / str(self.newest) if self.newest else None
         self.newest += 1
         snapshot, chunks = self.owner.snapshots / str(self.newest), []
@@ -58,7 +59,14 @@ class Project:
         async def send(chunk):
             chunks.append(chunk)
 
-        await btrfs.run("btrfs", "subvolume", "snapshot", "-r", self.owner.live, snapshot)
+        if as_increment and parent is not None:
+            stream = await self.increments.take_snapshot(self.owner.live, snapshot, parent)
+            if stream:
+                self.increment_count += 1
+                return [stream]
+        else:
+            await btrfs.run("btrfs", "subvolume", "snapshot", "-r", self.owner.live, snapshot)
+
         if is_extended:
             await send_extended_stream(snapshot, parent, self.owner.live, send)
         else:
@@ -98,7 +106,9 @@ def project(tmp_path):
         async with trio.open_nursery() as nursery:
             for copy in copies:
                 nursery.start_soon(copy.writer.run)
-            yield Project(*copies)
+            project = Project(*copies)
+            nursery.start_soon(project.increments.run)
+            yield project
             nursery.cancel_scope.cancel()
 
     yield running
@@ -122,15 +132,16 @@ async def test_standby_equals_the_owner_after_random_operations_takeovers_and_re
     rng = random.Random(seed)
     operations = RandomOperations(rng)
     async with project() as running:
-        for _ in range(40):
+        for number in range(40):
             performed = operations.perform(running.owner.volume, rng.choice((3, 20, 80)))
             print(f"ORCA_FILE_SEEDS={seed}, snapshot {running.newest + 1}: {performed}")  # noqa: T201
-            await running.replicate()
+            await running.replicate(as_increment=number % 2 == 0)
             if rng.random() < 0.2:
                 await running.continue_from(running.newest, on_standby=True)
             elif rng.random() < 0.1:
                 await running.continue_from(rng.randint(1, running.newest))
     assert operations.succeeded == set(operations.names)
+    assert running.increment_count > 0
 
 
 @pytest.mark.parametrize("is_extended", [True, False], ids=["from this release", "from 0.3.0"])

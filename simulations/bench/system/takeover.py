@@ -41,8 +41,6 @@ ROUNDS = 3
 LOAD_S = 8
 IDLE_PROJECTS = 10
 IDLE_S = 45
-SAMPLE_GAP_S = 0.1
-"""An owner begins at most ten rounds a second. Without a gap, the samples would measure that limit."""
 DAY_OF_SNAPSHOTS = 96
 BUSY_PROJECTS = 5
 ROUND_TRIP_S = 0.02
@@ -155,7 +153,6 @@ def added_latency(pair, request_ms, samples):
     for _ in range(samples):
         plain_ms.append(request_ms(plain_site))
         failover_ms.append(request_ms(failover_site))
-        time.sleep(SAMPLE_GAP_S)
 
     plain = statistics.quantiles(plain_ms, n=100, method="inclusive")
     failover = statistics.quantiles(failover_ms, n=100, method="inclusive")

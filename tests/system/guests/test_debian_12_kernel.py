@@ -16,7 +16,7 @@ pytestmark = pytest.mark.guests
 TIMEOUT_S = 3600
 SELECTION = """
     tests/system/test_pool_direct_io.py tests/system/test_pool_mount.py tests/system/test_pool_space.py
-    tests/system/test_failover_pool.py tests/system/test_snapshot_equality.py
+    tests/system/test_failover_pool.py tests/system/test_snapshot_equality.py tests/system/test_journal.py
     -k "not fresh and not two_standbys"
 """
 """The arguments of pytest in the guest. ORCA_GUEST_TESTS gives others.

@@ -25,8 +25,8 @@ def test_window_is_full_after_a_mebibyte_and_empty_after_a_confirmation():
         ([0.1], 2 * MIB),
         ([0.4], 1280 * KIB),
         ([0.5], MIB),
-        ([1.0], 512 * KIB),
-        ([9.0], 256 * KIB),
+        ([0.1, 0.1, 1.0], 2 * MIB),
+        ([9.0], MIB),
         ([0.1] * 10, 32 * MIB),
         ([0.1] * 10 + [4.0], 4 * MIB),
     ],
@@ -38,7 +38,7 @@ def test_window_at_most_doubles_and_shrinks_in_proportion(pauses_s, size_bytes):
     assert window.size_bytes == size_bytes
 
 
-@pytest.mark.parametrize("bytes_per_s", [1e6, 6e6, 60e6])
+@pytest.mark.parametrize("bytes_per_s", [3e6, 6e6, 60e6])
 def test_pause_settles_at_half_a_second(bytes_per_s):
     window = UploadWindow()
     for _ in range(12):

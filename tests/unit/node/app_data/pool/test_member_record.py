@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
+from node.app_data.replication.journal import Journal
 from node.app_data.replication.messages import Offer
 from node.app_data.replication.record_changes import (
     common_parent,
-    inventory_of,
     rejection_of,
     with_received,
     with_taken,
@@ -113,7 +113,7 @@ def test_owner_keeps_its_newest_those_in_use_and_two_parents_for_each_member():
 
 def test_whole_snapshot_replaces_damaged_data():
     damaged = record(snapshots=snapshots(1), damage="unreadable")
-    assert inventory_of(damaged).snapshots == ()
+    assert Journal().inventory(damaged, has_room=True).snapshots == ()
     after = with_received(damaged, offer(2, holdings={"a": snapshots(1, 2)}), seal=3)
     assert (after.snapshots, after.damage) == (snapshots(2), "")
 
