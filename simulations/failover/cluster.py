@@ -14,7 +14,8 @@ from simulations.failover.clients import Clients
 from simulations.failover.host import Host
 from simulations.failover.ledger import Ledger
 from simulations.failover.machine import PROJECT, Machine
-from simulations.failover.sender import Peers, Receiver
+from simulations.failover.receiver import Receiver
+from simulations.failover.sender import Peers
 from simulations.world import World
 
 TICK_S: Final = 0.25

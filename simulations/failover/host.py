@@ -11,6 +11,7 @@ from node.app_data.pool_members.start_gate import StartGate, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.allocation import AllocationStatus
 from orca.model.failover import CopyFault, CopyReport, PoolReport
+from orca.model.ids import AllocationId
 from orca.model.node import NodeFacts
 from simulations.control_plane import facts_of
 from simulations.failover.containers import Containers
@@ -38,7 +39,11 @@ class Host:
         self._quorum_at = 0.0
 
     def restart_daemon(self) -> None:
-        """Forget what was in memory, which includes that the last few entries were committed."""
+        """Forget what was in memory, which includes that the last few entries were committed.
+
+        A Raft entry is stored with the commit index of its time. So a host still knows the state from which the leader
+        planned each of its containers.
+        """
         machine = self.machine
         for member in self.members.values():
             member.stop_tasks(may_serve=False)
@@ -46,7 +51,13 @@ class Host:
             directory.reopen()
         self.members, self._gate, self._quorum_at = {}, StartGate(machine.node), machine.plane.world.now
         self._fence = OwnershipFence(machine.node, machine.served_at)
-        machine.applied = max(0, machine.applied - machine.rng.between(0, REPLAYED_MAX))
+        known = max(map(self._planned_from, self.containers.running), default=0)
+        machine.applied = max(known, machine.applied - machine.rng.between(0, REPLAYED_MAX))
+
+    def _planned_from(self, allocation: AllocationId) -> int:
+        """Return the position in the log of the last state before an allocation was placed."""
+        states = enumerate(self.machine.plane.log)
+        return next(position for position, state in states if allocation in state.allocations) - 1
 
     def reboot(self) -> None:
         """Lose the containers, the mounts and the writes that were not synced."""
