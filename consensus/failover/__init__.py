@@ -7,12 +7,13 @@ ownership has an *epoch*, which is the version at which it began.
 
 These rules keep every confirmed write, and none depends on a clock:
 
-1. The ingress releases a response only when a `synchronous` standby has stored a snapshot that has its writes, and has
-   said so under the epoch in which the request began.
+1. The ingress releases a response only when a `synchronous` standby has its writes on disk, in a snapshot or in its
+   journal, and has said so under the epoch in which the request began.
 2. A standby becomes a *witness* in the same Raft entry that makes it synchronous. It stays one until the owner confirms
    that it no longer counts, and that a remaining one has everything up to that moment.
 3. In an election (`consensus.owner_election`), a member stores the group's version, stops taking and accepting
-   snapshots, and only then reports its newest. Without the owner's report, the election waits for every witness.
+   snapshots, turns its journal into snapshots, and only then reports its newest. Without the owner's report, the
+   election waits for every witness.
 4. An owner whose pool was mounted again may have lost unsynced writes, so it needs an election and a new epoch too.
 5. An owner that did not step down may still be running. The entry that replaces it therefore also stops the project's
    replicas on all other nodes, which could still write to it.
