@@ -49,3 +49,4 @@ class SchemaGate:
     PREVIEW_BUDGETS: Final = 5  # a preview records its space budget
     REVISION_KINDS: Final = 5  # a revision records whether a deploy or a rollback made it
     SNAPSHOT_INTERVAL: Final = 5  # a spec may set `failover.snapshot_every`
+    JOURNALS: Final = 5  # no member of a pool can go back to a release that would ignore its journal

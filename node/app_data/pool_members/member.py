@@ -8,6 +8,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.schema_gates import SchemaGate
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
 from node.app_data.pool.context import PoolContext
@@ -105,7 +106,8 @@ class Member:
         Raises ConflictError if the epoch of `hold` has ended, and NotAvailableError if nothing progresses for its time.
         """
         patience = Patience(hold.timeout_s, self._delays, trio.current_time())
-        is_confirmed = self._confirmation(hold, None, may_journal=True)
+        may_journal = self._context.state.schema >= SchemaGate.JOURNALS
+        is_confirmed = self._confirmation(hold, None, may_journal=may_journal)
         look_at = trio.current_time() + patience.look_every_s
         try:
             while True:
