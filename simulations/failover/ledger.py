@@ -11,6 +11,8 @@ from simulations.failover.machine import PROJECT, VOLUME, Machine
 from simulations.failover.pool import PRESENT, MemberDirectory, Volume, Writes
 
 SNAPSHOTS_PER_MEMBER_MAX: Final = 3
+OWNER_SNAPSHOTS_MAX: Final = 2
+"""What an owner may have beyond that: its milestone, and a snapshot that it has found after a crash."""
 
 
 class Ledger:
@@ -91,8 +93,9 @@ class Ledger:
         for machine in self._machines.values():
             for directory in machine.directories.values():
                 self._historic.update(directory.record.history.snapshots[:-1])
-                others = len(directory.snapshots.keys() - self._historic)
-                if others > SNAPSHOTS_PER_MEMBER_MAX * len(self._machines):
+                # Until the owner stores its record again, it also keeps what that listed when it passed this check.
+                others = len(set(directory.record.snapshots) - self._historic)
+                if others > SNAPSHOTS_PER_MEMBER_MAX * len(self._machines) + OWNER_SNAPSHOTS_MAX:
                     self._fail("space", f"{machine.node} keeps {others} snapshots that are in no history")
                 if (
                     not directory.snapshots.keys()

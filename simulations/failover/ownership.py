@@ -69,7 +69,8 @@ class Ownership:
         if current is None or not _is_same_epoch(current, group) or current.change != group.change:
             return
         self._machine.served_at = self._machine.state.revision
-        if group.change is None or group.change.is_switching:
+        stops_writers = bool(group.volumes) if group.change is None else group.change.is_switching
+        if stops_writers:
             while self._is_in_use():
                 yield
         if group.change is None:

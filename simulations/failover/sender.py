@@ -8,6 +8,7 @@ from typing import Final
 from node.app_data.replication import record_changes
 from node.app_data.replication.messages import Increment, Inventory, Offer
 from node.app_data.replication.shipping import Lane, Round, Shipping
+from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
 from simulations.failover.ledger import Ledger
@@ -36,6 +37,8 @@ class _Attempt:
     lane: Lane
     offer: Offer
     deadline: float
+    parent: SnapshotId | None = None
+    """What its stream builds on, once that has been sent."""
 
 
 class Sender:
@@ -144,6 +147,8 @@ class Sender:
         elif shipping.on_inventory(node, response, self._world.now):
             self._send(attempt)
             return
+        elif attempt.parent is not None:
+            attempt.lane.has_applied_increment = not attempt.lane.failures
         del self._attempts[node]
 
     def _send(self, attempt: _Attempt) -> None:
@@ -153,6 +158,7 @@ class Sender:
         self._world.note(f"{self._machine.node} sends {offer.snapshot} to {attempt.node} from {parent}")
         if parent is None:
             self._ledger.on_whole_copy(attempt.node)
+        attempt.parent = parent
         attempt.deadline = self._world.now + RESPONSE_TIMEOUT_S
         self._call(
             attempt, partial(Receiver.on_data, sender=self._machine.node, offer=offer, parent=parent, changed=changed)

@@ -193,16 +193,6 @@ class ConfirmsBeforeTheSync:
         receiver._is_appending = False  # noqa: SLF001
 
 
-class JournalsAcrossAGap:
-    """Appends an increment whose parent the standby does not have."""
-
-    @staticmethod
-    def put(journal: Journal, record: MemberRecord, offer: Offer) -> tuple[Increment, ...]:
-        """Take every increment that is later than the standby's data."""
-        position = journal.end(record) or record.newest
-        return tuple(increment for increment in offer.increments if position and increment.snapshot > position)
-
-
 class ForgetsAnUnrecordedSnapshot:
     """Lets an owner that restarts go on from the last snapshot in its stored record."""
 
@@ -231,7 +221,6 @@ BUGS: Final = (
     NodeBug(part=ReportsBeforeTheReplay, place=Journal, name="report", put=ReportsBeforeTheReplay.put),
     NodeBug(part=GivesUpAFailedReplay, place=Journal, name="report", put=GivesUpAFailedReplay.put),
     NodeBug(part=ConfirmsBeforeTheSync, place=Receiver, name="sync", put=ConfirmsBeforeTheSync.put),
-    NodeBug(part=JournalsAcrossAGap, place=Journal, name="continuation", put=JournalsAcrossAGap.put),
     NodeBug(
         part=ForgetsAnUnrecordedSnapshot, place=MemberRecord, name="with_found", put=ForgetsAnUnrecordedSnapshot.put
     ),

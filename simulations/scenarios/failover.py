@@ -103,6 +103,7 @@ class Failover:
         if len(self.cluster.state.nodes) > 2:
             faults += [partial(self._take_over, self._rng.pick(("power", "hang", "partition", "hung_disk")))]
             faults += [self._rng.pick((self._split_off_idle_owner, self._split_off_busy_owner))]
+            faults += [self._rng.pick((self._restart_busy_owner, self._take_over_after_failed_replays))]
         return [
             *faults,
             partial(self._destroy_one_copy, self._rng.pick(("wipe", "restore", "damage"))),
@@ -183,6 +184,37 @@ class Failover:
         self._await_successor(before.owner, "lost_control")
         undo()
         return self._has_rejoined(before, "the owner was split off")
+
+    def _restart_busy_owner(self) -> bool:
+        """The owner's daemon dies after a standby has journalled a snapshot that the owner has yet to record."""
+        self._await_journalled_write()
+        return self._move_nothing("daemon")
+
+    def _take_over_after_failed_replays(self) -> bool:
+        """The owner dies while journals have confirmed writes, and for a while no standby can replay them."""
+        before = self._group
+        self.cluster.ledger.whole_copies.clear()
+        self._await_journalled_write()
+        ends = [self._nemesis.begin("failing_replay", node) for node in before.standbys]
+        undo = self._nemesis.begin("power", before.owner)
+        self._pass(12.0)
+        for end in ends:
+            end()
+        self._await_successor(before.owner, "power")
+        undo()
+        return self._has_rejoined(before, "replays have failed")
+
+    def _await_journalled_write(self) -> None:
+        group = self._group
+        directories = [self.cluster.machines[node].directories[group.id] for node in group.standbys]
+
+        def is_only_in_a_journal() -> bool:
+            stored = 0
+            for directory in directories:
+                stored |= directory.newest
+            return bool(self.cluster.ledger.acknowledged & ~stored)
+
+        self.world.run(self.world.now + RESTING_S, is_only_in_a_journal)
 
     def _destroy_one_copy(self, event: str) -> bool:
         """With every other member healthy, this excuses no loss."""

@@ -85,17 +85,19 @@ def with_received(record: MemberRecord, offer: Offer, seal: int) -> MemberRecord
 
 
 def with_replayed(record: MemberRecord, increment: Increment, seal: int) -> MemberRecord:
-    """Return a standby's record with the snapshot of an increment from its journal.
-
-    It keeps all earlier ones until the next offer, which says again what the other members have.
-    """
-    return replace(
+    """Return a standby's record with the snapshot of an increment from its journal."""
+    added = replace(
         record,
         snapshots=(*record.snapshots, increment.snapshot),
         data_at_ms=increment.data_at_ms,
         seal=seal,
         history=_extended(record, record.history, increment.snapshot, increment.taken_at_ms),
     )
+
+    # After a failed replay, a forced election may already have chosen the snapshot before this one.
+    if record.group.accepts_loss:
+        return added
+    return added.thinned(record.holdings, record.holdings.get(record.group.owner, ()))
 
 
 def with_offered_pins(record: MemberRecord, offer: Offer) -> MemberRecord:

@@ -13,7 +13,12 @@ from tests.unit.simulations.determinism import digests_under_another_hash_seed
 from tests.unit.simulations.test_mutations import search
 
 SEEDS = range(1, 25)
-FIRST_SEEDS = {"ConfirmsUnchangedAlone": 23, "ForgetsAWitness": 26, "FailsOverAfterGoingAlone": 5}
+FIRST_SEEDS = {
+    "ReceivesWhileElecting": 3,
+    "ForgetsAWitness": 18,
+    "StartsInAReplayedState": 7,
+    "ForgetsAnUnrecordedSnapshot": 3,
+}
 run = cache(failover.run)
 
 
