@@ -27,7 +27,7 @@ Raises OrcaError if no standby receives anything for the hold's `timeout_s`. The
 """
 
 READ_AHEAD_S: Final = 0.01
-"""How long to wait for the rest of a response. A second confirmation would take about ten times as long."""
+"""How long to wait for the rest of a response. A second confirmation could take several times as long."""
 READ_AHEAD_BYTES: Final = 256 * 1024
 PAUSE_MAX_S: Final = 10.0
 """An upload that waits this long is behind a backlog that it did not cause, and its app may give up on the body."""
