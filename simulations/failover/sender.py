@@ -148,7 +148,7 @@ class Sender:
             self._send(attempt)
             return
         elif attempt.parent is not None:
-            attempt.lane.has_applied_increment = not attempt.lane.failures
+            attempt.lane.on_stream_answered(attempt.parent)
         del self._attempts[node]
 
     def _send(self, attempt: _Attempt) -> None:

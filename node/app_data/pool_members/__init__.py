@@ -8,6 +8,6 @@ standby needs to take over, and gathers a project's volumes on its owner.
 
 Two rules protect the data when the owner changes:
 
-- Only the owner of the epoch in which a request began confirms its writes. See `Member.confirm`, and `replication`.
+- Only the owner of the epoch in which a request began confirms its writes. See `Member`, and `replication`.
 - Data that the new owner may lack is set aside, not deleted. See `Member._give_up_live`, and `pool.set_aside`.
 """

@@ -1,7 +1,7 @@
 """The rules of a standby's journal, with which it confirms writes before it has stored their snapshot. No I/O.
 
 Storing a snapshot takes several btrfs transactions, and appending its stream to a file takes one sync. So the owner
-sends the streams of small snapshots as *increments*, each of which builds on the one before. Within two seconds it also
+sends the streams of small snapshots as *increments*, each of which builds on the one before. After 1.5 s it also
 has the standby store a snapshot that includes them, which makes them obsolete. Until then they are *pending*.
 
 A standby *replays* pending increments, by storing their snapshots, if its owner falls silent or an election begins.

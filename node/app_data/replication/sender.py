@@ -291,7 +291,7 @@ class Sender:
             self._rejections[node] = self._rejections.get(node, 0) + 1 if is_incremental else 0
             raise
         self._rejections.pop(node, None)
-        lane.has_applied_increment = parent is not None and not lane.failures
+        lane.on_stream_answered(parent)
 
     async def _send(
         self, stream: ChunkStream, lane: Lane, snapshot: SnapshotId, parent: SnapshotId | None, *, is_extended: bool

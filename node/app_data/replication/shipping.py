@@ -6,9 +6,9 @@ synchronous standby responds to an offer of that snapshot. Even an unchanged one
 also proves that no other owner has been elected.
 
 A standby need not store every snapshot: most reach only its `journal`, as increments. The others are *milestones*. A
-standby stores the last milestone before it gets later increments, so all members have the same snapshots as parents and
-in their history. A snapshot is a milestone if it is large, if no response waits for it, if a caller needs it stored, if
-the owner's history keeps it, or if the journals have become old or long.
+standby stores the last milestone before it gets later increments. So the members that keep up have the same snapshots,
+as parents and in their history. A snapshot is a milestone if it is large, if no response waits for it, if a caller
+needs it stored, if the owner's history keeps it, or if the journals have become old or long.
 """
 
 import math
@@ -95,6 +95,10 @@ class Lane:
     def has_journal(self) -> bool:
         """Whether it may confirm writes from its journal."""
         return self.is_journal_open and self.has_applied_increment
+
+    def on_stream_answered(self, parent: SnapshotId | None) -> None:
+        """Record that `Shipping.on_inventory` has had the response to a stream, which built on `parent`."""
+        self.has_applied_increment = parent is not None and not self.failures
 
     def has_stored(self, wanted: Round) -> bool:
         """Return whether it has stored the snapshot of a round, or a later one."""
@@ -210,7 +214,8 @@ class Shipping:
 
         Call it before looking at the data. A ticket that is taken later may be for a write that the snapshot misses.
         """
-        is_only_for_responses = self.latest is not None and self._storing_ticket <= self.latest.tickets < self._tickets
+        covered = 0 if self.latest is None else self.latest.tickets
+        is_only_for_responses = self.has_new_tickets and self._storing_ticket <= covered
         has_journal = any(lane.has_journal for lane in self.lanes.values())
         self.wants_increment = is_only_for_responses and has_journal and not self.needs_snapshot
         self._began_at = now
