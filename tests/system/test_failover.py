@@ -1,6 +1,6 @@
 """A stateless service under constant load, while daemons, engines, hosts, links and clocks fail.
 
-The last step adds a project with `failover` behind a slow link. `ORCA_BED_ROUNDS` repeats the scenario on new hosts.
+The last steps add a project with `failover` behind a slow link. `ORCA_BED_ROUNDS` repeats the scenario on new hosts.
 """
 
 import contextlib
@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.support import tour
+from tests.support.apps.failover import failover_view
 from tests.support.apps.small_projects import FileStore
 from tests.support.hosts.cluster import member_state, running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -349,3 +350,15 @@ def test_file_that_outlasts_the_hold_timeout_fails_neither_its_request_nor_anoth
         return [word for host in others for word in files.find(host, "snapshots", "video", "-exec sha256sum {} +")]
 
     wait_for(lambda: hashlib.sha256(video).hexdigest() in digests_on_standbys(), "a standby has the whole file")
+
+
+def test_down_with_volumes_leaves_no_volume_on_former_owners(cluster):
+    files = FileStore(cluster, "files")
+    standbys = [standby["node_name"] for standby in failover_view(files)["standbys"]]
+    for host in cluster.live:
+        if host.name in standbys:
+            files.move_to(host)
+
+    files.remove()
+    for host in cluster.live:
+        assert "files" not in host.docker("volume", "ls", "--quiet"), host.name

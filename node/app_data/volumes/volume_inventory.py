@@ -10,7 +10,7 @@ import trio
 from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import owners, reference
 from node.app_data.volumes.transfer.context import TransferContext
-from node.app_data.volumes.transfer.local_volumes import disk_usage
+from node.app_data.volumes.transfer.local_volumes import LocalVolume, disk_usage, on_disk
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
@@ -32,12 +32,14 @@ class InventoryRequest(msgspec.Struct, frozen=True, kw_only=True):
 class FoundVolume(msgspec.Struct, frozen=True, kw_only=True):
     """A volume on one node. `containers` use it without belonging to Orca.
 
-    It `is_lost` if it no longer has its recorded fingerprint. Both are known only if the request names the volume.
+    It `is_lost` if it no longer has its recorded fingerprint, and `is_empty` if it is known to have no files. These
+    three are set only if the request names the volume.
     """
 
     size_bytes: int | None = None
     containers: tuple[str, ...] = ()
     is_lost: bool = False
+    is_empty: bool = False
 
 
 Inventory: TypeAlias = dict[NodeId, dict[str, FoundVolume]]
@@ -91,7 +93,19 @@ async def list_local_volumes(context: TransferContext, request: InventoryRequest
                 users = await context.volumes.users(volumes) if request.volume else ()
                 foreign = tuple(one.name for one in users if one.allocation is None)
                 found[name] = msgspec.structs.replace(found[name], containers=foreign)
+                if request.volume:
+                    is_empty = await on_disk(_are_empty, volumes)
+                    found[name] = msgspec.structs.replace(found[name], is_empty=is_empty)
                 paths = [one.directory.path for one in volumes if one.docker is None or one.docker.is_plain]
                 sizes = [size for path in paths if (size := await disk_usage(path)) is not None]
                 found[name] = msgspec.structs.replace(found[name], size_bytes=sum(sizes) if sizes else None)
     return found
+
+
+def _are_empty(places: Iterable[LocalVolume]) -> bool:
+    """Return whether none of a volume's places has files. One that this node cannot read may have some. Blocks."""
+    for place in places:
+        is_readable = place.docker is None or (place.docker.is_plain and place.is_accessible)
+        if not is_readable or place.directory.has_data():
+            return False
+    return True

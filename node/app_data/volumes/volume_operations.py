@@ -1,7 +1,7 @@
 """The API's operations on volumes: list, move, keep a standby, promote it, and remove."""
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 from consensus.scheduler.failover.status import failover_views
 from consensus.scheduler.moves.volume_moves import choose_target, target_refusal
@@ -17,7 +17,7 @@ from consensus.state.commands.volume_transfers import (
 from consensus.state.declared_standbys import declaring_service
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.volume_standbys import require_copyable
-from consensus.state.replicated_data.lookup import transfer_conflict
+from consensus.state.replicated_data.lookup import failover_group_of, transfer_conflict
 from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.transfer_queries import BEFORE_SWITCH, active_moves, standbys_of
@@ -241,11 +241,13 @@ class VolumeOperations:
                     f"volume {volume} is in use by container {volumes[volume].containers[0]} on {place}"
                 )
         snapshot_at_ms = None if is_set_aside else await self._pin_last_data(self._context.state, volume)
+        nodes = [location.node for location in view.locations]
+        nodes += self._standbys_with_mount_point(volume, found)
         command = RemoveVolume(
             **self._proposer.stamp(by, request_id),
             volume=volume,
             removal=self._context.ids.fresh(),
-            nodes=tuple(one.node for one in view.locations),
+            nodes=tuple(nodes),
             is_set_aside=is_set_aside,
             snapshot_at_ms=snapshot_at_ms,
         )
@@ -253,6 +255,13 @@ class VolumeOperations:
         places = ", ".join(one.node_name for one in view.locations) or "its node"
         kept = f"{view.path or f'Docker volume {view.docker_name}'} was not created by Orca and stays on {places}"
         return self._reply(volume, () if is_own or is_set_aside else (kept,))
+
+    def _standbys_with_mount_point(self, volume: str, found: Inventory) -> Sequence[NodeId]:
+        """Return the former owners of a pooled volume that still have the empty volume over which they mounted it."""
+        group = failover_group_of(self._context.state, (volume,))
+        if group is None:
+            return []
+        return [node for node in group.standbys if volume in found.get(node, {}) and found[node][volume].is_empty]
 
     async def remove_copy(
         self, volume: str, source: str, request_id: RequestId | None, by: Author

@@ -285,7 +285,7 @@ class HeldPosts:
                 latency = added_latency(self.pair, write_ms, self._samples)
                 yield from compare_latency("beside five busy projects", latency, baseline)
             finally:
-                list(threads.map(lambda project: self._cluster.orca("stop", f"{project.name}/app"), projects))
+                list(threads.map(BackgroundWriter.remove, projects))
 
     def measure_more_files(self):
         baseline, _ = self._baseline
