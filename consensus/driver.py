@@ -315,6 +315,8 @@ class ReplicaDriver(RequestDriver):
     def _begin_outage(self, failure: OrcaError) -> None:
         if self._load is None:
             raise failure
+        if not self._outage:
+            self._stored_allocations = self._own_allocations()
         self._outage = failure.message
         self._replica.raft.become_passive()
         self._lose_requests()

@@ -13,7 +13,7 @@ from consensus.state.commands import Command
 from consensus.state.handlers.image_pins import check_keeps_homes
 from consensus.state.schema import check_proposable
 from orca.errors import NotAvailableError, NotLeaderError, OrcaError
-from orca.model.ids import LogIndex
+from orca.model.ids import AllocationId, LogIndex
 
 PROPOSALS_MAX = 1024
 QUEUED_EVENTS_MAX = 4096
@@ -41,11 +41,21 @@ class RequestDriver:
         self._proposals: deque[Proposed] = deque()
         self._is_stopped = False
         self._outage = ""
+        self._stored_allocations: frozenset[AllocationId] = frozenset()
+        """This node's allocations when the outage began."""
 
     @property
     def outage(self) -> str:
         """The store error that keeps this replica from voting; empty if there is none."""
         return self._outage
+
+    @property
+    def unstored_allocations(self) -> frozenset[AllocationId]:
+        """The allocations that this node was given during an outage, and that a restart would make it forget."""
+        return self._own_allocations() - self._stored_allocations if self._outage else frozenset()
+
+    def _own_allocations(self) -> frozenset[AllocationId]:
+        return frozenset(self._replica.state.allocation_table.of_node(self._replica.node))
 
     @property
     def _is_unavailable(self) -> bool:

@@ -9,7 +9,7 @@ import msgspec
 from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
-from node.app_data.pool_members.start_gate import StartGate
+from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored
 from node.app_data.postgres.driver import MemberDriver
 from node.app_data.postgres.member import Decision
 from node.app_data.volumes.transfer.ownership_check import OwnershipCheck
@@ -193,6 +193,7 @@ class ReplicaRunner:
             self.early.on_state()
         permits = merge_permits(self.singletons.permits(state), self.isolation.permits(state))
         permits = self.failover.restrict(state, self.ownership.fence.restrict(state, permits))
+        permits = hold_back_unstored(state, permits, self._cluster.replica.unstored_allocations)
         if why := self._cluster.removal.eviction:
             permits = dict.fromkeys(state.allocation_table.of_node(self._node), Permit(is_over=True, why=why))
         changed = self._assignments.changed(state, permits)

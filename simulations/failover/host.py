@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.app_data.pool.member_record import MemberRecord
-from node.app_data.pool_members.start_gate import StartGate, must_stop_writers
+from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.allocation import AllocationStatus
 from orca.model.failover import CopyFault, CopyReport, PoolReport
@@ -37,12 +37,14 @@ class Host:
         self._gate = StartGate(machine.node)
         self._fence = OwnershipFence(machine.node, machine.served_at)
         self._quorum_at = 0.0
+        self._stored = 0
+        """The last position in the log that is on its disk."""
 
     def restart_daemon(self) -> None:
         """Forget what was in memory, which includes that the last few entries were committed.
 
         A Raft entry is stored with the commit index of its time. So a host still knows the state from which the leader
-        planned each of its containers.
+        planned each of its containers, unless its store was full.
         """
         machine = self.machine
         for member in self.members.values():
@@ -53,6 +55,7 @@ class Host:
         self._fence = OwnershipFence(machine.node, machine.served_at)
         known = max(map(self._planned_from, self.containers.running), default=0)
         machine.applied = max(known, machine.applied - machine.rng.between(0, REPLAYED_MAX))
+        machine.applied = min(machine.applied, self._stored)
 
     def _planned_from(self, allocation: AllocationId) -> int:
         """Return the position in the log of the last state before an allocation was placed."""
@@ -80,13 +83,24 @@ class Host:
             self._quorum_at, last = machine.plane.world.now, len(machine.plane.log) - 1
             if machine.applied < last and not machine.suffers("late_state"):
                 machine.applied = last if machine.rng.happens(0.5) else machine.rng.between(machine.applied, last)
+        if machine.applied > self._stored and not machine.suffers("full_store"):
+            self._stored = machine.applied
+
         is_hung = machine.suffers("hung_disk")
         if not is_hung and machine.rng.happens(0.9):
             self._run_members()
         self._update_gate()
         self._fence.is_confirmed |= machine.is_current
-        self.containers.reconcile(self._gate.restrict(machine.state, self._fence.restrict(machine.state, {})))
+        permits = self._gate.restrict(machine.state, self._fence.restrict(machine.state, {}))
+        self.containers.reconcile(hold_back_unstored(machine.state, permits, self._unstored_allocations()))
         self._publish(is_hung=is_hung)
+
+    def _unstored_allocations(self) -> list[AllocationId]:
+        machine = self.machine
+        if machine.applied <= self._stored:
+            return []
+        stored = machine.plane.log[self._stored].allocations
+        return [name for name in machine.state.allocation_table.of_node(machine.node) if name not in stored]
 
     def _run_members(self) -> None:
         machine = self.machine

@@ -28,8 +28,12 @@ HOST_FAULTS: Final = (
     "loss",
     "slow_network",
     "failing_replay",
+    "full_store",
 )
-"""With `lost_control`, gossip and Raft fail while all other connections work."""
+"""With `lost_control`, gossip and Raft fail while all other connections work.
+
+With `full_store`, a host applies Raft's entries without storing them.
+"""
 EVENTS: Final = (*HOST_FAULTS, "one_way", "no_quorum", "crash", "drain", "switchover", "turn_off", "settings")
 DESTRUCTIONS: Final = ("wipe", "restore", "damage", "remove")
 Undo = Callable[[], None]

@@ -22,7 +22,7 @@ from node.app_data.replication.shipping import Round, Shipping
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from orca.model.failover import CopyReport, WriteHold
 from orca.model.ids import AllocationId, NodeId
-from simulations.failover import member
+from simulations.failover import host, member
 from simulations.failover.receiver import Receiver
 from simulations.mutations.nodes import NodeBug
 from simulations.mutations.postgres import ElectsTheFirstToReport, IgnoresPositions
@@ -202,6 +202,15 @@ class ForgetsAnUnrecordedSnapshot:
         return record
 
 
+class StartsWhatItCannotStore:
+    """Starts a replica that a restart of its node would forget, along with the takeover before it."""
+
+    @staticmethod
+    def put(_state: object, permits: object, _unstored: object) -> object:
+        """Hold nothing back."""
+        return permits
+
+
 BUGS: Final = (
     NodeBug(part=ElectsWithoutAllWitnesses, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
     NodeBug(part=ElectsAnOlderSnapshot, place=owner_election, name="_most_current", put=IgnoresPositions.put),
@@ -224,4 +233,5 @@ BUGS: Final = (
     NodeBug(
         part=ForgetsAnUnrecordedSnapshot, place=MemberRecord, name="with_found", put=ForgetsAnUnrecordedSnapshot.put
     ),
+    NodeBug(part=StartsWhatItCannotStore, place=host, name="hold_back_unstored", put=StartsWhatItCannotStore.put),
 )

@@ -157,11 +157,11 @@ def hunt(mutation: Mutation, seeds_max: int = SEEDS_MAX, first: int = 1) -> Catc
 def print_table(say: Callable[[str], None], only: Sequence[str], seeds_max: int | None) -> int:
     """Print one row per mutation. Return 1 if any was not caught."""
     missed = 0
-    say(f"{'bug':<26}{'seeds':>5}  {'scenario':<11}{'found by':<22}what")
+    say(f"{'bug':<29}{'seeds':>5}  {'scenario':<11}{'found by':<22}what")
     for mutation in find(only):
         catch = hunt(mutation, seeds_max or SEEDS_MAX)
         missed += catch.seed is None
         found_by = catch.checker or f"NOT FOUND in {catch.seeds_tried}"
-        say(f"{catch.mutation:<26}{catch.seeds_tried:>5}  {catch.plan:<11}{found_by:<22}{catch.what}")
+        say(f"{catch.mutation:<29}{catch.seeds_tried:>5}  {catch.plan:<11}{found_by:<22}{catch.what}")
     say(f"{len(find(only)) - missed} of {len(find(only))} found")
     return 1 if missed else 0

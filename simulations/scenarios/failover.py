@@ -102,7 +102,8 @@ class Failover:
         faults += [self._rng.pick((self._switch_over, self._delay_standby))]
         if len(self.cluster.state.nodes) > 2:
             faults += [partial(self._take_over, self._rng.pick(("power", "hang", "partition", "hung_disk")))]
-            faults += [self._rng.pick((self._split_off_idle_owner, self._split_off_busy_owner))]
+            splits = (self._split_off_idle_owner, self._split_off_busy_owner, self._forget_a_takeover)
+            faults += [self._rng.pick(splits)]
             faults += [self._rng.pick((self._restart_busy_owner, self._take_over_after_failed_replays))]
         return [
             *faults,
@@ -184,6 +185,21 @@ class Failover:
         self._await_successor(before.owner, "lost_control")
         undo()
         return self._has_rejoined(before, "the owner was split off")
+
+    def _forget_a_takeover(self) -> bool:
+        """A host with a full store restarts after a takeover, while the former owner's database still responds."""
+        cluster = self.cluster
+        before = self._group
+        cluster.ledger.whole_copies.clear()
+        forgetful = self._rng.pick([node for node in cluster.state.nodes if node != before.owner])
+        ends = [self._nemesis.begin("full_store", forgetful), self._nemesis.begin("lost_control", before.owner)]
+        self._pass(TAKEOVER_WITHIN_S)
+
+        self._nemesis.begin("daemon", forgetful)()
+        self._suffer("late_state", forgetful, 10.0)
+        for end in ends:
+            end()
+        return self._has_rejoined(before, "a host has forgotten a takeover")
 
     def _restart_busy_owner(self) -> bool:
         """The owner's daemon dies after a standby has journalled a snapshot that the owner has yet to record."""

@@ -1,6 +1,6 @@
 """Decide which replicas may use the volumes in the pool. No I/O; shared with the simulator."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ _ISOLATED: Final = Permit(
     is_over=True, why="its node reaches neither a standby nor the quorum, so another may have taken over"
 )
 _OVER_BUDGET: Final = Permit(is_over=True, why="its preview has used up its space; see `orca status`")
+_UNSTORED: Final = "its node cannot store the cluster's state; see `orca doctor`"
 
 
 class MountedVolumes(NamedTuple):
@@ -34,6 +35,24 @@ def must_stop_writers(group: FailoverGroup, standby_silence_s: float, quorum_sil
     """
     may_be_replaced = bool(group.witnesses) and group.settings.needs_standby
     return may_be_replaced and min(standby_silence_s, quorum_silence_s) >= ISOLATION_S
+
+
+def hold_back_unstored(
+    state: ClusterState, permits: Mapping[AllocationId, Permit], unstored: Iterable[AllocationId]
+) -> Mapping[AllocationId, Permit]:
+    """Return `permits`, in which those of the `unstored` allocations wait whose project fails over.
+
+    A node with a full disk follows the state in memory, so a restart can take it back to before a takeover. It would
+    then connect a replica of the new epoch to the former owner's database, and the new owner would confirm writes that
+    it does not have. A stored allocation is safe, because Raft stores the commit index with each entry.
+    """
+    restricted = dict(permits)
+    for allocation in sorted(unstored):
+        group = state.failover.get(state.spec_of(state.allocations[allocation]).project)
+        permit = permits.get(allocation, NO_PERMIT)
+        if group is not None and group.holds_responses and not permit.is_over:
+            restricted[allocation] = replace(permit, must_wait=True, why=_UNSTORED)
+    return restricted
 
 
 class StartGate:

@@ -65,7 +65,7 @@ class Peer:
             Clock(),
             write=self.write,
             load=self.load,
-            beliefs=ObservedState,
+            beliefs=lambda: self.group.observed,
             listener=self,
             transport=_Wire(self.group, self.node),
             offload=at_once,
@@ -165,6 +165,7 @@ class Group:
         self.rng = random.Random(5)
         self.log_entries_kept = log_entries_kept
         self.peers: dict[NodeId, Peer] = {}
+        self.observed = ObservedState()
         self.cut: Callable[[NodeId, NodeId], bool] = lambda _source, _target: False
 
     def carry(self, sender: NodeId, to: NodeId, message: Message) -> None:

@@ -14,10 +14,14 @@ from tests.unit.simulations.test_mutations import search
 
 SEEDS = range(1, 25)
 FIRST_SEEDS = {
-    "ReceivesWhileElecting": 3,
-    "ForgetsAWitness": 18,
-    "StartsInAReplayedState": 7,
-    "ForgetsAnUnrecordedSnapshot": 3,
+    "ResumesAfterReboot": 2,
+    "ConfirmsUnchangedAlone": 29,
+    "ForgetsAWitness": 21,
+    "FailsOverAfterGoingAlone": 2,
+    "StartsInAReplayedState": 3,
+    "ReportsBeforeTheReplay": 3,
+    "GivesUpAFailedReplay": 3,
+    "StartsWhatItCannotStore": 12,
 }
 run = cache(failover.run)
 

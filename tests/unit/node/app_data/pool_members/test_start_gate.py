@@ -5,7 +5,13 @@ from msgspec.structs import replace
 
 from consensus.state.commands import ConfirmVolume
 from consensus.state.failover_records import UNATTACHED, FailoverPhase, VolumeChange
-from node.app_data.pool_members.start_gate import ISOLATION_S, MountedVolumes, StartGate, must_stop_writers
+from node.app_data.pool_members.start_gate import (
+    ISOLATION_S,
+    MountedVolumes,
+    StartGate,
+    hold_back_unstored,
+    must_stop_writers,
+)
 from node.core.permit import NO_PERMIT
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import FailoverSpec
@@ -81,6 +87,14 @@ def test_replica_waits_only_for_the_last_copy_out_of_the_pool(owner, is_switchin
     volumes = owner.world.group.volumes
     owner.change_group(change=VolumeChange(id="c1", volumes=volumes, is_removal=True, is_switching=is_switching))
     assert owner.permit().must_wait == is_switching
+
+
+@pytest.mark.parametrize(("standbys", "must_wait"), [(2, True), (0, False)])
+def test_replica_that_its_node_could_not_store_waits_only_if_responses_are_held(owner, standbys, must_wait):
+    owner.change_group(settings=FailoverSpec(standbys=standbys))
+    state = owner.world.state
+    permits = hold_back_unstored(state, {}, state.allocations)
+    assert {permits.get(name, NO_PERMIT).must_wait for name in state.allocations} == {must_wait}
 
 
 def test_replica_of_an_isolated_owner_stops_for_good(owner):

@@ -12,7 +12,7 @@ from consensus.feed import Current, Follow, decode_feed, encode_feed
 from consensus.feed.cursor import BATCH_ENTRIES
 from consensus.feed.log_source import LEADER_SILENCE_S
 from consensus.raft import AddLearner
-from consensus.state.commands import AdmitNode
+from consensus.state.commands import AdmitNode, PutServices, SpecEntry
 from node.cluster.replication.state_feed import SILENCE_S, STALE_S, Connect, StateFeed
 from node.cluster.replication.state_staleness import Freshness
 from node.mesh.length_prefixed_stream import FrameStream
@@ -20,6 +20,8 @@ from node.mesh.stream_purpose import Purpose
 from orca.errors import NodeUnreachableError, OrcaError, PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import WallMs
+from simulations.control_plane import facts_of
+from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.driver_group import Clock, Group, Peer, group, until
 
 _InMemory = trio.StapledStream[trio.testing.MemorySendStream, trio.testing.MemoryReceiveStream]
@@ -344,6 +346,47 @@ async def test_node_with_a_full_disk_follows_in_memory_and_stores_it_later(autoj
         feeds.made.isolate(full)
         full.restart()
         await until(lambda: full.names == leader.names, "its disk has everything")
+
+
+async def place_replica(leader, peer, name):
+    """Deploy a service that only `peer` can run, and return its allocation as soon as `peer` knows that."""
+    if peer.node not in leader.driver.state.nodes:
+        leader.group.observed.nodes[peer.node] = facts_of(peer.node)
+        await leader.driver.propose(AdmitNode(node=peer.node, name="host", at_ms=0))
+    spec = make_spec(name)
+    entries = (SpecEntry(spec=spec, template="1"),)
+    await leader.driver.propose(PutServices(request_id=name, at_ms=0, actor="test", entries=entries))
+    with trio.fail_after(60):
+        while not peer.driver.state.allocation_table.of_service(spec.id):
+            await peer.decided.wait(peer.decided.count)
+    (allocation,) = peer.driver.state.allocation_table.of_service(spec.id)
+    return allocation
+
+
+@pytest.mark.parametrize("role", ["leader", "follower", "non-voter"])
+async def test_restart_keeps_the_state_from_which_a_stored_replica_was_planned(autojump_clock, role):
+    async with followed() as (feeds, leader, outsider):
+        follower = next(one for one in feeds.made.peers.values() if one is not leader)
+        peer = {"leader": leader, "follower": follower, "non-voter": outsider}[role]
+        await place_replica(leader, peer, "web")
+
+        peer.crash()
+        feeds.made.isolate(peer)
+        peer.restart()
+        await until(lambda: peer.names_at_start is not None, "it starts without a leader")
+        assert "default/web" in peer.driver.state.services
+
+
+async def test_replica_that_arrives_while_the_disk_is_full_is_unstored_until_there_is_space(autojump_clock):
+    async with followed() as (feeds, leader, full):
+        await place_replica(leader, full, "early")
+        leader = await fill_disk(feeds, leader, full)
+        late = await place_replica(leader, full, "late")
+        assert full.driver.unstored_allocations == {late}
+
+        full.store.bytes_max = None
+        await until(lambda: not full.driver.outage, "its disk has everything")
+        assert not full.driver.unstored_allocations
 
 
 @pytest.mark.parametrize("loses_leader", [True, False])
