@@ -107,6 +107,8 @@ class Images:
         """Whether the last build succeeded with BuildKit, which saves the next one the probe."""
         self._last_prepared: tuple[ImagePin, str] | None = None
         """A pin and its ID. If that image is removed, the start fails and is prepared again."""
+        self._looking_up = trio.Lock()
+        self._lookups = 0
 
     def use_cluster(self, borrow_pinned: FetchPinnedFromPeer, stored_logins: StoredLogins) -> None:
         """Use the cluster's registry logins, and fetch images from other nodes if they cannot be pulled."""
@@ -128,13 +130,8 @@ class Images:
             with suppress(ImageNotFoundError):  # without a source, what this node has may still be intact
                 await self._share(nursery, wanted, pin, progress)
         if pin.digest:
-            if found := await self._inventory.find(image, pin):
-                await self._inventory.hold(found)
-                if pin.is_local:  # no registry could supply it again
-                    await self._inventory.keep(found)
-                self._last_prepared = pin, found.id
+            if await self._hold_if_present(image, pin):
                 return
-            self._last_prepared = None
         elif policy is not PullPolicy.ALWAYS:
             try:
                 await self._calls.query("inspect_image", partial(_inspect, image))
@@ -143,6 +140,28 @@ class Images:
                 if refusal.status != 404:
                     raise as_error(refusal, f"inspect image {image}") from refusal
         await self._share(nursery, wanted, pin, progress)
+
+    async def _hold_if_present(self, image: str, pin: ImagePin) -> bool:
+        """Protect a pinned image from collection, and return whether the engine has it.
+
+        Replicas that start together share a lookup, which costs the containerd store tens of milliseconds of CPU time.
+        """
+        earlier_lookups = self._lookups
+        async with self._looking_up:
+            is_last_prepared = self._last_prepared is not None and self._last_prepared[0] == pin
+            if is_last_prepared and self._lookups > earlier_lookups:
+                return True
+
+            found = await self._inventory.find(image, pin)
+            if found is None:
+                self._last_prepared = None
+                return False
+            await self._inventory.hold(found)
+            if pin.is_local:  # no registry could supply it again
+                await self._inventory.keep(found)
+            self._last_prepared = pin, found.id
+            self._lookups += 1
+            return True
 
     async def pinned_id(self, image: str, pin: ImagePin) -> str:
         """Return the engine's ID of a pinned image. Raises ImageNotFoundError."""
