@@ -103,7 +103,7 @@ ForgetsAWitness                 21  failover   durability
 FailsOverAfterGoingAlone         2  failover   durability
 KeepsTheFrontends                1  failover   durability
 StartsBeforeTheMount             1  failover   handover
-StartsInAReplayedState           3  failover   handover
+StartsInAReplayedState          18  failover   handover
 TakesOverAtOnce                  1  failover   stability
 DropsTheParent                   1  failover   history
 KeepsEverySnapshot               1  failover   space

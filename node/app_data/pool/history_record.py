@@ -1,5 +1,6 @@
 """The list of earlier snapshots in a member's record. No I/O. `history.retention` decides which of them stay."""
 
+from bisect import bisect_right
 from collections.abc import Collection, Iterable
 from typing import Final
 
@@ -74,13 +75,14 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def with_pins(self, added: Iterable[Pin]) -> "History":
         """Add pins. Of two for the same release or snapshot, the one that lasts longer stays."""
         pins = {_subject_of(pin): pin for pin in self.pins}
+        snapshots = self.snapshots
         for pin in added:
             # A standby may have skipped the pinned snapshot. It pins an earlier one instead, because a later one could
             # have the very change that a restore is meant to undo.
-            candidates = [snapshot for snapshot in self.snapshots if snapshot <= pin.snapshot]
-            if not candidates:
+            first_later = bisect_right(snapshots, pin.snapshot)
+            if first_later == 0:
                 continue
-            new = replace(pin, snapshot=candidates[-1])
+            new = replace(pin, snapshot=snapshots[first_later - 1])
             known = pins.get(_subject_of(new))
             if known is None or (known.until_ms, known.snapshot) < (new.until_ms, new.snapshot):
                 pins[_subject_of(new)] = new

@@ -33,6 +33,8 @@ RETRY_S: Final = 1.0
 RECHECK_S: Final = 60.0
 """A standby's data is also checked at each offer, and the live data at each round."""
 GARBAGE_S: Final = 1.0
+PUBLISH_PAUSE_S: Final = 0.05
+"""Each held response makes progress several times, and a report covers every project in the pool."""
 CHANGE_TIMEOUT_S: Final = 3600.0
 OUTDATED: Final = "a standby has later data, so its disk must have been restored"
 FAILURE_KEPT_S: Final = 30.0
@@ -393,6 +395,7 @@ class Member:
             self._publish()
             if self._is_outdated():
                 self._changed.notify()
+            await trio.sleep(PUBLISH_PAUSE_S)
             await self._progress.wait(heard)
 
     async def _collect_garbage(self) -> None:

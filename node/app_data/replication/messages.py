@@ -13,7 +13,7 @@ from orca.model.units import WallMs
 
 
 class Increment(msgspec.Struct, frozen=True, kw_only=True):
-    """The whole `stream` that turns `parent` into `snapshot`. The times are those of an `Offer`.
+    """The whole `stream` that turns `parent` into `snapshot`, in zlib's format. The times are those of an `Offer`.
 
     A standby stores it in its journal, so its fields are a stored format.
     """

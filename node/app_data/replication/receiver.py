@@ -2,6 +2,7 @@
 
 import math
 import os
+import zlib
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from typing import Final
@@ -248,7 +249,11 @@ class Receiver:
         self._changed()
 
     async def _replay(self, increment: Increment) -> None:
-        chunks = iter((increment.stream, b""))
+        try:
+            stream = zlib.decompress(increment.stream)
+        except zlib.error as error:
+            raise ConflictError(f"its stream is invalid: {error}") from error
+        chunks = iter((stream, b""))
 
         async def next_chunk() -> bytes:
             return next(chunks)

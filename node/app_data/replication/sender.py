@@ -65,6 +65,8 @@ class Sender:
         """How many increments in a row each standby could not apply."""
         self._being_read: set[SnapshotId] = set()
         self._increments = IncrementReader()
+        self._increment_added = Wakeup()
+        self._lanes_changed = Wakeup()
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -73,11 +75,11 @@ class Sender:
             nursery.start_soon(self._take_snapshots)
             nursery.start_soon(self._make_milestones)
             while True:
-                heard = self._progress.count
+                heard = self._lanes_changed.count
                 for node, lane in self.shipping.lanes.items():
                     if node not in self._tasks:
                         self._tasks[node] = StoppableTask(nursery, partial(self._serve_standby, node, lane))
-                await self._progress.wait(heard)
+                await self._lanes_changed.wait(heard)
 
     async def adopt(self, group: FailoverGroup) -> None:
         """Follow a version of the group that has been stored."""
@@ -90,6 +92,7 @@ class Sender:
 
         self._tasks = {node: task for node, task in self._tasks.items() if node in group.standbys}
         self.shipping.adopt(group)
+        self._lanes_changed.notify()
         self._progress.notify()
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
@@ -125,19 +128,20 @@ class Sender:
         latest = self.shipping.latest
         return record if latest is None else record.with_current(latest.snapshot, latest.data_at_ms)
 
-    async def _sleep_until(self, due_at: Callable[[float], float]) -> None:
+    async def _sleep_until(self, due_at: Callable[[float], float], changed: Wakeup) -> None:
+        """Sleep until the time that `due_at` returns. `changed` is notified whenever that may have become earlier."""
         while True:
             now = trio.current_time()
             wait_s = due_at(now) - now
             if wait_s <= 0:
                 return
-            await self._progress.wait(self._progress.count, wait_s)
+            await changed.wait(changed.count, wait_s)
 
     # Rounds.
 
     async def _take_snapshots(self) -> None:
         while True:
-            await self._sleep_until(self.shipping.next_round_at)
+            await self._sleep_until(self.shipping.next_round_at, self._progress)
             before = self._outcome()
             try:
                 await self._run_round()
@@ -181,6 +185,8 @@ class Sender:
         entry = record.history.entry_of(record.newest)
         ended = Round(tickets, record.newest, began_ms, None if entry is None else entry.at_ms)
         shipping.end_round(ended, increment, keeps_previous=record.history.entry_of(previous) is not None)
+        if increment is not None:
+            self._increment_added.notify()
 
     async def _take_snapshot(self, began_ms: WallMs) -> Increment | None:
         """Add a snapshot to the record. Return its increment if that is wanted, and small enough."""
@@ -213,7 +219,7 @@ class Sender:
 
     async def _make_milestones(self) -> None:
         while True:
-            await self._sleep_until(lambda _now: self.shipping.next_milestone_at())
+            await self._sleep_until(lambda _now: self.shipping.next_milestone_at(), self._increment_added)
             self.shipping.make_milestone()
             self._progress.notify()
             with suppress(OrcaError):  # the next change of the record stores this one too
@@ -225,7 +231,7 @@ class Sender:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._compare_regularly, node, lane)
             while True:
-                await self._sleep_until(lambda _now: self.shipping.next_offer_at(node))
+                await self._sleep_until(lambda _now: self.shipping.next_offer_at(node), self._progress)
                 try:
                     offer = self.shipping.begin_offer(node, self._store.record)
                     await self._offer(node, lane, offer)

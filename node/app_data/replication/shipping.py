@@ -3,7 +3,8 @@
 A caller that needs its writes confirmed takes a *ticket*. A *round* begins later, and ends with a snapshot that has all
 writes from before it: a new one, or the last if nothing has changed. The round's tickets are confirmed when a
 synchronous standby responds to an offer of that snapshot. Even an unchanged one is offered again, because the response
-also proves that no other owner has been elected.
+also proves that no other owner has been elected. One response is enough for that, so the standby that last responded
+first is asked at once, and the others only if it is late.
 
 A standby need not store every snapshot: most reach only its `journal`, as increments. The others are *milestones*. A
 standby stores the last milestone before it gets later increments. So the members that keep up have the same snapshots,
@@ -39,6 +40,8 @@ Nobody has applied an increment yet, so this limits what a takeover has to repla
 """
 OVERLAP_AFTER_S: Final = 1.0
 """How long new tickets wait for the previous round to be confirmed."""
+ASK_OTHERS_AFTER_S: Final = 0.05
+"""How long one standby has to confirm an unchanged snapshot, before the others are asked too."""
 GATHER_GAP_S: Final = 0.04
 GATHER_S: Final = 0.3
 """While several tickets wait, a round waits for more until there is such a gap between them, or for this long.
@@ -133,6 +136,8 @@ class Shipping:
         """The last ticket whose snapshot must be stored."""
         self._has_changed = True
         """Whether the last round took a snapshot."""
+        self._fastest: NodeId | None = None
+        """The standby whose response last confirmed tickets."""
         self._began_at = -math.inf
         self._created_at = now
         self._waiting_since: list[float] = []
@@ -281,8 +286,19 @@ class Shipping:
             return math.inf
         if lane.acknowledged is None or lane.failures or not lane.has_stored(self.milestone):
             return lane.retry_at
-        is_current = lane.acknowledged.tickets == latest.tickets and lane.acknowledged.snapshot == latest.snapshot
-        return lane.heard_at + HEARTBEAT_S if is_current else lane.retry_at
+        if lane.acknowledged.snapshot != latest.snapshot:
+            return lane.retry_at
+
+        heartbeat_at = lane.heard_at + HEARTBEAT_S
+        if lane.acknowledged.tickets == latest.tickets:
+            return heartbeat_at
+        if lane.acknowledged.tickets < self._storing_ticket:
+            return lane.retry_at  # that caller may be waiting for this very standby
+
+        # Only responses are waiting, and the standby has their data.
+        if self.is_confirmed(latest.tickets):
+            return heartbeat_at
+        return lane.retry_at if node == self._fastest else self._began_at + ASK_OTHERS_AFTER_S
 
     def begin_offer(self, node: NodeId, record: MemberRecord) -> Offer:
         """Return the offer of the latest round, or of the milestone if the standby has to store that first."""
@@ -344,6 +360,8 @@ class Shipping:
             self.supersede(offered.snapshot)
             self.on_failure(node, "its copy is damaged, and is being replaced", now)
         else:
+            if node in self.group.synchronous and not self.is_confirmed(offered.tickets):
+                self._fastest = node
             lane.acknowledged = offered
             if standing is Standing.STORED:
                 lane.stored = offered

@@ -253,6 +253,13 @@ class HeldPosts:
         yield absolute("added to a POST that writes nothing, p50", latency.p50, "ms", goal=3)
 
     def measure_delay(self):
+        """Take the median of several rounds, because each is a difference of four timings."""
+        counts = [self._count_added_round_trips() for _ in range(ROUNDS)]
+        print_progress(f"round trips: {[round(count, 2) for count in counts]}")
+        what = f"round trips added to a POST with {1000 * ROUND_TRIP_S:g} ms between hosts, p50"
+        yield absolute(what, statistics.median(counts), "", goal=2)
+
+    def _count_added_round_trips(self):
         """Count the round trips that failover adds. The client is no further away than before."""
         cluster = self._cluster
         owner, ingress, _ = cluster.hosts
@@ -267,8 +274,7 @@ class HeldPosts:
             far = added_latency(self.pair, write_ms, self._median_samples)
 
         added_ms = 1000 * (far_s - near_s)
-        what = f"round trips added to a POST with {added_ms:.1f} ms between hosts, p50"
-        yield absolute(what, (far.p50 - near.p50) / added_ms, "", goal=2)
+        return (far.p50 - near.p50) / added_ms
 
     def measure_busy_pool(self):
         baseline, _ = self._baseline

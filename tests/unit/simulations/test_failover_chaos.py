@@ -18,7 +18,7 @@ FIRST_SEEDS = {
     "ConfirmsUnchangedAlone": 29,
     "ForgetsAWitness": 21,
     "FailsOverAfterGoingAlone": 2,
-    "StartsInAReplayedState": 3,
+    "StartsInAReplayedState": 18,
     "ReportsBeforeTheReplay": 3,
     "GivesUpAFailedReplay": 3,
     "StartsWhatItCannotStore": 12,

@@ -1,14 +1,15 @@
 """Take snapshots and read their streams, without the cost of starting `btrfs` twice. `reader` runs this as a process.
 
 Each line of the standard input is a JSON list of three paths: the live data, the new snapshot, and its parent. The
-response is the stream with its length in front, which is 0 if the stream is too large or cannot be read. If there is no
-snapshot, the process prints the reason to the standard error and exits.
+response is the stream in zlib's format with its length in front, which is 0 if the stream is too large or cannot be
+read. If there is no snapshot, the process prints the reason to the standard error and exits.
 """
 
 import fcntl
 import json
 import os
 import sys
+import zlib
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,8 @@ from node.app_data.replication.send_stream.file_flags import changed_flags
 
 LENGTH_BYTES: Final = 4
 STREAM_BYTES_MAX: Final = 2**20
+COMPRESSED_BYTES_MAX: Final = 64 * 1024
+"""Compressing a longer stream would delay its response by milliseconds, which a fast link does not win back."""
 
 
 def _read_stream(snapshot: Path, parent: Path, live: Path) -> bytes:
@@ -35,6 +38,15 @@ def _read_stream(snapshot: Path, parent: Path, live: Path) -> bytes:
     return opening(changed_flags(snapshot, parent, live)) + HoleFinder().convert(commands)
 
 
+def _compress(stream: bytes) -> bytes:
+    """Return the stream in zlib's format.
+
+    A few pages of a database then fit into a packet or two. TCP may spread a dozen over most of a round trip.
+    """
+    level = zlib.Z_BEST_SPEED if len(stream) <= COMPRESSED_BYTES_MAX else zlib.Z_NO_COMPRESSION
+    return zlib.compress(stream, level)
+
+
 def main() -> int:
     """Serve requests until the input ends, and return the exit status."""
     for line in sys.stdin:
@@ -46,7 +58,7 @@ def main() -> int:
             return 1
 
         try:
-            stream = _read_stream(snapshot, parent, live)
+            stream = _compress(_read_stream(snapshot, parent, live))
         except (OSError, InvalidStreamError):
             stream = b""  # the snapshot is then sent by `btrfs send`, which reports a lasting error
         sys.stdout.buffer.write(len(stream).to_bytes(LENGTH_BYTES, "little") + stream)

@@ -75,7 +75,7 @@ class IncrementReader:
         await self._process.run()
 
     async def take_snapshot(self, live: Path, snapshot: Path, parent: Path) -> bytes:
-        """Create `snapshot`, and return how it differs from `parent`; nothing if that is too much to keep in memory."""
+        """Create `snapshot`, and return the compressed stream from `parent`; nothing if that is too long."""
         request = json.dumps([str(live), str(snapshot), str(parent)]) + "\n"
         async with self._process.using() as pipes:
             with suppress(trio.BrokenResourceError):  # the process has failed, and says why

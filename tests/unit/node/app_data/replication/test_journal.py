@@ -10,7 +10,14 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.journal import PENDING_BYTES_MAX, REPLAY_AFTER_S, Journal
 from node.app_data.replication.journal_file import NAME, JournalFile
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
-from node.app_data.replication.shipping import JOURNAL_BYTES, JOURNAL_S, Round, Shipping
+from node.app_data.replication.shipping import (
+    ASK_OTHERS_AFTER_S,
+    HEARTBEAT_S,
+    JOURNAL_BYTES,
+    JOURNAL_S,
+    Round,
+    Shipping,
+)
 from orca.errors import ConflictError
 from orca.model.failover import CopyFault, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, group, snapshots
@@ -176,6 +183,32 @@ def test_each_standby_gets_the_increments_that_it_lacks(shipping):
     write(shipping, 3)
     assert respond(shipping, "b", stored=1, journal_end=3).increments == increments(3)
     assert respond(shipping, "c", stored=1, journal_end=3).increments == increments(2, 3)
+
+
+def test_one_standby_is_asked_to_confirm_that_nothing_has_changed(shipping):
+    ticket = write(shipping, 1)
+    assert shipping.next_offer_at("b") <= 0 < shipping.next_offer_at("c")
+    assert not shipping.is_confirmed(ticket)
+    respond(shipping, "b", stored=1)
+    assert shipping.is_confirmed(ticket)
+    assert shipping.next_offer_at("c") == HEARTBEAT_S
+
+
+def test_standby_that_confirms_in_place_of_a_late_one_is_asked_first_from_then_on(shipping):
+    ticket = write(shipping, 1)
+    assert shipping.next_offer_at("c") == ASK_OTHERS_AFTER_S
+    respond(shipping, "c", stored=1)
+    assert shipping.is_confirmed(ticket)
+    respond(shipping, "b", stored=1)
+    write(shipping, 1)
+    assert shipping.next_offer_at("c") <= 0 < shipping.next_offer_at("b")
+
+
+@pytest.mark.parametrize(("number", "may_journal"), [(2, True), (1, False)], ids=["changed", "must be stored"])
+def test_other_rounds_go_to_every_standby_at_once(shipping, number, may_journal):
+    write(shipping, number, may_journal=may_journal)
+    respond(shipping, "b", stored=number)
+    assert shipping.next_offer_at("c") <= 0
 
 
 @pytest.mark.parametrize("number", [2, 3], ids=["unchanged", "changed"])
