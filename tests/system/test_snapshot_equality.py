@@ -3,6 +3,7 @@
 import os
 import random
 import stat
+import zlib
 from contextlib import asynccontextmanager
 
 import pytest
@@ -63,7 +64,7 @@ class Project:
             stream = await self.increments.take_snapshot(self.owner.live, snapshot, parent)
             if stream:
                 self.increment_count += 1
-                return [stream]
+                return [zlib.decompress(stream)]
         else:
             await btrfs.run("btrfs", "subvolume", "snapshot", "-r", self.owner.live, snapshot)
 

@@ -14,7 +14,7 @@ from tests.support.apps.failover import (
 )
 from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import Comments
-from tests.support.hosts.cluster import running_cluster
+from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.releases import LAST_RELEASE, export_commit, working_tree
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
@@ -62,6 +62,11 @@ def before_deploy(comments):
 
 def runs_working_tree(host):
     return host.ask("/v1/node")["facts"]["version"] == VERSION
+
+
+def has_journal(host):
+    pool = str(host.pool_file.with_name("mnt"))
+    return bool(host.run("find", pool, "-maxdepth", "2", "-name", "journal").good().out)
 
 
 def upgrade(cluster, host, comments, ledger):
@@ -118,9 +123,15 @@ def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(
 
 
 def test_upgrade_of_the_other_nodes_replaces_no_container(cluster, comments, ledger):
-    for host in cluster.hosts:
+    # The owner goes first, so that it takes writes with an upgraded standby while a node can still go back.
+    owner = wait_for_protection(comments)
+    for host in (owner, *cluster.others(owner)):
         if not runs_working_tree(host):
+            assert not any(map(has_journal, cluster.hosts)), "the last release would not replay it"
             upgrade(cluster, host, comments, ledger)
+
+    with comments.visitors:
+        wait_for(lambda: any(map(has_journal, cluster.hosts)), "a standby confirms from its journal")
 
 
 def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comments, ledger):
