@@ -37,7 +37,7 @@ ROWS: Final = (
     ("update 10, 1 at a time", SWARM, 0.9),
     ("update 10, 1 at a time, with a health check", SWARM, 0.8),
     ("create 50", ENGINES, 1.1),
-    ("create 50", OVERLAY, 0.9),
+    ("create 50", OVERLAY, 1.0),
     (CHANGE, COMPOSE, 2.0),
     (COMMAND, COMPOSE, None),
 )

@@ -41,7 +41,7 @@ def _read_stream(snapshot: Path, parent: Path, live: Path) -> bytes:
 def _compress(stream: bytes) -> bytes:
     """Return the stream in zlib's format.
 
-    A few pages of a database then fit into a packet or two. TCP may spread a dozen over most of a round trip.
+    A few pages of a database then fit into a packet or two. TCP may spread a dozen over a third of a round trip.
     """
     level = zlib.Z_BEST_SPEED if len(stream) <= COMPRESSED_BYTES_MAX else zlib.Z_NO_COMPRESSION
     return zlib.compress(stream, level)
