@@ -50,8 +50,8 @@ NIGHTLY = {
 LONG_TEST_S = 4 * 3600
 """The limit for one nightly or guest test."""
 SLOW_TEST_S = 900
-"""The limit for a system test, whose waits should fail first and give their reason, and for a unit test, which may get
-little CPU time in the background. The usual limit is in pyproject.toml."""
+"""The limit for a test that shares the cores with the rest of a run. Its own waits should fail first and give their
+reason. The limit for a test that runs by itself is in pyproject.toml."""
 SLOWEST = 8
 FAILURES_SHOWN = 5
 NOTHING_SELECTED = 5
@@ -159,7 +159,7 @@ def pytest_command(tier, options):
         command += ["-n", str(tier.workers), "--dist", "loadfile", "--no-loadscope-reorder"]
     if options.nightly or tier is GUESTS:
         command += ["-o", f"faulthandler_timeout={LONG_TEST_S}"]
-    elif tier in (UNIT, SYSTEM, ALONE):
+    elif tier in TIERS:
         command += ["-o", f"faulthandler_timeout={SLOW_TEST_S}"]
     if options.expression:
         command += ["-k", options.expression]

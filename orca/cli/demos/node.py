@@ -19,7 +19,9 @@ from orca.client import NodeAddress, open_client
 from orca.errors import NodeUnreachableError, NotAvailableError, OrcaError
 from orca.model.image_reference import HOLD_REGISTRY
 
-UP_S_MAX: Final = 30.0
+UP_S_MAX: Final = 180.0
+"""The first start after an installation may compile every module, which takes over 30 s on a slow or busy machine.
+A node that exits is reported at once."""
 STOP_S_MAX: Final = 20.0
 LOG_LINES: Final = 15
 _POLL_S: Final = 0.1

@@ -28,7 +28,7 @@ COMMIT = "0123456789" * 4
 def run(*command, cwd, code=0, **variables):
     environ = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     done = subprocess.run(
-        command, cwd=cwd, env=environ | variables, input="", capture_output=True, text=True, timeout=240, check=False
+        command, cwd=cwd, env=environ | variables, input="", capture_output=True, text=True, timeout=480, check=False
     )
     assert done.returncode == code, done.stdout + done.stderr
     return done
