@@ -37,7 +37,6 @@ LONGEST_FIRST = (
     "tests/system/test_guestbook.py",
     "tests/system/test_volume_faults.py",
     "tests/system/test_incidents.py",
-    "tests/system/test_failover.py",
     "tests/system/test_postgres.py",
     "tests/system/test_databases.py",
     "tests/system/test_public_address.py",

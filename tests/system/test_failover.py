@@ -26,7 +26,7 @@ from tests.support.waiting import pause, until
 from tests.system import jumping_clock
 from tests.system.web_service import REPLICAS, WebService, is_healthy, observed_replicas
 
-pytestmark = pytest.mark.steps
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # a replacement has a limit on real time
 ROUNDS = int(os.environ.get("ORCA_BED_ROUNDS", "1"))
 ROUTED_AROUND_S = 3.0
 REPLACED_S = 30.0
