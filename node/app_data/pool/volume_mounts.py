@@ -23,6 +23,7 @@ from node.app_data.pool import btrfs, subvolumes
 from node.app_data.pool.member_record import MemberRecord, is_current_epoch
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.pool.mount_table import bind, bind_mounts_from
+from node.app_data.pool.project_files import leave_project_files
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.job_policy import pending_cleanups
@@ -31,7 +32,7 @@ from node.app_data.volumes.transfer.messages import Storage
 from node.core.proposer import raise_if_rejected
 from node.runtime.volume_directory import VolumeDirectory
 from orca import safe_paths
-from orca.errors import ConflictError
+from orca.errors import ConflictError, OrcaError
 from orca.model.event import EventKind, Severity
 from orca.model.ids import NodeId, ProjectName
 from orca.model.storage import local_volumes
@@ -126,6 +127,24 @@ class VolumeMounts:
             raise_if_rejected(await context.replica.propose(command))
             message = f"the files that {context.name} had in the place of volume {volume.label} are set aside in {path}"
             context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.INFO, subject=volume.id)
+
+    async def vacate(self) -> None:
+        """Unmount the live data of a former owner, and leave copies of the binds that a user may deploy from."""
+        context = self._context
+        await self._store.unmount()
+        binds = [volume for volume in outermost(self._store.record.group.volumes) if volume.path]
+        for volume in binds:
+            try:
+                place = await self.place_of(volume)
+                is_copied = await leave_project_files(self._store.live / entry_name(volume), place.directory)
+            except OrcaError as error:
+                # The pool still has the files. A full disk on this host must not keep it from becoming a standby.
+                message = f"cannot leave a copy of {volume.path} on {context.name}: {error.message}"
+                context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.WARNING, subject=volume.id)
+                continue
+            if is_copied:
+                message = f"{volume.path} on {context.name} is now a copy, and changes to it do not reach the services"
+                context.record(EventKind.VOLUME_SET_ASIDE, message, Severity.INFO, subject=volume.id)
 
     async def release_others(self) -> None:
         """Set aside the live data of the volumes that have left the pool."""

@@ -230,6 +230,7 @@ class Member:
         if not record.has_live:
             # Live data that the record disowns may still have writes that no snapshot has.
             if await on_disk(store.live.exists):
+                await self.mounts.vacate()
                 await store.set_live_aside("is no longer current on its node; what that had")
             await self.mounts.forget_unused()
             await store.delete_replacement()
@@ -300,6 +301,7 @@ class Member:
         such as those of a background job, so it is set aside.
         """
         store = self.store
+        await self.mounts.vacate()
         has_no_writers = record.group.is_switching_over or record.group.mount != store.pool.mount
         is_shipped = record.newest is not None and group.descends_from(record.newest)
         if has_no_writers and is_shipped:
@@ -336,6 +338,7 @@ class Member:
             if is_empty:
                 await store.delete_live()
             else:
+                await self.mounts.vacate()
                 await store.set_live_aside("no longer fails over; its former copy")
         elif not is_known_to_be_safe and store.record.newest is not None:
             await store.set_snapshot_aside(store.record.newest, "no longer fails over; the copy of its standby")
