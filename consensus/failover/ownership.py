@@ -28,7 +28,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """The leader's knowledge of a group's members.
 
     `owner_failed_at_ms` is set once the owner's node or engine has been gone for too long. The `leaving` members should
-    give up their role. `may_stop` is false while a job uses the volumes, because it must finish first.
+    give up their role. `may_stop` is false while a job uses the volumes, because it must finish first. The members
+    that are `lacking_room` are good standbys, but could not run all the services.
     """
 
     reports: Reports
@@ -37,6 +38,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     owner_failed_at_ms: WallMs | None = None
     leaving: frozenset[NodeId] = frozenset()
     may_stop: bool = True
+    lacking_room: frozenset[NodeId] = frozenset()
 
 
 def advance(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
@@ -179,8 +181,12 @@ def _begin_switchover(group: FailoverGroup, owner: CopyReport, evidence: Evidenc
             return group
         return replace(group, successor=None, failure="the switchover was called off: its standby does not follow")
 
+    with_room = [node for node in fit if node not in evidence.lacking_room]
     if successor is None and fit and group.owner in _unfit(evidence):
-        successor = fit[0]
+        successor = (with_room or fit)[0]
+    # The newest data wins an election, even on a node that cannot run the services. They would then run nowhere.
+    if successor is None and with_room and group.owner in evidence.lacking_room:
+        successor = with_room[0]
     is_ready = owner.is_confirmed and group.change is None and evidence.may_stop
     if successor is None or not is_ready or is_pausing(group, evidence.now_ms):
         return group
@@ -229,7 +235,7 @@ def _elect(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
         finals,
         oldest=NO_SNAPSHOT,
         preferred=group.successor or group.owner,
-        unfit=_unfit(evidence),
+        unfit=_unfit(evidence) | evidence.lacking_room,
     )
     if winner is None:
         return group

@@ -56,7 +56,7 @@ def _with_own_addresses(spec: ServiceSpec) -> ServiceSpec:
     for route in spec.routes:
         renamed = replace(route, domain=own_domain(spec.project, route.domain))
         routes.setdefault(renamed.claim, renamed)
-    ingress = replace(spec.ingress, tcp=(), udp=())
+    ingress = replace(spec.ingress, tcp=(), udp=(), unheld_ports=())
     if tuple(routes.values()) != spec.routes:  # a certificate that was supplied is for the source's names
         is_public = not any(why_not_public(route.domain or "") for route in routes.values())
         ingress = replace(ingress, tls=None, acme=ingress.acme and is_public)

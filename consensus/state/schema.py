@@ -42,6 +42,8 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
+    if spec.relayed_ports or spec.has_append_only_file or spec.ingress.unheld_ports:
+        return SchemaGate.HELD_OUTPUT
     if _sets_snapshot_interval(spec):
         return SchemaGate.SNAPSHOT_INTERVAL
     if _failover_key(spec):
@@ -66,6 +68,8 @@ def _failover_key(spec: ServiceSpec) -> str:
     """Return the key of the newest setting of failover, history or held responses in `spec`; empty if it has none."""
     if _sets_snapshot_interval(spec):
         return "failover.snapshot_every"
+    if spec.ingress.unheld_ports:
+        return "ingress.unheld_ports"
     if spec.failover is not None:
         return spec.failover.key
     rules = (spec.ingress.rules, *(route.rules for route in spec.routes))

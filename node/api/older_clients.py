@@ -16,6 +16,7 @@ from orca.model.alert import AlertRule, CauseKind, EvidenceKind, RulesReply
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
 from orca.model.failover import FailoverSpec
+from orca.model.ingress import IngressSpec
 from orca.model.job_derivation import job_of
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.options_for_older_nodes import for_released_client
@@ -63,6 +64,8 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
     },
     (0, 4): {
         FailoverSpec: "snapshot_every_s",
+        ServiceSpec: "relayed_ports has_append_only_file",
+        IngressSpec: "unheld_ports",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

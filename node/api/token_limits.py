@@ -152,7 +152,7 @@ LIMITS: Final = (
         "Mount the project's volumes, a tmpfs and shipped files; back up, restore and remove those volumes, and let "
         "them fail over",
         fields={
-            ServiceSpec: "failover",
+            ServiceSpec: "failover has_append_only_file",
             FailoverSpec: "standbys prefer hold_timeout_s snapshot_every_s rebuild_after_s verify_every_s history",
             HistorySpec: "keep_s bytes_max",
             MountSpec: "target kind source read_only shared is_data must_exist options",
@@ -185,7 +185,7 @@ LIMITS: Final = (
             AskSpec: "headers",
             RedirectSpec: "to is_permanent keeps_path",
             IngressSpec: "queue_timeout_s queue_max https rules protocol proxy_protocol pages balance slow_start_s "
-            "copy_max has_breaker",
+            "copy_max has_breaker unheld_ports",
             RelayedPort: "port",
         },
     ),
@@ -209,7 +209,12 @@ LIMITS: Final = (
         "Ports",
         "No published port and no ingress `tcp` or `udp` port that another project or Orca itself uses. Any other port "
         "can be [opened to everyone](networking.md#published-ports)",
-        fields={PortSpec: "host_port host_ip", IngressSpec: "tcp udp", RelayedPort: "listen"},
+        fields={
+            PortSpec: "host_port host_ip",
+            IngressSpec: "tcp udp",
+            RelayedPort: "listen",
+            ServiceSpec: "relayed_ports",
+        },
     ),
     Limit(
         Reach.CHECKED,

@@ -11,9 +11,13 @@ from orca.model.doctor import Finding
 from orca.model.event import Severity
 from orca.model.ids import display_name
 from orca.model.plan_view import PublicPort
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.published_ports import WEB_PORTS, is_on_every_address
+from orca.model.spec import Protocol, RuntimeKind, ServiceSpec
 
 _PORTS_SHOWN: Final = 10
+_NOT_HTTP: Final = frozenset(
+    {21, 22, 25, 53, 110, 143, 389, 443, 465, 587, 636, 993, 995, 1883, 2222, 3306, 5432, 5672, 6379, 11211, 27017}
+)
 
 
 def public_ports(spec: ServiceSpec) -> tuple[PublicPort, ...]:
@@ -22,7 +26,16 @@ def public_ports(spec: ServiceSpec) -> tuple[PublicPort, ...]:
         PublicPort(host_ip=one.host_ip.strip("[]"), host_port=one.host_port, port=one.port, protocol=one.protocol)
         for one in (spec.ports if spec.runtime is RuntimeKind.DOCKER else ())
         if one.host_port is not None and not canonical_address(ip_address(one.host_ip.strip("[]"))).is_loopback
+        if not spec.is_relayed(one)
     )
+
+
+def unrouted_port(spec: ServiceSpec) -> int | None:
+    """Return the container's port to suggest a domain for; None if the service needs none, or serves no HTTP."""
+    published = [port for port in spec.ports if port.host_port is not None and port.protocol is Protocol.TCP]
+    if spec.routes or any(port.host_port in WEB_PORTS.values() for port in published):
+        return None
+    return next((port.port for port in published if is_on_every_address(port) and port.port not in _NOT_HTTP), None)
 
 
 def public_port_findings(state: ClusterState) -> Iterator[Finding]:

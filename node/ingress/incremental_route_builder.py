@@ -10,7 +10,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import member_groups
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
-from node.ingress.route_builder import hold_of, is_served, routed_service, takes_requests
+from node.ingress.route_builder import hold_of, is_served, routed_service, sharing_web_ports, takes_requests
 from node.proxy.routing.route_table import RoutedService, RouteTable, Target, build_route_table
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ServiceId
@@ -43,6 +43,12 @@ class RouteCache:
         self._reachable: frozenset[NodeId] = frozenset()
         self._is_first = True
         self._calls: RoutedService | None = None
+        self._ingress_ports: dict[str, int] = {}
+
+    def set_ingress_ports(self, ports: dict[str, int]) -> None:
+        """Record the ports on which this node's ingress listens, by scheme."""
+        self._ingress_ports = ports
+        self._seen.clear()
 
     def changed(
         self, state: ClusterState, beliefs: ObservedTable, reachable: frozenset[NodeId] = frozenset()
@@ -98,5 +104,6 @@ class RouteCache:
         if not is_served(record):
             return before is not None
         routed = routed_service(state, record, beliefs.statuses, self._own, beliefs.nodes, reachable=self._reachable)
+        routed = sharing_web_ports(routed, self._ingress_ports)
         self._routed[record.id] = routed
         return routed != before

@@ -43,6 +43,8 @@ class LocalIngress:
     def listening(self, ports: IngressListeners) -> None:
         """Publish the first facts. Configured addresses may lead to any local port."""
         self._bound = [one.socket.getsockname()[0] for one in ports.listeners]
+        offset = self._context.config.port_offset
+        self._routes.set_ingress_ports({view.scheme: view.port - offset for view in ports.views})
         if self._context.config.public.addresses is None:
             is_local = all(ip_address(one).is_loopback for one in self._bound)
             notes = "; ".join(one.note for one in ports.views if one.note)

@@ -3,6 +3,8 @@
 from collections import Counter
 from collections.abc import Container, Mapping
 
+from msgspec.structs import replace
+
 from consensus.scheduler.reconciliation.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
@@ -15,12 +17,14 @@ from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId
 from orca.model.ingress import Balance, CopyProtocol, HttpsMode
 from orca.model.node import NodeFacts
+from orca.model.published_ports import WEB_PORTS, relays_of
+from orca.model.replication import replicates_itself
 from orca.model.spec import Protocol
 
 
 def is_served(record: ServiceRecord) -> bool:
     """Return whether the ingress routes any traffic to the service."""
-    return bool(record.spec.routes or record.spec.ingress.tcp or record.spec.ingress.udp)
+    return bool(record.spec.routes or record.spec.ingress.tcp or record.spec.ingress.udp or record.spec.relayed_ports)
 
 
 def routed_service(
@@ -63,8 +67,10 @@ def routed_service(
 
 
 def hold_of(state: ClusterState, record: ServiceRecord) -> WriteHold | None:
-    """Return the ownership that must confirm the service's modifying requests; None if they are not held."""
-    group = None if record.spec.failover is None else state.failover.get(record.spec.project)
+    """Return the ownership that must confirm the service's output; None if that is not held."""
+    if record.spec.failover is None or replicates_itself(record.spec):
+        return None
+    group = state.failover.get(record.spec.project)
     return None if group is None else group.hold
 
 
@@ -128,6 +134,22 @@ def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None
         pages=record.spec.ingress.pages,
         may_sleep=may_sleep(record),
         hold=hold,
+        published=relays_of(record.spec),
+        ipv6_ports=tuple(port.host_port for port in record.spec.ports if port.host_port and ":" in port.host_ip),
+        unheld_ports=record.spec.ingress.unheld_ports,
+    )
+
+
+def sharing_web_ports(service: RoutedService, ingress_ports: Mapping[str, int]) -> RoutedService:
+    """Let `service` share ports 80 and 443 if it publishes them and they are the `ingress_ports`, by scheme."""
+    published = {port.listen: port for port in service.published}
+    shared = {
+        scheme: published.pop(number, None)
+        for scheme, number in WEB_PORTS.items()
+        if ingress_ports.get(scheme) == number
+    }
+    return replace(
+        service, published=tuple(published.values()), shared_http=shared.get("http"), shared_tls=shared.get("https")
     )
 
 

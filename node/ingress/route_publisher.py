@@ -60,6 +60,11 @@ class RoutePublisher:
         placed = self._replica.state.allocations[allocation]
         return all(one.node == placed.node for one in self._routing.targets_of(placed.service))
 
+    def set_ingress_ports(self, ports: dict[str, int]) -> None:
+        """Record the ports of the ingress, by scheme. A service that publishes 80 or 443 shares them."""
+        self._routing.set_ingress_ports(ports)
+        self.publish()
+
     def route_webhooks(self, port: int) -> None:
         """Send webhook calls to this loopback port."""
         self._routing.calls_port = port

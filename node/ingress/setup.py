@@ -1,10 +1,12 @@
 """Build the ingress feature: routes, certificates and draining, around the proxy."""
 
+import socket
 from functools import partial
 from typing import Final
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
@@ -21,12 +23,14 @@ from node.ingress.managed_dns.challenges import ZoneChallenges
 from node.ingress.managed_dns.driver import ManagedDns
 from node.ingress.public_address_operations import PublicAddressOperations
 from node.ingress.route_publisher import RoutePublisher
+from node.ingress.sole_domains import watch_sole_domains
 from node.mesh.stream_purpose import Purpose
 from node.network.setup import Network
 from node.proxy.access.rate_gossip import RateReporter
 from node.proxy.ingress_startup import open_port, open_udp_port
 from node.proxy.routing.cluster_drain import ClusterDrain
 from node.proxy.server import ProxyServer
+from node.proxy.transport.listening_sockets import ANY_IPV4
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, ServiceId, display_name
@@ -72,9 +76,7 @@ class Ingress:
             decided=cluster.changes.decided,
         )
         proxy.set_remote_dialer(network.remote.dial)
-        proxy.set_port_openers(
-            partial(open_port, context.config), partial(open_udp_port, context.config), self._port_failed
-        )
+        proxy.set_port_openers(self._open_port, partial(open_udp_port, context.config), self._port_failed)
         proxy.set_breaker_callback(self._breaker_changed)
         proxy.set_secret_reader(secrets.named_by_ingress)
         proxy.set_auth_access(network.auth_services)
@@ -107,6 +109,7 @@ class Ingress:
             tasks={
                 "direct routes": self.routes.follow_tunnels,
                 "ingress checks": self.local.run,
+                "domain checks": partial(watch_sole_domains, cluster, self.local),
                 "managed DNS": self._dns.run,
                 "floating IPs": self._floating.run,
                 "rate gossip": RateReporter(self._proxy.demand, cluster.membership.tell_rates, cluster.other_nodes).run,
@@ -174,6 +177,21 @@ class Ingress:
                 nursery.start_soon(self._network.discovery.drain, allocation, timeout_s)
             cut_off = await self._proxy.drain(allocation, timeout_s, aborts=aborts)
         return cut_off  # noqa: RET504 - after the nursery has ended
+
+    async def _open_port(self, port: int) -> list[trio.SocketListener]:
+        """Open a published port on the addresses that its file asks for, and any other on those of the ingress."""
+        config = self._context.config
+        relays = self._proxy.relays
+        if relays.is_published(port):
+            config = replace(config, http_host=ANY_IPV4)
+
+        listeners = []
+        for listener in await open_port(config, port):
+            if listener.socket.family == socket.AF_INET or relays.has_ipv6(port):
+                listeners.append(listener)
+            else:
+                listener.socket.close()
+        return listeners
 
     def _port_failed(self, reason: str) -> None:
         self._context.record(EventKind.PORT_REFUSED, reason, Severity.WARNING)

@@ -17,6 +17,7 @@ from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.network.address_keeper import AddressKeeper
 from node.network.auth_services import AuthServices
+from node.network.client_addresses import ClientAddresses
 from node.network.discovery_startup import ServiceDiscovery
 from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
@@ -89,7 +90,8 @@ class Network:
         self._subnets.shortage_changed.subscribe(lambda problem: cluster.local_node.update(subnet_problem=problem))
         self.tunnels = Tunnels(context, cluster, self._subnets, None if docker is None else self._firewall_backend)
         self._kernel: Kernel | None = None
-        self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint)
+        self._client_addresses = ClientAddresses()
+        self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint, self._connect_as)
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
         """Called when running replicas may have got a cluster address."""
@@ -121,6 +123,7 @@ class Network:
         await self.tunnels.remove()
         if self._kernel is not None and not self._kernel.unsupported_reason():
             await self._kernel.uninstall()
+            await self._client_addresses.uninstall()
 
     def address_of(self, allocation: AllocationId) -> str:
         """Return the cluster address of a running container on this node; empty if it has none."""
@@ -242,6 +245,12 @@ class Network:
     def _has_left(self) -> bool:
         own = self._cluster.trust.started.kept.own()
         return own is not None and own.has_left
+
+    async def _connect_as(self, client: str, allocation: AllocationId, endpoint: Endpoint) -> trio.SocketStream:
+        """Connect on the network with the container's default route, because its replies to `client` take that."""
+        attachments = None if self._docker is None else self._docker.neighbours.attachments().get(allocation)
+        host = attachments[0].address if attachments else endpoint.host
+        return await self._client_addresses.connect(client, host, endpoint.host_port)
 
     def _local_endpoint(self, allocation: AllocationId, port: int, protocol: Protocol) -> Endpoint | None:
         """Return where a port of a replica on this node listens, whether or not its spec declares it."""

@@ -50,6 +50,7 @@ Holding. On the routes of a service that fails over, a success of a modifying re
 writes (`output_gate`). Such a request always takes the slow path and is never sent twice. It is confirmed under the
 `WriteHold` of the route that chose its target, and stays in flight until then, so that a drain waits for it. Its
 body pauses for a confirmation after each `upload_window`, so that other responses do not wait behind a large upload.
+`hold_policy` says which requests and statuses count. All output of a WebSocket or TCP connection waits (`held_output`).
 
 Draining. Before a replica stops, its node asks every live node to drain it (`cluster_drain`). Each acknowledges when
 the target has left its table and again when its last request has finished, so no request fails. A node that shuts down

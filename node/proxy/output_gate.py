@@ -2,7 +2,7 @@
 
 A confirmation covers what was written before it was asked for. So it is asked for after the replica has responded, and
 before the client gets any of that response. If the replica was still sending then, it may also have been writing, and
-the end of the response waits for a second confirmation.
+the rest of the response is a stream whose pieces wait in turn (`held_output`).
 
 A confirmation also waits for the writes of other requests. Uploads are therefore paced, so that they leave no backlog.
 """

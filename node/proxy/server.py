@@ -27,7 +27,7 @@ from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import ConfirmWrites
 from node.proxy.request_metrics import ServiceTraffic
 from node.proxy.routing.idle_tracking import ServiceActivity
-from node.proxy.routing.route_table import RouteTable, Target
+from node.proxy.routing.route_table import Relays, RouteTable, Target
 from node.proxy.routing.sni_table import CertificateTable
 from node.proxy.serving.fast_path import FastPath
 from node.proxy.serving.fast_path_upstream import EXPIRE_INTERVAL_S, FastPathProgress
@@ -236,6 +236,11 @@ class ProxyServer:
         """Replace the route table; requests in flight are unaffected."""
         self._traffic.set_table(table)
 
+    @property
+    def relays(self) -> Relays:
+        """The passthrough ports and names of the current table."""
+        return self._traffic.relays
+
     def set_certificates(self, table: CertificateTable) -> None:
         """Replace the certificate table; open connections are unaffected."""
         self._traffic.certificates = table
@@ -415,7 +420,11 @@ class ProxyServer:
             peer = plain_address(str(address[0]))
             if not self._within_client_limit(connected, peer):
                 continue
-            if self._hears_prefaces and self._traffic.is_trusted(peer):
+            if (
+                self._hears_prefaces
+                and self._traffic.is_trusted(peer)
+                and not self.relays.is_published(listening.getsockname()[1])
+            ):
                 assert self._nursery is not None, "connection before the proxy was started"
                 self._nursery.start_soon(self._read_proxy_header, connected, peer, admit)
             else:

@@ -13,12 +13,14 @@ from node.core.trace_spans import Tracer
 from node.proxy.access.access_control import AccessControl
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
+from node.proxy.byte_relay import TunnelGate
 from node.proxy.errors import RejectedRequestError
+from node.proxy.held_output import HeldOutput, SharedBacklog
 from node.proxy.http1.client_address import Origin, origin_of
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
 from node.proxy.limits import ProxyLimits
-from node.proxy.output_gate import ConfirmWrites, confirm_nothing
+from node.proxy.output_gate import ConfirmWrites, UploadPacer, confirm_nothing
 from node.proxy.request_metrics import RequestMetrics
 from node.proxy.routing.balancer import pick_near, pick_target
 from node.proxy.routing.idle_tracking import ServiceActivity
@@ -29,10 +31,11 @@ from node.proxy.routing.route_policy import ELSEWHERE, Network, cookie_of
 from node.proxy.routing.route_table import Relay, Relays, Route, RouteTable, Target, build_route_table, normalize_host
 from node.proxy.routing.sni_table import build_certificate_table
 from node.proxy.routing.weighted_round_robin import TurnCounter
-from node.proxy.transport.buffered_socket import Connected, is_secure
+from node.proxy.transport.buffered_socket import BufferedSocket, Connected, is_secure
 from node.proxy.transport.upstream_pool import UpstreamPool
 from node.proxy.transport.wasm_direct_calls import InProcessReplicas
 from orca.clock_rng_ids import Clock, Rng
+from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId
 from orca.model.units import Instant
 
@@ -98,6 +101,8 @@ class ProxyState:
         self.queue = RequestQueue()
         self.access_control = AccessControl(clock)
         self.outliers = OutlierDetector()
+        self._held_backlog = SharedBacklog()
+        self._has_holds = False
         self._budget = RetryBudget()
         self._unsent_retries = 0
         self.certificates = build_certificate_table(())
@@ -139,6 +144,7 @@ class ProxyState:
     def set_table(self, table: RouteTable) -> None:
         """Use `table` for all future attempts."""
         self._table = table
+        self._has_holds = any(service.hold is not None for service in table.services)
         self.pool.keep_only(table.targets())
         named = {(route.service, route.name) for route in table.routes()}
         services = frozenset(service for service, _ in named)
@@ -396,6 +402,23 @@ class ProxyState:
     def relays(self) -> Relays:
         """The passthrough relays."""
         return self._table.relays
+
+    def held_output(self, client: BufferedSocket, hold: WriteHold) -> HeldOutput:
+        """Return the queue for a stream to `client` that is confirmed under `hold`."""
+        return HeldOutput(client, hold, self.confirm_writes, self._held_backlog)
+
+    def tunnel_gate(
+        self, client: BufferedSocket, hold: WriteHold | None, is_held_now: Callable[[], bool]
+    ) -> TunnelGate:
+        """Return the gate of a tunnel that began under `hold`. `is_held_now` tells whether a new one would be held."""
+        if hold is None:
+            return TunnelGate(is_outdated=lambda: self._has_holds and is_held_now())
+        return TunnelGate(self.held_output(client, hold), UploadPacer(self.confirm_writes, hold, client))
+
+    def is_held(self, head: RequestHead) -> bool:
+        """Return whether the route for `head` holds output."""
+        route = self._table.match(head.host, head.path, head)
+        return route is not None and route.hold is not None
 
     def pick_for(self, relay: Relay, tried: Sequence[AllocationId]) -> Target | None:
         """Pick the target for a passthrough connection; None if no untried replica is ready."""

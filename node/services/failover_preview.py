@@ -30,7 +30,8 @@ def failover_plans(
             leaving=tuple(sorted(pooled - future)),
             stops=_running_users(before, name, future ^ pooled),
             members=() if view is None else tuple(_members(after, view)),
-            concerns=() if view is None else view.concerns,
+            concerns=() if view is None else view.notices,
+            protection=None if view is None else view.protection,
             is_history_only=was_history_only if view is None else view.is_history_only,
         )
 

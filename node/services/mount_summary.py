@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState
 from consensus.state.volume_queries import data_nodes, losses_of, slots_of
-from node.core.published_ports import public_ports
+from node.core.published_ports import public_ports, unrouted_port
 from orca.model.ids import NodeId
 from orca.model.plan_view import MountPlan, ServicePlan
 from orca.model.rollout_settings import UpdateOrder
@@ -43,6 +43,7 @@ def with_mounts(state: ClusterState, plan: ServicePlan, spec: ServiceSpec) -> Se
         mounts=tuple(mounts),
         stops_first=effective_order(spec) is UpdateOrder.STOP_FIRST,
         public_ports=public_ports(spec),
+        unrouted_port=unrouted_port(spec),
     )
 
 

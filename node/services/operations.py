@@ -73,6 +73,7 @@ from node.services.previews.preparation import PreparedDeploy, prepare_deploy
 from node.services.previews.status import preview_views
 from node.services.restores.undone_warnings import undone_by_deploy, undone_by_rollback
 from node.services.settings_files import choose_mounts
+from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_relayed_ports
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
@@ -188,6 +189,7 @@ class ServiceOperations:
         comparison = await compare_credentials(self._encryption, request, is_allowed=may_compare_secrets)
         request = msgspec.structs.replace(request, specs=comparison.specs)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
+        request = self._with_append_only_files(request)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
         conflict, notes = self._review_data(request, storage, deployer)
@@ -215,6 +217,7 @@ class ServiceOperations:
         paths = {one.source for binds in request.host_binds.values() for one in binds if not deployer.projects}
         files = await trio.to_thread.run_sync(lambda: set(filter(os.path.isfile, paths))) if paths else ()
         request, warnings = choose_mounts(self._replica.state, request, files, is_confined=bool(deployer.projects))
+        request = self._with_relayed_ports(request, deployer)
         needed = max(map(schema_of_spec, request.specs), default=1)
         if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
             return request, warnings
@@ -229,11 +232,24 @@ class ServiceOperations:
         plain = msgspec.structs.replace(request, specs=tuple(map(without_file_owners, request.specs)))
         return plain, warnings if plain == request else (*warnings, OWNERS_PENDING)
 
+    def _with_relayed_ports(self, request: DeployRequest, deployer: Deployer) -> DeployRequest:
+        state = self._replica.state
+        nodes = self._observed.nodes.values()
+        specs = (with_relayed_ports(state, nodes, spec, is_confined=bool(deployer.projects)) for spec in request.specs)
+        return msgspec.structs.replace(request, specs=tuple(specs))
+
+    def _with_append_only_files(self, request: DeployRequest) -> DeployRequest:
+        """Call this once the images are pinned, because the volume of a Redis may be one that its image declares."""
+        source = None if request.copy is None else request.copy.source
+        specs = (with_append_only_setting(self._replica.state, spec, source) for spec in request.specs)
+        return msgspec.structs.replace(request, specs=tuple(specs))
+
     async def _review_omissions(self, request: DeployRequest) -> list[str]:
-        """Return warnings about services and networks that the files do not define."""
+        """Return warnings about services, networks and settings that the files do not define."""
         warnings = [
             *leftover_warnings(self._replica.state, request),
             *protection_warnings(self._replica.state, request.specs),
+            *adaptation_notes(self._replica.state, request.specs),
         ]
         if unknown := unknown_networks(self._replica.state, request.specs):
             warnings += (
@@ -315,6 +331,7 @@ class ServiceOperations:
         schema = self._replica.state.schema
         request = await self._encrypted(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
+        request = self._with_append_only_files(request)
         request, preview, data_warnings = await with_data(self._sources, prepared._replace(request=request), remote)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)

@@ -86,8 +86,8 @@ def _pinned_template(spec: ServiceSpec) -> bytes:
 
 
 def without_pins(request: DeployRequest) -> DeployRequest:
-    """Drop the pins that a client sent: they may be stale, or belong to another project's image."""
-    return msgspec.structs.replace(request, specs=tuple(map(without_pin, request.specs)))
+    """Drop what only the cluster may fill in. A client's pins may be stale, or belong to another project's image."""
+    return msgspec.structs.replace(request, specs=tuple(without_pin(spec.as_written()) for spec in request.specs))
 
 
 def check_specs(
@@ -217,7 +217,7 @@ def rollback_command(
 
 
 def check_rollback(state: ClusterState, record: ServiceRecord, to: SpecRevision) -> None:
-    """Raise ConflictError if revision `to` writes to a volume that another service has taken over.
+    """Raise ConflictError if revision `to` uses a volume or a relayed port that another service has taken over.
 
     Raises InvalidSpecError if it refers to one of Orca's own secrets.
     """
@@ -227,6 +227,16 @@ def check_rollback(state: ClusterState, record: ServiceRecord, to: SpecRevision)
     check_no_own_secrets(state, target)
     if reason := writer_conflict(added_writers(state, [target.spec])):
         raise ConflictError(reason)
+
+    # The ingress would otherwise send the other project's clients to whichever service sorts first.
+    for other in state.services.values():
+        taken = {*other.spec.relayed_ports, *(relayed.listen for relayed in other.spec.ingress.tcp)}
+        shared = taken.intersection(target.spec.relayed_ports)
+        if shared and other.spec.project != record.spec.project:
+            raise ConflictError(
+                f"revision {to} of {display_name(record.id)} publishes port {min(shared)}, which another project has",
+                hint="deploy that revision's file with another port; nothing was changed",
+            )
 
 
 def check_no_own_secrets(state: ClusterState, revision: RevisionRecord) -> None:

@@ -9,6 +9,7 @@ import msgspec
 from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
+from consensus.state.kept_hostnames import HOSTNAME_DIGITS
 from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored
 from node.app_data.postgres.driver import MemberDriver
 from node.app_data.postgres.member import Decision
@@ -54,6 +55,7 @@ from orca.model.event import EventKind, Severity
 from orca.model.healthcheck import Healthcheck
 from orca.model.ids import AllocationId, display_name
 from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.storage import local_volumes
 
 
 class Traffic(typing.Protocol):
@@ -210,6 +212,13 @@ class ReplicaRunner:
         if (status := self._observed.statuses.get(allocation)) is not None:
             self._put_status(status)
 
+    def _container_with_volumes(self, status: AllocationStatus) -> str:
+        """Return the short ID of a container whose hostname would have to stay if failover were turned on."""
+        record = self._cluster.replica.state.services.get(status.service)
+        if self._docker is None or record is None or record.spec.is_job or not local_volumes(record.spec):
+            return ""
+        return self._docker.neighbours.container_id(status.allocation)[:HOSTNAME_DIGITS]
+
     def _put_status(self, status: AllocationStatus) -> None:
         has_only_exited = status.ready_since_ms is None and status.exit_code is not None  # too soon to be watched
         is_on_probation = status.allocation in self.probation or (has_only_exited and self._is_new(status.allocation))
@@ -218,6 +227,8 @@ class ReplicaRunner:
         status = msgspec.structs.replace(status, reason=reason, is_on_probation=is_on_probation, postgres=report)
         if status.phase in {Phase.RUNNING, Phase.STOPPING}:
             status = msgspec.structs.replace(status, address=self._traffic.address_of(status.allocation))
+        if container := self._container_with_volumes(status):
+            status = msgspec.structs.replace(status, container=container)
         before = self._observed.statuses.get(status.allocation)
         self._cluster.membership.tell_status(status)  # even if it is known here: a job may have ended before a restart
         if not self._observed.put_status(status):

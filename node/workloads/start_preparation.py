@@ -4,10 +4,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import trio
+from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.kept_hostnames import kept_hostname
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.postgres.container import supervised
+from node.app_data.redis.container import with_append_only_file
 from node.app_data.volumes.mounts import Mounts
 from node.app_data.volumes.previous_writers import PreviousWriters
 from node.cluster.replication.blob_sharing import BlobSharing
@@ -17,6 +20,7 @@ from node.runtime.interface import Workload
 from node.runtime.workload_files import WorkloadFiles
 from node.store.node_identity import Identity
 from node.workloads.reconciler.events_and_effects import Assignment
+from orca.errors import NotAvailableError
 from orca.model.ids import AllocationId
 from orca.model.image_pin import image_of, pin_of
 from orca.model.spec import ServiceSpec, blobs_of
@@ -48,6 +52,8 @@ class WorkloadBuilder:
             fence = assignment.permit.fence
             directory = await trio.to_thread.run_sync(self.files.write, allocation.id, spec, secrets, fence)
         revealed = await self._supervised(await self.secrets.reveal(spec))
+        if hostname := kept_hostname(self.state(), spec, allocation.slot):
+            revealed = replace(revealed, source=replace(revealed.source, hostname=hostname))
         return Workload(
             allocation=allocation.id,
             service=allocation.service,
@@ -64,11 +70,18 @@ class WorkloadBuilder:
         )
 
     async def _supervised(self, spec: ServiceSpec) -> ServiceSpec:
-        if spec.postgres is None or self.images is None:
+        """Return `spec` with Orca's script around its server, if it is a replicated Postgres or an adapted Redis."""
+        if self.images is None or (spec.postgres is None and not spec.has_append_only_file):
             return spec
         name, pin = image_of(spec), pin_of(spec)
         image = await (self.images.find(name, pin) if pin.digest else self.images.inspect(name))
-        return supervised(spec, self.state().postgres.get(spec.id), image)
+        if spec.postgres is not None:
+            return supervised(spec, self.state().postgres.get(spec.id), image)
+
+        record = self.state().services.get(spec.id)
+        if record is None:
+            raise NotAvailableError("the service has been removed")
+        return with_append_only_file(spec, record, image)
 
     async def clean_up(self, allocation: AllocationId) -> None:
         """Remove the secrets and files of a removed instance."""

@@ -54,6 +54,6 @@ def _warnings(views: Iterable[FailoverView], starting: Collection[str]) -> Itera
         if view.state in _PASSING and not view.problem:
             lack = "is not in its pool yet" if view.is_history_only else "is not protected yet"
             yield f"{view.project} {lack}; `orca status` shows when it is"
-        yield from (f"{view.project}: {text}" for text in view.concerns)
+        yield from (f"{view.project}: {text}" for text in view.notices)
     if starting:
         yield f"not ready at the moment: {', '.join(starting)}; see `orca ps`"

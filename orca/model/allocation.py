@@ -89,6 +89,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     time it became ready. `address` is a running container's address in the cluster network, if it has one.
     `is_unknown` means that its runtime is unavailable: it keeps its traffic, but does not count as healthy.
     `is_on_probation` means that its latest run is not known to have lasted a second; it is set only in a rollout.
+    `container` is the short ID of a container with volumes, which is its hostname unless it was given one.
     """
 
     allocation: AllocationId
@@ -112,3 +113,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_unknown: bool = False
     is_on_probation: bool = False
     postgres: PostgresReport | None = None
+    container: str = ""

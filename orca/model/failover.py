@@ -10,7 +10,7 @@ from orca.model.postgres import Priority
 from orca.model.units import WallMs
 
 HELD_METHODS: Final = ("POST", "PUT", "PATCH", "DELETE")
-"""The requests whose responses are held, unless a route names others."""
+"""The common modifying methods. A route that holds these also holds every other method that is not safe."""
 DEFAULT_SNAPSHOT_EVERY_S: Final = 2.0
 
 

@@ -8,15 +8,16 @@ import msgspec
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S, HoldDelay
 from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.open_enum import OpenEnum
+from orca.model.protection import Protection
 from orca.model.units import WallMs
 
 FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"
 HISTORY_SETTING: Final = "`x-orca: {history: true}`"
-UNCONFIRMED_WRITES: Final = "unconfirmed writes (workers, WebSockets, raw TCP)"
+UNCONFIRMED_WRITES: Final = "unconfirmed writes (workers, output that is not held)"
 
 
 class FailoverState(OpenEnum):
-    """Where a project stands, in one word."""
+    """Where the replication of a project's volumes stands. `Protection` says what the project would lose."""
 
     PROTECTED = "protected"
     """A standby would take over with every confirmed write."""
@@ -99,6 +100,8 @@ class FailoverView(_View, frozen=True, kw_only=True):
     write to the owner's disk in a day, at the recent rate. `delay` says whether replication has recently slowed down or
     failed held responses. `delay_problem` explains that and what to do, unless `problem` has a worse reason. A delay is
     not among the `concerns`, because it does not reduce the protection.
+
+    `protection` is the verdict for users. It is None if nothing is meant to fail over, and from a node of 0.3.0.
     """
 
     project: ProjectName
@@ -128,6 +131,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
     daily_write_bytes: int = 0
     delay: HoldDelay = HoldDelay.NONE
     delay_problem: str = ""
+    protection: Protection | None = None
 
     @property
     def members(self) -> tuple[NodeId, ...]:
@@ -140,6 +144,14 @@ class FailoverView(_View, frozen=True, kw_only=True):
         lack = "has no history" if self.is_history_only else "cannot fail over"
         excluded = (f"volume {one.volume} {lack}: {one.reason}" for one in self.excluded)
         return tuple(filter(None, (self.problem, *self.warnings, *excluded)))
+
+    @property
+    def notices(self) -> tuple[str, ...]:
+        """The `concerns`, which raise an alert, followed by the other exceptions to its protection."""
+        gaps = () if self.protection is None else self.protection.gaps
+        # A gap without a fix of its own repeats a concern, or the `change` that is in progress.
+        texts = (gap.text for gap in gaps if gap.fix)
+        return (*self.concerns, *texts)
 
 
 def failing_over(views: Iterable[FailoverView]) -> tuple[FailoverView, ...]:

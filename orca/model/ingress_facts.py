@@ -20,6 +20,7 @@ class IngressFacts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     `listen_problem` says why clients cannot connect, and `route_problem` why some requests would fail. `floating` lists
     the floating IPs that the node can hold, and `floating_problems` says why it recently failed to take one.
+    `sole_domains` belong to projects that fail over, but resolve only to this node.
     """
 
     addresses: tuple[str, ...] = ()
@@ -31,3 +32,4 @@ class IngressFacts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     floating: tuple[str, ...] = ()
     floating_held: tuple[str, ...] = ()
     floating_problems: dict[str, str] = {}
+    sole_domains: tuple[str, ...] = ()

@@ -84,7 +84,7 @@ def job_of(base: ServiceSpec, name: ServiceName, labels: dict[str, str]) -> Serv
     """
     is_service = base.restart.policy is RestartPolicy.ALWAYS or base.restart.may_finish
     return msgspec.structs.replace(
-        without_identity(base),
+        without_identity(base.as_written()),
         name=name,
         ports=(),
         routes=(),

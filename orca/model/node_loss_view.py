@@ -7,6 +7,7 @@ import msgspec
 from orca.model.core_api_view import Observation
 from orca.model.event import Severity
 from orca.model.ids import NodeId
+from orca.model.protection import Protection
 
 
 class LossTopic(enum.Enum):
@@ -60,7 +61,11 @@ class NodeLoss(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeLossReply(msgspec.Struct, frozen=True, kw_only=True):
-    """One prediction for each node, sorted by name. Nodes that are down now are assumed to stay down."""
+    """One prediction for each node, sorted by name. Nodes that are down now are assumed to stay down.
+
+    `protection` has the verdict for each project that fails over, which holds for the loss of any one node.
+    """
 
     observation: Observation
     nodes: tuple[NodeLoss, ...]
+    protection: dict[str, Protection] = {}

@@ -4,6 +4,7 @@ import msgspec
 
 from orca.model.core_api_view import ChangeAction, FieldChange, Observation
 from orca.model.ids import NodeId, ProjectName, ServiceId
+from orca.model.protection import Protection
 from orca.model.spec import Protocol
 
 
@@ -44,7 +45,8 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """Planned changes to one service. `replaces_copies` means that its replicas would be replaced.
 
     `job_before` would run before the first new replica, and `job_after` after the rollout. `image_digest` identifies
-    the image that would run; it is empty if the image is yet to be built or was not found.
+    the image that would run; it is empty if the image is yet to be built or was not found. `unrouted_port` is a
+    container's port that is published and may serve HTTP, if the service has no route.
     """
 
     service: ServiceId
@@ -58,6 +60,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     mounts: tuple[MountPlan, ...] = ()
     stops_first: bool = False
     public_ports: tuple[PublicPort, ...] = ()
+    unrouted_port: int | None = None
 
 
 class PoolRoom(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,6 +81,7 @@ class FailoverPlan(msgspec.Struct, frozen=True, kw_only=True):
     `concerns` say what could not fail over afterwards. The node leaves `needed_bytes` empty: it is the size of these
     volumes in `GET /v1/volumes?sizes=true`, less those that are `unmeasured`, and `orca plan` fills it in.
     `was_on` and `is_on` are about failover. A project that `is_history_only` uses the pool without it.
+    `protection` is what it would have once its standbys have their copies.
     """
 
     project: ProjectName
@@ -91,6 +95,7 @@ class FailoverPlan(msgspec.Struct, frozen=True, kw_only=True):
     needed_bytes: int | None = None
     unmeasured: tuple[str, ...] = ()
     is_history_only: bool = False
+    protection: Protection | None = None
 
 
 class PlanReply(msgspec.Struct, frozen=True, kw_only=True):

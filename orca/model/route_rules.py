@@ -48,7 +48,8 @@ class RouteRules(_Part, frozen=True):
     security headers that the service does not send. `compress` gzips text responses. `sticky` names a cookie that keeps
     a browser on one replica while that is ready.
 
-    `hold` applies only to a service with `failover`. It replaces `HELD_METHODS`, so an empty one holds no response.
+    `hold` applies only to a service with `failover`. A list with all `HELD_METHODS` adds to what is held by default.
+    Any other list names the only methods that are held, and an empty one holds nothing at all.
     """
 
     timeout_s: float | None = None
@@ -71,6 +72,11 @@ class RouteRules(_Part, frozen=True):
     def held_methods(self) -> tuple[str, ...]:
         """The methods whose responses wait for a standby if the service has `failover`."""
         return HELD_METHODS if self.hold is None else self.hold
+
+    @property
+    def holds_every_write(self) -> bool:
+        """Whether every method that is not safe is held, besides the `held_methods`."""
+        return set(HELD_METHODS).issubset(self.held_methods)
 
 
 NO_RULES = RouteRules()

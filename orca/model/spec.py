@@ -435,7 +435,12 @@ class LogSpec(_Value, frozen=True):
 
 
 class ServiceSpec(_Value, frozen=True):
-    """Complete specification of a service."""
+    """Complete specification of a service.
+
+    The cluster fills in two fields at a deploy, and ignores them in requests. `relayed_ports` are the published TCP
+    ports that the ingress serves instead of the replica's runtime. A Redis that `has_append_only_file` is started so
+    that it writes each change before it replies.
+    """
 
     name: ServiceName
     source: WorkloadSource
@@ -475,6 +480,8 @@ class ServiceSpec(_Value, frozen=True):
     standby: StandbySpec | None = None
     postgres: PostgresSpec | None = None
     failover: FailoverSpec | None = None
+    relayed_ports: tuple[int, ...] = ()
+    has_append_only_file: bool = False
 
     @property
     def id(self) -> ServiceId:
@@ -516,6 +523,14 @@ class ServiceSpec(_Value, frozen=True):
     def may_complete(self) -> bool:
         """Whether a replica can exit for good."""
         return self.is_job or self.restart.may_finish
+
+    def is_relayed(self, port: PortSpec) -> bool:
+        """Return whether the ingress serves `port` on every node."""
+        return port.protocol is Protocol.TCP and port.host_port in self.relayed_ports
+
+    def as_written(self) -> "ServiceSpec":
+        """Return the spec without the two fields that the cluster fills in."""
+        return msgspec.structs.replace(self, relayed_ports=(), has_append_only_file=False)
 
 
 def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:

@@ -20,7 +20,7 @@ _ALLOWED: Final = (
 )
 _KEYS: Final = (
     *("queue_timeout", "queue_max", "https", "tls", "tcp", "udp", "proxy_protocol", "protocol"),
-    *("pages", "balance", "slow_start", "preview_header", "replica_requests_max", "breaker"),
+    *("pages", "balance", "slow_start", "preview_header", "replica_requests_max", "breaker", "unheld_ports"),
 )
 PAGE_KINDS: Final = ("401", "403", "413", "429", "502", "503", "504", "maintenance")
 PAGE_BYTES_MAX: Final = 16 * 1024
@@ -40,6 +40,7 @@ def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceNa
         ("slow_start_s", "slow_start"),
         ("copy_max", "replica_requests_max"),
         ("preview_header", "preview_header"),
+        ("unheld_ports", "unheld_ports"),
     ):
         if (entry := table.get(key)) is not None:
             origins[f"ingress.{field}"] = entry
@@ -66,6 +67,7 @@ def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceNa
         copy_max=table.read("replica_requests_max", Item.integer, default.copy_max),
         has_breaker=table.read("breaker", Item.boolean, default.has_breaker),
         preview_header=table.read("preview_header", Item.filled_text, "").lower(),
+        unheld_ports=table.read("unheld_ports", _read_port_numbers, default.unheld_ports),
         rules=read_rules(table, origins, "ingress.rules", default.rules, service, context),
     )
 
@@ -83,6 +85,11 @@ def _read_ports(item: Item, origins: dict[str, Item], protocol: str) -> tuple[Re
             origins[f"ingress.{protocol}[{len(found)}]"] = one
             found.append(RelayedPort(listen=port.port if port.host_port is None else port.host_port, port=port.port))
     return tuple(found)
+
+
+def _read_port_numbers(item: Item) -> tuple[int, ...]:
+    numbers = (entry.integer() for entry in item.items_or_one())
+    return tuple(number for number in numbers if number is not None)
 
 
 def _read_pages(item: Item, context: Context) -> dict[str, str]:

@@ -161,7 +161,15 @@ def _route_conflicts(specs: Sequence[ServiceSpec], others: Sequence[ServiceSpec]
 def _relay_conflicts(specs: Sequence[ServiceSpec], others: Sequence[ServiceSpec]) -> Iterator[GroupFault]:
     taken = {one.listen: other.id for other in others for one in other.ingress.tcp}
     for index, spec in enumerate(specs):
-        own: set[int] = set()
+        for number, port in enumerate(spec.ports):
+            if spec.is_relayed(port) and port.host_port in taken:
+                who = shown(display_name(taken[port.host_port]))
+                message = f"ingress port {port.host_port} is already routed to service {who}"
+                yield GroupFault(index, Fault(f"ports[{number}]", message, "an unused host port"))
+
+    taken |= {listen: spec.id for spec in (*others, *specs) for listen in spec.relayed_ports}
+    for index, spec in enumerate(specs):
+        own = set(spec.relayed_ports)
         for number, one in enumerate(spec.ingress.tcp):
             holder = taken.setdefault(one.listen, spec.id)
             if holder != spec.id or one.listen in own:

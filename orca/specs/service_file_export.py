@@ -79,7 +79,7 @@ _KEYS: Final[Mapping[type, Mapping[str, str]]] = {
 
 def export_specs(specs: Sequence[ServiceSpec]) -> str:
     """Return the service file for `specs`."""
-    return "\n".join(array_table("service", _service(spec)) for spec in specs)
+    return "\n".join(array_table("service", _service(spec.as_written())) for spec in specs)
 
 
 def inexact_fields(spec: ServiceSpec) -> tuple[str, ...]:
@@ -95,7 +95,7 @@ def inexact_fields(spec: ServiceSpec) -> tuple[str, ...]:
     )
     if reading.findings.problems:
         return tuple(problem.key or problem.message for problem in reading.findings.problems)
-    wanted, found = without_pin(spec), reading.services[0].spec
+    wanted, found = without_pin(spec.as_written()), reading.services[0].spec
     return tuple(name for name in spec.__struct_fields__ if getattr(wanted, name) != getattr(found, name))
 
 

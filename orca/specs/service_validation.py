@@ -437,6 +437,11 @@ def _relayed(spec: ServiceSpec) -> Iterator[Fault]:
         if one.port not in known:
             allowed = f"one of {', '.join(map(str, islice(known, 20)))}" if known else f'ports = ["{one.port}/udp"]'
             yield Fault(path, f"port {one.port} is not a UDP port of the service", allowed, is_about_ports=True)
+    listening = {port.host_port for port in spec.ports if port.protocol is Protocol.TCP}
+    listening.update(relayed.listen for relayed in ingress.tcp)
+    for number in sorted(set(ingress.unheld_ports) - listening):
+        message = f"port {number} is neither a published TCP port nor in ingress.tcp"
+        yield Fault("ingress.unheld_ports", message, 'the port on the host: 8080 for "8080:80"', is_about_ports=True)
     if ingress.passes_tls and not any(route.domain for route in spec.routes):
         message = "TLS passthrough requires a domain"
         yield Fault("ingress.passes_tls", message, 'domain = "shop.example.com"')

@@ -19,6 +19,8 @@ from consensus.failover.ownership import (
 from consensus.failover.reports import following_standbys, reports_of
 from consensus.failover.volume_changes import advance_change
 from consensus.scheduler.context import SchedulingContext, earliest
+from consensus.scheduler.failover.capacity import shortages
+from consensus.scheduler.failover.hostnames import new_hostnames
 from consensus.scheduler.failover.members import (
     adjust_members,
     first_owner,
@@ -39,7 +41,7 @@ from consensus.state.volume_groups import allocations_using
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.failover import CopyFault, FailoverSpec
-from orca.model.ids import AllocationId, NodeId, ProjectName
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
 from orca.model.replication import replicates_itself
 from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
@@ -49,7 +51,7 @@ TAKEOVER_AFTER_MS: Final = 5_000
 
 
 class FailoverPlan(NamedTuple):
-    """A plan that only changes groups, because that changes where volumes are; or else when to look again."""
+    """A plan that only changes groups and hostnames, on which placements depend; or else when to look again."""
 
     command: CommitPlan | None
     wake_at_ms: WallMs | None
@@ -62,7 +64,9 @@ def plan_failover(situation: SchedulingContext, ids: IdSource) -> FailoverPlan:
     stops: list[AllocationId] = []
     forgets: list[AllocationId] = []
     wakes: list[WallMs | None] = []
+    hostnames: dict[ServiceId, tuple[str, ...]] = {}
     for name, project in failover_projects(state).items():
+        hostnames.update(new_hostnames(situation, project))
         before = state.failover.get(name)
         if before is None:
             after = _new_group(situation, name, project, ids)
@@ -76,8 +80,16 @@ def plan_failover(situation: SchedulingContext, ids: IdSource) -> FailoverPlan:
             groups[name] = after
             stops += [] if after is None else _stops(situation, project, before, after)
             forgets += [] if after is None or before is None else _forgets(situation, before, after)
-    command = CommitPlan(base=state.revision, at_ms=now_ms, stops=tuple(stops), forgets=tuple(forgets), failover=groups)
-    return FailoverPlan(command if groups else None, earliest(*(at for at in wakes if at is not None and at > now_ms)))
+    command = CommitPlan(
+        base=state.revision,
+        at_ms=now_ms,
+        stops=tuple(stops),
+        forgets=tuple(forgets),
+        failover=groups,
+        hostnames=hostnames,
+    )
+    next_wake_ms = earliest(*(at for at in wakes if at is not None and at > now_ms))
+    return FailoverPlan(command if groups or hostnames else None, next_wake_ms)
 
 
 def gather_evidence(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> Evidence:
@@ -93,6 +105,7 @@ def gather_evidence(situation: SchedulingContext, project: FailoverProject, grou
         owner_name=state.nodes[group.owner].name if group.owner in state.nodes else "a removed node",
         owner_failed_at_ms=places.away.get(group.owner, lost_at_ms) if is_lost else None,
         leaving=leaving_members(situation, project, group, reports),
+        lacking_room=frozenset(shortages(situation, project, group, group.members) if group.holds_responses else ()),
         may_stop=not any(_is_running_job(situation, one) for one in _unfinished(situation, group.owner, volumes)),
     )
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from consensus.failover.ownership import RETRY_MS, is_pausing
 from consensus.failover.reports import Reports, following_standbys
 from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover.capacity import shortages
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_availability, check_node, check_static_fit
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
@@ -200,10 +201,11 @@ def _next_standby(situation: SchedulingContext, project: FailoverProject, group:
     obstacles = standby_obstacles(situation, project, group.members, _future_volumes(project, group))
     suitable = [sites[node] for node, obstacle in obstacles.items() if not obstacle]
     zones = [sites[node].labels.get("zone") for node in group.members if node in sites]
+    lacking_room = shortages(situation, project, group, (site.id for site in suitable))
 
-    def rank(site: NodeSnapshot) -> tuple[int, int, NodeId]:
+    def rank(site: NodeSnapshot) -> tuple[bool, int, int, NodeId]:
         copies = sum(site.id in other.members for other in state.failover.values())
-        return zones.count(site.labels.get("zone")), copies, site.id
+        return site.id in lacking_room, zones.count(site.labels.get("zone")), copies, site.id
 
     return min(suitable, key=rank).id if suitable else None
 

@@ -15,6 +15,7 @@ from consensus.scheduler.failover.obstacles import (
     excluded_volumes,
     node_names,
 )
+from consensus.scheduler.failover.protection import protection_of
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
@@ -67,7 +68,9 @@ def failover_view(situation: SchedulingContext, name: ProjectName, project: Fail
         change=f"{', '.join(pending)} will move into the pool" if pending else "",
         is_history_only=not (project.settings or (FailoverSpec() if group is None else group.settings)).fails_over,
     )
-    return view if group is None else _GroupStatus(situation, project, group).complete(view)
+    if group is not None:
+        view = _GroupStatus(situation, project, group).complete(view)
+    return replace(view, protection=protection_of(situation, project, view))
 
 
 class _GroupStatus:
@@ -305,7 +308,7 @@ def _describe_delay(delay: HoldDelay, state: FailoverState) -> str:
     if delay is HoldDelay.NONE:
         return ""
     if state is FailoverState.PROTECTED:
-        return f"{_DELAYS[delay]}. The project is still protected"
+        return f"{_DELAYS[delay]}. This does not reduce the project's protection"
     return _DELAYS[delay]
 
 

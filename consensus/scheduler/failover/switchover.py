@@ -16,10 +16,11 @@ from orca.model.placement_and_drain_view import VolumeLeft
 
 def fit_successors(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> list[NodeId]:
     """Return the standbys that could become the owner without loss and stay it, the most current first."""
-    leaving = gather_evidence(situation, project, situation.state.failover[view.project]).leaving
+    evidence = gather_evidence(situation, project, situation.state.failover[view.project])
+    unsuitable = evidence.leaving | evidence.lacking_room
     fit = [one for one in view.standbys if one.is_following and one.is_synchronous and not one.fault]
     fit.sort(key=lambda standby: -(standby.behind_since_ms or situation.now_ms))
-    return [standby.node for standby in fit if standby.node not in leaving]
+    return [standby.node for standby in fit if standby.node not in unsuitable]
 
 
 def move_obstacles(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> dict[NodeId, str]:

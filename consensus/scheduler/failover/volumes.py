@@ -10,7 +10,7 @@ from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import replicating_service
 from consensus.state.transfer_queries import active_moves, standbys_of
 from consensus.state.transfer_records import VolumeRef
-from consensus.state.volume_groups import is_inside, owners, reference
+from consensus.state.volume_groups import allocations_using, is_inside, owners, reference
 from consensus.state.volume_links import move_conflict
 from consensus.state.volume_queries import slots_of
 from orca.model.failover import FailoverSpec
@@ -44,11 +44,27 @@ class FailoverProject:
         self.uses: dict[str, list[VolumeUse]] = {}
         for use in _uses(specs):
             self.uses.setdefault(use.volume.id, []).append(use)
+        asked = {name for name, uses in self.uses.items() if any(map(_asks_for_failover, uses))}
+        asked.update(self._read_only_binds_inside(sorted(asked)))
         self.wanted = {
             name: reference(state.volumes[name]) if name in state.volumes else _new_reference(uses[0].volume)
             for name, uses in sorted(self.uses.items())
-            if any(_asks_for_failover(use) for use in uses) and replicating_service(state, (name,)) is None
+            if name in asked and replicating_service(state, (name,)) is None
         }
+
+    def _read_only_binds_inside(self, volumes: Sequence[str]) -> Iterator[str]:
+        """Yield binds such as `./nginx.conf:ro` beside `.:/app`. Their users must follow `volumes` to a new owner."""
+        outer_paths = {name: path for name in volumes if (path := self.uses[name][0].volume.path)}
+        for name, uses in self.uses.items():
+            outer = [other for other, path in outer_paths.items() if is_inside(uses[0].volume.path, path)]
+            if name in outer_paths or not outer or all(use.spec.failover is None for use in uses):
+                continue
+
+            # Release 0.3.0 left these out. Adding one stops its replicas, which an upgrade must not do.
+            group = self._state.failover.get(uses[0].spec.project)
+            is_left_out = group is not None and name not in group.claimed_ids and not group.volume_ids.isdisjoint(outer)
+            if group is None or not is_left_out or not allocations_using(self._state, group.owner, (name,)):
+                yield name
 
     @property
     def settings(self) -> FailoverSpec | None:

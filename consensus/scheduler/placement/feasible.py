@@ -257,7 +257,7 @@ def _check_ports(spec: ServiceSpec, usage: Usage) -> Infeasibility | None:
 
 def _check_node_ports(spec: ServiceSpec, node: NodeFacts) -> Infeasibility | None:
     for port in spec.ports:
-        for held in node.held_ports if port.protocol is Protocol.TCP else ():
+        for held in node.held_ports if port.protocol is Protocol.TCP and not spec.is_relayed(port) else ():
             if held.port == port.host_port and _overlaps(held.host, port.host_ip.strip("[]")):
                 return Infeasibility(f"host port {held.port}/tcp is taken by Orca's {held.holder}", Outlook.LASTING)
     return None

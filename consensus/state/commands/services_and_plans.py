@@ -190,11 +190,11 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     """A scheduler plan, computed from the state at revision `base`.
 
     It is rejected if any scheduler input has changed since. `is_balanced` means that no move is worthwhile.
-    `results` replace those of their service. `upcoming` replicas are announced, but not placed yet.
+    `results` and `hostnames` replace those of their service. `upcoming` replicas are announced, but not placed yet.
     `postgres` has the changed groups of replicated databases, and `failover` those of projects; None ends one.
     """
 
-    fields_since: ClassVar[dict[str, int]] = {"results": 3, "upcoming": 3, "postgres": 3, "failover": 4}
+    fields_since: ClassVar[dict[str, int]] = {"results": 3, "upcoming": 3, "postgres": 3, "failover": 4, "hostnames": 5}
 
     base: StateRevision
     placements: tuple[Allocation, ...] = ()
@@ -208,6 +208,7 @@ class CommitPlan(SystemCommand, frozen=True, kw_only=True, tag="commit_plan"):
     upcoming: tuple[Allocation, ...] = ()
     postgres: dict[ServiceId, PostgresGroup | None] = msgspec.field(default_factory=dict)
     failover: dict[ProjectName, FailoverGroup | None] = msgspec.field(default_factory=dict)
+    hostnames: dict[ServiceId, tuple[str, ...]] = msgspec.field(default_factory=dict)
 
 
 ServiceCommand: TypeAlias = (

@@ -49,6 +49,7 @@ def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> Hand
     for service, results in plan.results.items():
         if service in state.services:
             state.services[service] = msgspec.structs.replace(state.services[service], results=results)
+    _update_hostnames(state, plan)
     _update_groups(state, plan)
     _update_upcoming(state, plan)
     for update in plan.rollouts:
@@ -98,6 +99,12 @@ def _retire_base(state: ClusterState, placement: Allocation) -> None:
     if record.rollout.is_base_intact and record.base is not None and placement.template != record.base.template:
         rollout = msgspec.structs.replace(record.rollout, is_base_intact=False)
         state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
+
+
+def _update_hostnames(state: ClusterState, plan: CommitPlan) -> None:
+    for service, hostnames in plan.hostnames.items():
+        if service in state.services:
+            state.services[service] = msgspec.structs.replace(state.services[service], hostnames=hostnames)
 
 
 def _update_groups(state: ClusterState, plan: CommitPlan) -> None:

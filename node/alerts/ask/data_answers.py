@@ -125,7 +125,7 @@ def _pool(service: ServiceView, view: FailoverView) -> Iterator[Check]:
         yield Check(f"{title} are on {view.owner_name} and can fail over, with standbys on {standbys}")
     else:
         yield Check(f"{title} cannot fail over at the moment{reason_of(view.change)}", False)
-    yield from (Check(f"In project {view.project}, {quotable(text)}", False) for text in view.concerns)
+    yield from (Check(f"In project {view.project}, {quotable(text)}", False) for text in view.notices)
 
 
 def _standby(facts: Facts, volume: VolumeView) -> Iterator[Check]:

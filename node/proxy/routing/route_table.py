@@ -2,9 +2,11 @@
 
 import ipaddress
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 import msgspec
 
+from node.proxy.hold_policy import ALWAYS_HELD_STATUSES, may_modify, reports_success
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import segments_of
 from node.proxy.routing.route_policy import RoutePolicy, compile_policy
@@ -16,6 +18,9 @@ from orca.model.ingress import RelayedPort
 from orca.model.route_rules import NO_RULES, RouteRules
 from orca.model.spec import Protocol, RouteSpec
 
+_PUBLISHED_TIMEOUT_S: Final = 86_400.0
+"""A server that publishes port 80 has timeouts of its own."""
+
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """A ready replica of `revision`, whose `port` is published at `host`:`host_port` on `node` (None: this node).
@@ -23,6 +28,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     `is_direct`: `host` is its address in the cluster network, which this node can reach although it is on another.
     `speaks_http2`: it only supports HTTP/2.
     `distance`: 0 on this node, 1 in the same zone, 2 in another; nearer targets are preferred.
+    `client`: the address that a connection must come from, if the replica is reached at a published port.
     """
 
     allocation: AllocationId
@@ -35,11 +41,16 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     distance: int = 0
     protocol: Protocol = Protocol.TCP
     is_direct: bool = False
+    client: str = ""
 
     @property
     def needs_mesh(self) -> bool:
         """Whether connections go through the daemon of its node."""
-        return self.node is not None and not self.is_direct
+        return bool(self.client) or (self.node is not None and not self.is_direct)
+
+    def for_client(self, client: str) -> "Target":
+        """Return the target for a connection from the address `client`."""
+        return msgspec.structs.replace(self, client=client, is_direct=False, speaks_http2=False)
 
 
 class Preview(msgspec.Struct, frozen=True):
@@ -59,6 +70,10 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     `queue_timeout_s` each. `to_https` redirects plaintext requests for domains that have a certificate. Activity is
     tracked if the service `may_sleep`. For `copy_max`, `has_breaker`, `tcp`, `udp`, `passes_tls` and `proxy_protocol`,
     see `IngressSpec`. `hold` is set if the service fails over, and comes from the same state as `targets`.
+
+    The ingress opens the `published` ports for the service. At `shared_http` and `shared_tls`, which are the ingress's
+    own ports, the service gets the names that no route claims. The output on `unheld_ports` does not wait. Of the
+    published ports, only the `ipv6_ports` are open on IPv6 too.
     """
 
     service: ServiceId
@@ -84,12 +99,22 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     preview: Preview | None = None
     may_sleep: bool = False
     hold: WriteHold | None = None
+    published: tuple[RelayedPort, ...] = ()
+    shared_http: RelayedPort | None = None
+    shared_tls: RelayedPort | None = None
+    unheld_ports: tuple[int, ...] = ()
+    ipv6_ports: tuple[int, ...] = ()
+
+    def holds_port(self, listen: int) -> bool:
+        """Return whether the output on a port of the host waits for a standby if the service fails over."""
+        return bool(self.rules.held_methods) and listen not in self.unheld_ports
 
 
 class Relay(msgspec.Struct, frozen=True, kw_only=True):
     """Targets for passthrough traffic; `proxy_protocol` is the PROXY header version to send, or 0.
 
-    `is_spread`: the targets are at different distances.
+    `is_spread`: the targets are at different distances. Their output is confirmed under `hold`. If the port
+    `is_published`, they see the client's address, and connections have no timeouts, as when Docker publishes it.
     """
 
     service: ServiceId
@@ -97,6 +122,9 @@ class Relay(msgspec.Struct, frozen=True, kw_only=True):
     queue_timeout_s: float = 0.0
     proxy_protocol: int = 0
     is_spread: bool = False
+    hold: WriteHold | None = None
+    is_published: bool = False
+    has_ipv6: bool = True
 
 
 class Route(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,7 +134,10 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     round-robin order and `of_revision` holds their targets. `is_spread`: the targets are at different distances. A new
     replica ramps up to its full share over `slow_start_s`. `care` is the route's policy. A *fork* also matches on
     methods or headers: it has no targets, and the first of its `branches` that matches takes the request.
-    Responses to the `held_methods` are released only when their writes are confirmed under `hold`.
+
+    A held response is released only when its writes are confirmed under `hold`. That applies to the `held_methods`, and
+    to every modifying request if the route `holds_every_write`. A route that `is_published` stands for a published port
+    80: its replicas see the client's own address and headers, and all their output is held.
     """
 
     service: ServiceId
@@ -133,10 +164,21 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     fields: tuple[Field, ...] = ()
     hold: WriteHold | None = None
     held_methods: frozenset[bytes] = frozenset()
+    holds_every_write: bool = False
+    is_published: bool = False
 
-    def hold_for(self, method: bytes) -> WriteHold | None:
-        """Return the hold of a request, or None if it is not held."""
-        return self.hold if method in self.held_methods else None
+    def hold_for(self, method: bytes, target: str = "") -> WriteHold | None:
+        """Return the hold of a request that may write; None for one that only reads, or if the route holds nothing."""
+        is_held = method in self.held_methods or (self.holds_every_write and may_modify(method, target))
+        return self.hold if is_held else None
+
+    def holds_response(self, head: RequestHead, status: int) -> bool:
+        """Return whether a response with `status` waits for a standby."""
+        if self.hold is None:
+            return False
+        if self.is_published or status in ALWAYS_HELD_STATUSES:
+            return True
+        return self.hold_for(head.method, head.target) is not None and reports_success(head.method, status)
 
     def matches(self, head: RequestHead) -> bool:
         """Return whether `head` meets the method and header conditions; an empty header value matches any."""
@@ -158,16 +200,33 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Relays(msgspec.Struct, frozen=True, kw_only=True):
-    """Passthrough relays by TCP port, UDP port and TLS server name. `projects` are those with a route for a name."""
+    """Passthrough relays by TCP port, UDP port and TLS server name. `projects` are those with a route for a name.
+
+    The `fallback` gets the TLS connections for all other names, and those without a name.
+    """
 
     ports: dict[int, Relay] = {}
     datagrams: dict[int, Relay] = {}
     names: dict[str, Relay] = {}
     projects: dict[str, set[ProjectName]] = {}
+    fallback: Relay | None = None
 
     def all(self) -> tuple[Relay, ...]:
         """Return all relays."""
-        return (*self.ports.values(), *self.datagrams.values(), *self.names.values())
+        fallback = () if self.fallback is None else (self.fallback,)
+        return (*self.ports.values(), *self.datagrams.values(), *self.names.values(), *fallback)
+
+    def is_published(self, port: int) -> bool:
+        """Return whether the TCP `port` is a service's published port."""
+        return port in self.ports and self.ports[port].is_published
+
+    def has_ipv6(self, port: int) -> bool:
+        """Return whether the TCP `port` may be opened on IPv6."""
+        return port not in self.ports or self.ports[port].has_ipv6
+
+    def is_claimed(self, name: str) -> bool:
+        """Return whether some route has `name` as its domain, or a wildcard that covers it."""
+        return any(pattern in self.projects for pattern in covering(name))
 
     def find(self, name: str) -> Relay | None:
         """Return the TLS passthrough relay for `name`: an exact match, else the closest `*.domain`.
@@ -179,7 +238,7 @@ class Relays(msgspec.Struct, frozen=True, kw_only=True):
             if (found := self.names.get(pattern)) is not None:
                 return found if owners is None or split_service_id(found.service)[0] in owners else None
             owners = owners or self.projects.get(pattern)
-        return None
+        return None if self.is_claimed(normalize_host(name)) else self.fallback
 
 
 class _Segment:
@@ -195,7 +254,7 @@ class _Segment:
 class RouteTable:
     """All routes of the node; immutable once `build_route_table` has built it."""
 
-    __slots__ = ("_any_domain", "_domains", "_has_wildcards", "_targets", "relays", "revision", "services")
+    __slots__ = ("_any_domain", "_domains", "_fallback", "_has_wildcards", "_targets", "relays", "revision", "services")
 
     def __init__(
         self,
@@ -212,6 +271,7 @@ class RouteTable:
         self._domains = domains
         self._has_wildcards = any(name.startswith("*.") for name in domains)
         self._any_domain = any_domain
+        self._fallback = _fallback_route(services)
         found = {target for route in self.routes() for target in route.targets}
         found.update(*(relay.targets for relay in relays.all()))
         self._targets = tuple(sorted(found, key=_target_order))
@@ -224,9 +284,13 @@ class RouteTable:
         """
         name = normalize_host(host)
         found = self.find(name, path)
-        if found is None or not found.branches or head is None:
-            return found
-        return next((one for fork in self._reaching(name, path) for one in fork.branches if one.matches(head)), None)
+        if found is not None and found.branches and head is not None:
+            branches = (branch for fork in self._reaching(name, path) for branch in fork.branches)
+            found = next((branch for branch in branches if branch.matches(head)), None)
+        # Another path of a claimed name gets 404. Its requests carry the cookies of that name's project.
+        if found is None and self._fallback is not None and not self.relays.is_claimed(name):
+            return self._fallback
+        return found
 
     def _reaching(self, host: str, path: str) -> Iterator[Route]:
         """Yield every route that covers `host` and `path` as a fork, best match first."""
@@ -239,7 +303,7 @@ class RouteTable:
                 yield route if route.branches else msgspec.structs.replace(route, branches=(route,))
 
     def find(self, host: str, path: str) -> Route | None:
-        """Like `match`, for an already normalized `host` and without resolving forks."""
+        """Like `match`, for an already normalized `host`, without resolving forks, and without the fallback."""
         segments = segments_of(path)
         tree = self._domains.get(host)
         found = None if tree is None else _longest(tree, segments)
@@ -271,6 +335,8 @@ class RouteTable:
             if segment.route is not None:
                 found.extend(segment.route.branches or (segment.route,))
             pending.extend(segment.children[name] for name in sorted(segment.children, reverse=True))
+        if self._fallback is not None:
+            found.append(self._fallback)
         return tuple(found)
 
 
@@ -357,9 +423,14 @@ def _relays_of(services: Iterable[RoutedService]) -> Relays:
     datagrams: dict[int, Relay] = {}
     names: dict[str, Relay] = {}
     projects: dict[str, set[ProjectName]] = {}
+    fallback: Relay | None = None
     for service in services:
         for one in service.tcp:
-            ports.setdefault(one.listen, _relay_of(service, one.port))
+            ports.setdefault(one.listen, _relay_of(service, one.port, is_held=service.holds_port(one.listen)))
+        for one in service.published:
+            ports.setdefault(one.listen, _published_relay(service, one))
+        if fallback is None and service.shared_tls is not None:
+            fallback = _published_relay(service, service.shared_tls)
         for one in service.udp:
             datagrams.setdefault(one.listen, _relay_of(service, one.port, Protocol.UDP))
         for route in service.routes:
@@ -367,12 +438,36 @@ def _relays_of(services: Iterable[RoutedService]) -> Relays:
                 continue
             projects.setdefault(normalize_host(route.domain), set()).add(split_service_id(service.service)[0])
             if service.passes_tls:
-                relay = _relay_of(service, service.main_port if route.port is None else route.port)
+                port = service.main_port if route.port is None else route.port
+                # The paths of an encrypted connection are unknown, so it is held unless all of them opt out.
+                same_name = (other for other in service.routes if other.domain == route.domain)
+                is_held = any((other.rules or service.rules).held_methods for other in same_name)
+                relay = _relay_of(service, port, is_held=is_held)
                 names.setdefault(normalize_host(route.domain), relay)
-    return Relays(ports=ports, datagrams=datagrams, names=names, projects=projects)
+    return Relays(ports=ports, datagrams=datagrams, names=names, projects=projects, fallback=fallback)
 
 
-def _relay_of(service: RoutedService, port: int | None, protocol: Protocol = Protocol.TCP) -> Relay:
+def _published_relay(service: RoutedService, port: RelayedPort) -> Relay:
+    relay = _relay_of(service, port.port, is_held=service.holds_port(port.listen))
+    return msgspec.structs.replace(
+        relay, proxy_protocol=0, is_published=True, has_ipv6=port.listen in service.ipv6_ports
+    )
+
+
+def _fallback_route(services: Iterable[RoutedService]) -> Route | None:
+    """Return the route to the service that publishes port 80. The settings of its routes do not apply to that port."""
+    for service in services:
+        if service.shared_http is not None:
+            hold = None if service.holds_port(service.shared_http.listen) else ()
+            spec = RouteSpec(port=service.shared_http.port, rules=RouteRules(timeout_s=_PUBLISHED_TIMEOUT_S, hold=hold))
+            plain = msgspec.structs.replace(service, to_https=False, copy_max=0, has_breaker=False)
+            return msgspec.structs.replace(_route_of(plain, spec), is_published=True)
+    return None
+
+
+def _relay_of(
+    service: RoutedService, port: int | None, protocol: Protocol = Protocol.TCP, *, is_held: bool = False
+) -> Relay:
     found = [one for one in service.targets if one.port == port and one.protocol is protocol]
     targets = [msgspec.structs.replace(one, speaks_http2=False) for one in found]
     return Relay(
@@ -380,6 +475,7 @@ def _relay_of(service: RoutedService, port: int | None, protocol: Protocol = Pro
         targets=tuple(sorted(targets, key=_target_order)),  # passthrough ignores the application protocol
         queue_timeout_s=service.queue_timeout_s,
         proxy_protocol=service.proxy_protocol,
+        hold=service.hold if is_held else None,
         is_spread=not service.is_even and len({one.distance for one in targets}) > 1,
     )
 
@@ -390,7 +486,8 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
     targets = tuple(sorted(reachable, key=_target_order))
     sharing = {t.revision for t in targets if service.weights.get(t.revision, 0) > 0}
     turns = turns_of({revision: service.weights[revision] for revision in sorted(sharing)}) if sharing else ()
-    held = () if service.hold is None else (spec.rules or service.rules).held_methods
+    rules = spec.rules or service.rules
+    held = () if service.hold is None else rules.held_methods
     return Route(
         service=service.service,
         prefix=normalize_prefix(spec.path),
@@ -412,7 +509,8 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
         has_breaker=service.has_breaker,
         methods=frozenset(method.encode("ascii") for method in spec.methods),
         fields=tuple((name.encode("ascii"), value.encode("ascii")) for name, value in sorted(spec.headers.items())),
-        hold=service.hold,
+        hold=service.hold if held else None,
+        holds_every_write=rules.holds_every_write,
         held_methods=frozenset(method.encode("ascii") for method in held),
     )
 

@@ -202,7 +202,7 @@ class FastConnection:
         if route is None or (route.to_https and not self.origin.is_secure):
             self._to_slow_path()
             return
-        if request.method in route.held_methods:
+        if route.hold is not None and route.hold_for(request.method, request.target) is not None:
             self._to_slow_path()
             return
         self._consumed = end + 4 + request.length

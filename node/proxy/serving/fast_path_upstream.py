@@ -10,6 +10,7 @@ import trio
 from node.proxy.access.access_control import Admission
 from node.proxy.access_log_format import CLIENT_LEFT, AccessRecord
 from node.proxy.errors import BadBodyError
+from node.proxy.hold_policy import ALWAYS_HELD_STATUSES
 from node.proxy.http1.body_framing import LAST_CHUNK, ChunkedReader, encode_chunk
 from node.proxy.http1.client_address import Origin
 from node.proxy.http1.compression import GzipChunks, accepts_gzip, compressed_fields, is_compressible
@@ -244,7 +245,7 @@ class FastExchange:
             self._hand_over()
         elif end >= 0:
             head = self._tools.reader.read_response(answer[:end], self._request.method)
-            if head is None:
+            if head is None or (self._route.hold is not None and head.status in ALWAYS_HELD_STATUSES):
                 self._hand_over()
             else:
                 self._begin_response(head, answer[size:])

@@ -1,13 +1,14 @@
 """The slow path's upstream side: forward one request and relay its response."""
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import h11
 import trio
 
 from node.core.trace_spans import ActiveSpan
 from node.proxy.access.access_control import Admission
+from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import BadBodyError, BadHeadError, ClientGoneError, RejectedRequestError, UpstreamLostError
 from node.proxy.http1.body_framing import BodyReader, encode_chunk, last_chunk, make_reader
 from node.proxy.http1.compression import Gzip, accepts_gzip, compressed_fields, is_compressible
@@ -18,6 +19,7 @@ from node.proxy.http1.header_forwarding_rules import (
     request_fields,
     request_trailers,
     response_fields,
+    with_own_forwarding_fields,
     without,
 )
 from node.proxy.http1.header_parser import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
@@ -26,8 +28,7 @@ from node.proxy.routing.route_policy import RoutePolicy, cookie_in
 from node.proxy.routing.route_table import Route, Target
 from node.proxy.serving.fast_path_upstream import Handover
 from node.proxy.shared_state import ProxyState
-from node.proxy.transport.buffered_socket import BufferedSocket
-from node.proxy.transport.byte_relay import run_tunnel
+from node.proxy.transport.buffered_socket import BufferedSocket, is_secure
 from orca.errors import OrcaError
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId
@@ -65,6 +66,7 @@ class Exchange:
         self._client_h11 = judge
         self._head = head
         self.origin = traffic.origin_of(head.fields, peer, client.socket)
+        self._peer = peer
         self._request_id = request_id
         self._body: BodyReader = make_reader(head.framing, head.length)
         self._keep_alive = head.wants_keep_alive
@@ -89,9 +91,9 @@ class Exchange:
         self._cookie = b""
         self._gzip: Gzip | None = None
         self._hold: WriteHold | None = None
-        """From the route that chose the present target; None if the response need not be held."""
+        """From the route that chose the present target; None unless the request may write data that fails over."""
         self._withheld: Callable[[], bytes] | None = None
-        """Returns the part of a fully read response that the client gets after the last confirmation."""
+        """Returns a fully read response, which the client gets after its confirmation."""
         self._is_confirming = False
         self._received = 0
         self._body_bytes_max = math.inf
@@ -135,7 +137,7 @@ class Exchange:
                     break
                 tried.clear()
                 continue
-            self._hold = route.hold_for(self._head.method)
+            self._hold = route.hold_for(self._head.method, self._head.target)
             if failure is not None and not (
                 self._is_safe_to_retry(failure) and self._traffic.may_retry(is_unsent=failure.is_unsent)
             ):
@@ -182,6 +184,8 @@ class Exchange:
 
         Raises RejectedRequestError if the request is redirected or denied.
         """
+        if route.is_published and is_secure(self._client.socket):  # the service publishes port 80, not this one
+            raise RejectedRequestError(404, may_keep_alive=not self._head.has_body)
         if route.to_https and not self.origin.is_secure:
             place = self._traffic.https_url(self._head)
             if place is not None:
@@ -254,6 +258,8 @@ class Exchange:
         return has_replica
 
     async def _try_target(self, route: Route, target: Target) -> bool:
+        if route.is_published:
+            target = target.for_client(self._peer)
         may_replay = self._may_replay
         wire = self.handover.wire if self.handover else self._traffic.pool.take(target, is_replayable=may_replay)
         if wire is not None:
@@ -317,6 +323,8 @@ class Exchange:
             prefix=route.prefix if is_stripped else "",
             host=f"{address}:{target.host_port}",
         )
+        if route.is_published:
+            fields = with_own_forwarding_fields(self._head, fields)
         if self._policy is not None:
             if self._admission.cut:
                 fields = [*without(fields, self._admission.cut), *self._admission.fields]
@@ -475,8 +483,9 @@ class Exchange:
 
     async def _relay_response(self, wire: BufferedSocket, answer: ResponseHead) -> bool:
         """Send what is not withheld of `answer` and its body to the client; return whether `wire` can be reused."""
-        is_held = self._hold is not None and answer.status < 400
-        if is_held and self.allocation in self._traffic.outliers.failing:
+        assert self.route is not None, "response without a route"
+        is_held = self.route.holds_response(self._head, answer.status)
+        if is_held and answer.status < 500 and self.allocation in self._traffic.outliers.failing:
             self._traffic.record_recovery(self.service, self.allocation)  # whether or not the confirmation succeeds
         if answer.status == 101:
             if is_held:
@@ -486,12 +495,14 @@ class Exchange:
         body = make_reader(answer.framing, answer.length)
         if is_held:
             await self._relay_held(wire, answer, body)
+            if self._withheld is None:
+                return False  # it has been idle while the stream's end waited, and the server may be closing it
         else:
-            await self._client.send(await self._relay_body(wire, answer, body, self._start_response(answer)))
+            await self._relay_body(wire, answer, body, self._start_response(answer), self._client.send)
         return answer.is_keep_alive and not wire.buffer and may_reuse_after(self._head)
 
     async def _relay_held(self, wire: BufferedSocket, answer: ResponseHead, body: BodyReader) -> None:
-        """Read the whole response. Withhold it if it arrives promptly; otherwise stream it and withhold its end."""
+        """Withhold the whole response if it arrives promptly. Otherwise stream it, and confirm each piece."""
         start = await read_ahead(wire, body)
 
         def beginning() -> bytes:
@@ -504,20 +515,21 @@ class Exchange:
         # For an HTTP/1.0 client, an orderly close would complete the response.
         self._client.set_reset_on_close(is_on=True)
         await self._client.send(beginning())
-        end = await self._relay_body(wire, answer, body, b"")
 
-        def ending() -> bytes:
-            self._client.set_reset_on_close(is_on=False)
-            return end
+        # Any piece may acknowledge a write, as the messages of a gRPC stream do.
+        output = self._traffic.held_output(self._client, self._route_hold())
+        await output.relay(lambda: self._relay_body(wire, answer, body, b"", output.send))
 
-        self._withheld = ending
+    def _route_hold(self) -> WriteHold:
+        assert self.route is not None, "response without a route"
+        assert self.route.hold is not None, "only a route that holds output confirms it"
+        return self.route.hold
 
     async def _confirm(self) -> None:
         """Wait until a standby has everything that was written so far. Raises RejectedRequestError."""
-        assert self._hold is not None, "only a held request is confirmed"
         self._is_confirming = True
         try:
-            await self._traffic.confirm_writes(self._hold)
+            await self._traffic.confirm_writes(self._route_hold())
         except OrcaError as error:
             raise unconfirmed(may_keep_alive=self.is_request_read) from error
         self._is_confirming = False
@@ -530,7 +542,9 @@ class Exchange:
         # The tunnel reads from the client from now on.
         wire.partner = None
         self._watch_scope.cancel()
-        if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s):
+        assert self.route is not None, "response without a route"
+        gate = self._traffic.tunnel_gate(self._client, self.route.hold, lambda: self._traffic.is_held(self._head))
+        if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s, gate):
             self._client.reset()
             raise ClientGoneError("tunnel was interrupted")
 
@@ -563,8 +577,15 @@ class Exchange:
         cookie = care.cookie_for(self.allocation, self._cookie, is_secure=self.origin.is_secure)
         return fields if cookie is None else [*fields, cookie]
 
-    async def _relay_body(self, wire: BufferedSocket, answer: ResponseHead, body: BodyReader, pending: bytes) -> bytes:
-        """Send `pending` and the body as it arrives. Return the unsent bytes that complete the response."""
+    async def _relay_body(
+        self,
+        wire: BufferedSocket,
+        answer: ResponseHead,
+        body: BodyReader,
+        pending: bytes,
+        send: Callable[[bytes], Awaitable[None]],
+    ) -> None:
+        """Pass `pending` and the body to `send` as it arrives. The last call marks the end, and may have no bytes."""
         while True:
             try:
                 piece = body.take(wire.buffer)
@@ -573,7 +594,7 @@ class Exchange:
                     if self._gzip is not None and (held := self._gzip.flush()):
                         pending += encode_chunk(held)
                     if pending:
-                        await self._client.send(pending)
+                        await send(pending)
                         pending = b""
                     if not await wire.fill(self._stall_timeout_s):
                         body.on_end_of_stream()
@@ -582,9 +603,10 @@ class Exchange:
             encoded = self._encode(answer, body, piece)
             pending += encoded
             if body.is_over:
-                return pending
+                await send(pending)
+                return
             if encoded:
-                await self._client.send(pending)
+                await send(pending)
                 pending = b""
 
     def _encode(self, answer: ResponseHead, body: BodyReader, piece: bytes) -> bytes:

@@ -101,7 +101,7 @@ class TlsListener:
         The ClientHello is parsed first only while an ACME challenge is pending or a service uses TLS passthrough.
         """
         proofs, relays = self._traffic.acme_challenges, self._traffic.relays
-        if relays.names or not proofs.is_empty:
+        if relays.names or relays.fallback is not None or not proofs.is_empty:
             while (hello := read_hello(received)) is None:
                 received += await receive_initial(bare)
             context = proofs.context(hello.name) if PROTOCOL in hello.protocols else None

@@ -32,6 +32,7 @@ RESET_POLL_S: Final = 1.0
 
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _FLUSH_ON_CLOSE: Final = struct.pack("ii", 0, 0)
+_KEEP_ALIVE_AFTER_S: Final = 300
 _LINGER_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
@@ -243,6 +244,14 @@ class BufferedSocket:
         bare = self.socket.bare if isinstance(self.socket, TlsSocket) else self.socket
         with contextlib.suppress(OSError):
             bare.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE if is_on else _FLUSH_ON_CLOSE)
+
+    def wait_indefinitely(self) -> None:
+        """Drop the stall timeout, and let keep-alive probes find a peer that has vanished."""
+        self._stall_timeout_s = math.inf
+        bare = self.socket.bare if isinstance(self.socket, TlsSocket) else self.socket
+        with contextlib.suppress(OSError):
+            bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEP_ALIVE_AFTER_S)
+            bare.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
     def _notify_closing(self) -> None:
         """Wake tasks waiting on the socket before its descriptor can be reused."""

@@ -4,12 +4,16 @@ These serve the replicas that the cluster network does not reach. The proxy open
 port as its subject. The remote node connects to the replica and confirms with one byte; then bytes, or length-prefixed
 datagrams, flow both ways. The proxy's end is an ordinary loopback TCP connection, so polling and resets work as for a
 local replica.
+
+A replica that must see its client's address is reached this way too, because only its own host can connect from that
+address and receive the replies. The subject then ends with `@` and the address.
 """
 
 import socket
 import struct
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from ipaddress import ip_address
 from typing import Final
 
 import structlog
@@ -34,12 +38,15 @@ _UDP_SUFFIX: Final = "/udp"
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 FindEndpoint = Callable[[AllocationId, int, Protocol], Endpoint | None]
 """Returns the endpoint of a local replica's port, or None if no such replica should be running."""
+ConnectAs = Callable[[str, AllocationId, Endpoint], Awaitable[trio.SocketStream]]
+"""Connects to a local replica from a client's address. Raises OSError or OrcaError."""
 
 
 class RemoteReplicas:
     """Client and server of replica tunnels; `find` looks up local replicas."""
 
-    def __init__(self, mesh: Mesh, find: FindEndpoint) -> None:
+    def __init__(self, mesh: Mesh, find: FindEndpoint, connect_as: ConnectAs | None = None) -> None:
+        self._connect_as = connect_as
         self._mesh = mesh
         self._find = find
         self._nursery: trio.Nursery | None = None
@@ -57,7 +64,13 @@ class RemoteReplicas:
     # ---------------------------------------------------------------------- client
 
     async def dial(self, target: Target) -> trio.SocketStream:
-        """Connect to `target` on another node. Raises OSError."""
+        """Connect to `target` on another node, or on this one from its client's address. Raises OSError."""
+        if target.node is None and target.client:
+            try:
+                return await self._open(target.allocation, target.port, target.client)
+            except OrcaError as error:
+                raise OSError(error.message) from error
+
         ours, theirs = await open_connection_pair()
         if self._nursery is None or target.node is None:
             ours.socket.close()
@@ -77,10 +90,12 @@ class RemoteReplicas:
 
     @asynccontextmanager
     async def open_tunnel(
-        self, node: NodeId, allocation: AllocationId, port: int, protocol: Protocol = Protocol.TCP
+        self, node: NodeId, allocation: AllocationId, port: int, protocol: Protocol = Protocol.TCP, client: str = ""
     ) -> AsyncIterator[MeshStream]:
         """Open a connected tunnel to a replica on `node`. Raises OrcaError."""
         subject = f"{allocation}/{port}{'' if protocol is Protocol.TCP else _UDP_SUFFIX}".encode()
+        if client:
+            subject += f"@{client}".encode()
         async with self._mesh.connect_stream(node, Purpose.TUNNEL, subject=subject) as far:
             if await far.receive_some(len(CONNECTED)) != CONNECTED:
                 raise PeerProtocolError(f"{node} did not confirm the connection to {allocation}")
@@ -98,14 +113,19 @@ class RemoteReplicas:
         async with await self._open(allocation, port) as near:
             yield near
 
-    async def _open(self, allocation: AllocationId, port: int) -> trio.SocketStream:
+    async def _open(self, allocation: AllocationId, port: int, client: str = "") -> trio.SocketStream:
         """Connect to a local replica. Raises NotFoundError or RuntimeUnavailableError."""
         endpoint = self._find(allocation, port, Protocol.TCP)
         if endpoint is None:
             raise self._not_here(allocation, port)
         try:
             with trio.fail_after(CONNECT_S):
-                near = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
+                if not client:
+                    near = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
+                elif self._connect_as is None:
+                    raise OSError("this node cannot connect from a client's address")
+                else:
+                    near = await self._connect_as(client, allocation, endpoint)
         except (OSError, trio.TooSlowError) as error:
             raise RuntimeUnavailableError(f"cannot connect to replica {allocation}: {error}") from error
         near.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -118,7 +138,9 @@ class RemoteReplicas:
         call.reason = "connection attempt cancelled"
         try:
             with call.scope:
-                async with self.open_tunnel(node, target.allocation, target.port, target.protocol) as far:
+                async with self.open_tunnel(
+                    node, target.allocation, target.port, target.protocol, target.client
+                ) as far:
                     call.reason = ""
                     call.is_settled.set()
                     await pass_bytes(near, far)
@@ -136,9 +158,9 @@ class RemoteReplicas:
 
         Raises InvalidRequestError, NotFoundError or RuntimeUnavailableError, which the mesh reports to the peer.
         """
-        text = subject.decode("ascii", "replace")
+        text, _, client = subject.decode("ascii", "replace").partition("@")
         allocation, slash, port = text.removesuffix(_UDP_SUFFIX).partition("/")
-        if not (slash and port.isdecimal()):
+        if not (slash and port.isdecimal()) or (client and not _is_address(client)):
             raise InvalidRequestError(f"invalid tunnel target {subject[:80]!r} from {peer}: expected ALLOCATION/PORT")
         if text.endswith(_UDP_SUFFIX):
             endpoint = self._find(AllocationId(allocation), int(port), Protocol.UDP)
@@ -146,7 +168,7 @@ class RemoteReplicas:
                 raise self._not_here(AllocationId(allocation), int(port))
             await _pass_datagrams(endpoint, stream)
             return
-        near = await self._open(AllocationId(allocation), int(port))
+        near = await self._open(AllocationId(allocation), int(port), client)
         try:
             await stream.send_all(CONNECTED)
             await pass_bytes(near, stream)
@@ -155,6 +177,14 @@ class RemoteReplicas:
             raise RuntimeUnavailableError("lost the connection to the replica") from error
         finally:
             near.socket.close()
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return True
 
 
 async def _pass_datagrams(endpoint: Endpoint, stream: MeshStream) -> None:

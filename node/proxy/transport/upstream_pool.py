@@ -20,7 +20,7 @@ from orca.clock_rng_ids import Clock
 from orca.model.ids import AllocationId
 from orca.model.units import Instant
 
-_Key: TypeAlias = tuple[AllocationId, str, int, bool]
+_Key: TypeAlias = tuple[AllocationId, str, int, bool, str]
 SILENCE_MS: Final = 5000
 SAFE_IDLE_S: Final = 0.9
 """A request that cannot be sent twice gets no connection that has been idle for longer, because the server may be
@@ -30,7 +30,7 @@ _NOT_BLOCKING: Final = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 
 def _key(target: Target) -> _Key:
     # The address alone is not enough: a later allocation may get the same port.
-    return (target.allocation, target.host, target.host_port, target.speaks_http2)
+    return (target.allocation, target.host, target.host_port, target.speaks_http2, target.client)
 
 
 Dial: TypeAlias = Callable[[Target], Awaitable[trio.SocketStream]]
@@ -135,7 +135,7 @@ class UpstreamPool:
             connected = bare_socket(stream)
             if target.is_direct:
                 self._direct.setdefault(_key(target), WeakSet()).add(connected)
-            if target.node is None and not target.speaks_http2:
+            if target.node is None and not (target.speaks_http2 or target.client):
                 with suppress(OSError):  # already reset; the caller finds out on first use
                     self._addresses[_key(target)] = (connected.family, connected.getpeername())
             return BufferedSocket(connected, UpstreamLostError, self._limits.stall_timeout_s)

@@ -19,13 +19,13 @@ import trio
 from node.core.clock_and_ids import SystemClock
 from node.core.logging import configure_logging
 from node.core.trace_spans import Tracer
+from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import ClientGoneError, TransportError
 from node.proxy.routing.route_table import RoutedService, Target, build_route_table
 from node.proxy.routing.sni_table import Chain, build_certificate_table
 from node.proxy.server import ProxyServer
 from node.proxy.setup import make_single_proxy
 from node.proxy.transport.buffered_socket import BufferedSocket, Connected, bare_socket, is_secure
-from node.proxy.transport.byte_relay import run_tunnel
 from node.proxy.transport.socket_pairs import open_connection_pair
 from node.proxy.transport.tls_server_socket import TlsSocket
 from node.proxy.workers.accept_balancing import AcceptBalancer

@@ -514,7 +514,7 @@ def resolve_world(program: Program, spec: ServiceSpec) -> WasmWorld:
 async def _bind(listener: Listener, spec: ServiceSpec) -> tuple[Endpoint, ...]:
     bound = await listener.bind(_LOOPBACK, 0)
     for port in spec.ports:
-        if port.protocol is Protocol.TCP and port.host_port is not None:
+        if port.protocol is Protocol.TCP and port.host_port is not None and not spec.is_relayed(port):
             await listener.bind(port.host_ip, port.host_port)
     ports = [port.port for port in spec.ports if port.protocol is Protocol.TCP] or [_PORT_WITHOUT_SPEC]
     return tuple(Endpoint(port=port, host=_LOOPBACK, host_port=bound) for port in ports)

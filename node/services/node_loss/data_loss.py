@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from consensus.scheduler.data_controller import REPAIR_FIX
 from consensus.scheduler.data_controllers import replication_advice
 from consensus.scheduler.failover.obstacles import failover_advice
+from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.state.backup_queries import volume_backups
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import (
@@ -27,6 +28,7 @@ from orca.model.failover_view import UNCONFIRMED_WRITES
 from orca.model.ids import NodeId, ProjectName
 from orca.model.node import NodeAvailability
 from orca.model.node_loss_view import LossImpact, LossTopic
+from orca.model.protection import GapKind
 from orca.model.spec import ServiceSpec
 from orca.model.storage import pinned_volumes, volume_label
 from orca.model.units import format_duration
@@ -114,12 +116,25 @@ def _pooled_volume(
         if group.settings.snapshot_every_s > DEFAULT_SNAPSHOT_EVERY_S:
             window = f"about the last {format_duration(group.settings.snapshot_every_s)}"
 
-        return LossImpact(
+        impact = LossImpact(
             topic=LossTopic.DATA,
             severity=Severity.INFO,
             subject=f"volume {volume_label(volume, path)}",
             project=group.project,
             message=f"keeps every confirmed write; {UNCONFIRMED_WRITES} of {window} may be lost",
+        )
+        specs = (record.spec for record in scenario.state.services.values() if record.spec.project == group.project)
+        gaps = [gap for spec in specs for gap in service_gaps(spec) if gap.kind is not GapKind.VOLUME]
+        if not gaps or scenario.node != group.owner:
+            return impact
+        message = f"may lose acknowledged writes: {gaps[0].problem}"
+        return replace(
+            impact,
+            severity=Severity.WARNING,
+            message=message,
+            fix=gaps[0].fix,
+            loses_data=True,
+            copy_age_s=round(group.settings.snapshot_every_s),
         )
     lost = _lost_volume(scenario, volume, path, writers)
     return replace(lost, message=f"may have writes that no standby has; at worst it {lost.message}", fix=STANDBY_FIX)

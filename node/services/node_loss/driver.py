@@ -5,6 +5,7 @@ from typing import Final
 
 import trio
 
+from consensus.scheduler.failover.status import failover_views
 from consensus.scheduler.forecast import copy_inputs
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState
@@ -55,7 +56,10 @@ class LossPredictor:
         reports, found = predict_losses(facts, [one.id for one in nodes], caller.projects), []
         while report := await trio.to_thread.run_sync(lambda: next(reports, None), limiter=self._limiter):
             found.append(report)
-        return NodeLossReply(observation=observation, nodes=tuple(found))
+
+        views = failover_views(replica.situation(), caller.projects)
+        protection = {str(view.project): view.protection for view in views if view.protection is not None}
+        return NodeLossReply(observation=observation, nodes=tuple(found), protection=protection)
 
     async def _quorum(self, caller: Caller) -> QuorumReply:
         """Return the Raft group as a voter sees it. Other nodes know at most an earlier one."""

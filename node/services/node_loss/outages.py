@@ -216,7 +216,8 @@ def _lost_content(scenario: Scenario, spec: ServiceSpec) -> Iterator[LossImpact]
 
 
 def _lost_ports(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> Iterator[LossImpact]:
-    ports = dict.fromkeys(f"{one.host_port}/{one.protocol.value}" for one in spec.ports if one.host_port is not None)
+    published = (port for port in spec.ports if port.host_port is not None and not spec.is_relayed(port))
+    ports = dict.fromkeys(f"{port.host_port}/{port.protocol.value}" for port in published)
     if ports and any(one.node == scenario.node for one in replicas.lost):
         message = f"no longer listens on {', '.join(ports)} at the address of {scenario.name}"
         if replicas.replacements and scenario.keeps_quorum:

@@ -20,4 +20,9 @@ def show_losses(reply: NodeLossReply, console: Console) -> None:
             if one.fix:
                 console.line(clean(f"    fix: {one.fix}"))
         console.line("")
+    for project, protection in reply.protection.items():
+        console.line(clean(f"{project} is {protection.label}"), "yellow" if protection.gaps else "green")
+        for gap in protection.gaps:
+            console.line(clean(f"  {gap.text}"))
+        console.line("")
     console.line("Times are estimates, without image downloads and the timeouts of clients.", "dim")

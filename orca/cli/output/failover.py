@@ -7,6 +7,7 @@ from orca.backup_times import format_time
 from orca.cli.output.text_layout import clean, wrap
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView
+from orca.model.protection import Protection, ProtectionLevel
 from orca.model.units import format_bytes, format_duration
 
 if TYPE_CHECKING:
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
 
 TAKEOVER_SHOWN_MS: Final = 7 * 86_400_000
 _NEEDS_NOTHING: Final = frozenset({FailoverState.PROTECTED, FailoverState.UNNEEDED, FailoverState.HISTORY})
+_SETTLED: Final = frozenset({FailoverState.PROTECTED, FailoverState.PARTIAL, FailoverState.UNPROTECTED})
 
 
 def lag_text(standby: FailoverStandbyView, now_ms: int) -> str:
@@ -44,13 +46,22 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
         return clean(f"{view.project}: failover has no volumes to protect")
     standbys = standbys_text(view, now_ms)
     parts = (
-        f"failover {view.state.value}",
+        f"failover {_protection(view).label if view.state in _SETTLED else view.state.value}",
         view.owner_name and f"owner {view.owner_name}",
         standbys and f"standby{'s' * (len(view.standbys) > 1)} {standbys}",
         view.change,
         *_snapshot_notes(view),
     )
     return clean(f"{view.project}: {'; '.join(filter(None, parts))}")
+
+
+def _protection(view: FailoverView) -> Protection:
+    """Return the node's verdict. A node of 0.3.0 has none, and reports only the state of the replication."""
+    if view.protection is not None:
+        return view.protection
+    return Protection(
+        level=ProtectionLevel(view.state.value) if view.state in _SETTLED else ProtectionLevel.UNPROTECTED
+    )
 
 
 def _snapshot_notes(view: FailoverView) -> list[str]:
@@ -79,7 +90,8 @@ def _history_line(view: FailoverView) -> str:
 def show_protection(views: Iterable[FailoverView], console: "Console") -> None:
     """Say at the end of a deploy whether each project is protected."""
     for view in views:
-        console.line(_protection_line(view), "green" if view.state in _NEEDS_NOTHING else "yellow")
+        needs_nothing = view.state in _NEEDS_NOTHING and not _protection(view).gaps
+        console.line(_protection_line(view), "green" if needs_nothing else "yellow")
 
 
 def _protection_line(view: FailoverView) -> str:
@@ -87,11 +99,12 @@ def _protection_line(view: FailoverView) -> str:
         return _history_line(view)
     if view.state is FailoverState.UNNEEDED:
         return clean(f"{view.project} has no volumes that need failover")
-    if view.state not in {FailoverState.PROTECTED, FailoverState.PARTIAL}:
+    protection = _protection(view)
+    if protection.level is ProtectionLevel.UNPROTECTED:
         yet = " yet" if view.state is FailoverState.PREPARING else ""
         return clean(f"{view.project} is not protected{yet}" + (f": {view.change}" if view.change else ""))
     standbys = " or ".join(one.node_name for one in view.standbys if one.is_synchronous)
-    partly = "only partly " if view.state is FailoverState.PARTIAL else ""
+    partly = "" if protection.level is ProtectionLevel.PROTECTED else "only partly "
     return clean(f"{view.project} is {partly}protected: if {view.owner_name} fails, {standbys} takes over")
 
 
@@ -99,7 +112,7 @@ def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console"
     """Print each project's copies, problems and last takeover."""
     for view in views:
         _print(summary_line(view, now_ms), "dim", console)
-        for text in view.concerns:
+        for text in view.notices:
             _print(f"! {view.project}: {text}", "red" if view.state is FailoverState.DOWN else "yellow", console)
         if view.delay_problem:
             _print(f"! {view.project}: {view.delay_problem}", "yellow", console)

@@ -82,6 +82,8 @@ def _service(one: "ServicePlan", console: "Console", *, is_stopped_once: bool) -
 
 def _failover(plan: "FailoverPlan", console: "Console") -> None:
     if plan.is_on == plan.was_on and not (plan.entering or plan.leaving or plan.concerns):
+        if plan.protection is not None:
+            console.line(clean(f"= {plan.project} would be {plan.protection.label}"), "dim")
         return
     turn = "stays" if plan.is_on == plan.was_on else "would be turned"
     title = f"failover of {plan.project} {turn} {'on' if plan.is_on else 'off'}"
@@ -118,6 +120,8 @@ def _failover_effects(plan: "FailoverPlan") -> Iterator[tuple[str, str]]:
         yield f"{limit}; for more, set `failover.free_bytes_min` on {nodes}", "cyan"
     if plan.is_on and not (plan.entering or plan.members or plan.concerns):
         yield "it has no volumes to protect", "dim"
+    if plan.protection is not None:
+        yield f"{plan.project} would be {plan.protection.label}", "yellow" if plan.protection.gaps else "green"
     yield from ((f"! {text}", "yellow") for text in plan.concerns)
 
 
@@ -144,6 +148,11 @@ def _public_ports(one: "ServicePlan", console: "Console") -> None:
             console.line(line, "yellow")
     if one.public_ports:
         console.line("    to close a port, publish it on 127.0.0.1 or remove its host port", "dim")
+    if one.unrouted_port is not None:
+        console.line(f"    to serve port {one.unrouted_port} at a domain with HTTPS, add to the service:", "dim")
+        console.line("      x-orca:", "dim")
+        console.line(f"        routes: [{{domain: app.example.com, port: {one.unrouted_port}}}]", "dim")
+        console.line("        ingress: {tls: acme, https: redirect}", "dim")
 
 
 def _field(change: "FieldChange", console: "Console") -> None:

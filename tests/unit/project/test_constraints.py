@@ -100,7 +100,9 @@ def test_every_package_that_is_imported_is_declared(all_modules) -> None:
     }
     for module in all_modules:
         clients = ("tests/system/chaos/client_program.py", "simulations/bench/system/postgres/writer_program.py")
-        if module.path.startswith(("orca/examples/", "tests/support/apps/docs/", *clients)):
+        if module.path.startswith(
+            ("orca/examples/", "tests/support/apps/docs/", "tests/support/apps/office/", *clients)
+        ):
             continue  # these run in containers, with their own packages
         is_measuring = module.is_test or module.path.startswith(("simulations/subjects/", "simulations/bench/"))
         allowed = run | dev if is_measuring else run

@@ -193,7 +193,13 @@ def orphans(modules: Iterable[Module], entry_points: Iterable[str], texts: Itera
     for module in kept:
         is_program = module.path.startswith("simulations/bench/") and '__name__ == "__main__"' in module.text
         is_program |= module.path.startswith(
-            ("orca/examples/", "tests/support/apps/docs/", "tests/bed.py", "tests/bench.py")
+            (
+                "orca/examples/",
+                "tests/support/apps/docs/",
+                "tests/support/apps/office/",
+                "tests/bed.py",
+                "tests/bench.py",
+            )
         )
         is_program |= module.path.startswith("tests/recorded/") and '__name__ == "__main__"' in module.text
         is_started = module.stem in {"__init__", "__main__", "conftest"} or module.stem.startswith("test_")

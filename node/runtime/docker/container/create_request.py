@@ -174,7 +174,7 @@ def _host_config(
     spec, resources = workload.spec, workload.spec.resources
     bindings: dict[str, list[dict[str, str]]] = {}
     for port in spec.ports:
-        if port.host_port is not None:
+        if port.host_port is not None and not spec.is_relayed(port):
             binding = {"HostIp": port.host_ip, "HostPort": str(port.host_port)}
             bindings.setdefault(f"{port.port}/{port.protocol.value}", []).append(binding)
     config: dict[str, Any] = {

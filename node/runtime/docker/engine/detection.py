@@ -30,7 +30,7 @@ async def detect_engine(calls: SdkPool) -> ContainerEngine:
 def needs_connections_from_node(spec: ServiceSpec) -> bool:
     """Return whether the node's proxy or probes connect to the container's address."""
     probes = (one for one in (spec.startup, spec.readiness, spec.liveness) if one is not None)
-    is_proxied = bool(spec.routes or spec.ingress.tcp or spec.ingress.udp)
+    is_proxied = bool(spec.routes or spec.ingress.tcp or spec.ingress.udp or spec.relayed_ports)
     return is_proxied or any(not isinstance(one.check, ExecCheck) for one in probes)
 
 

@@ -127,6 +127,10 @@ class ContainerAddresses:
         found = next((record for record in self._records() if record.container == owner), found)
         return next((one.address for one in found.addresses.values()), None)
 
+    def container_id(self, allocation: AllocationId) -> str:
+        """Return the ID of the allocation's container; empty if it has none."""
+        return next((record.container for record in self._records() if record.allocation == allocation), "")
+
     def has_stopped(self, allocation: AllocationId) -> bool:
         """Return whether the allocation has a container that is not running."""
         return any(record.allocation == allocation and not record.is_running for record in self._records())

@@ -90,7 +90,7 @@ async def check_held(world, asked=None):
     assert standby.holds == [HOLD, HOLD]
 
 
-@pytest.mark.parametrize("method", HELD_METHODS)
+@pytest.mark.parametrize("method", [*HELD_METHODS, "MOVE", "MKCOL", "MKCALENDAR", "UNKNOWN"])
 async def test_modifying_request_is_held(method):
     async with proxy_world() as world:
         await serve(world)
@@ -157,15 +157,38 @@ async def test_get_stays_on_the_fast_path(monkeypatch):
         assert (await client.answer()).endswith(b"ok")
 
 
-@pytest.mark.parametrize(("status", "expected"), [(b"204", b"504"), (b"303", b"504"), (b"400", b"400")])
-async def test_only_an_error_is_not_held(status, expected):
+@pytest.mark.parametrize(
+    ("start", "status", "is_held"),
+    [
+        (b"POST /", b"204", True),
+        (b"POST /", b"303", True),
+        (b"POST /", b"400", False),
+        (b"POST /", b"404", False),
+        (b"POST /", b"409", True),
+        (b"PUT /", b"412", True),
+        (b"DELETE /", b"404", True),
+        (b"GET /", b"302", True),
+        (b"GET /", b"304", False),
+        (b"PROPFIND /", b"207", False),
+        (b"GET /socket.io/?EIO=4&transport=polling", b"200", True),
+    ],
+)
+async def test_response_is_held_if_it_can_mean_that_something_is_saved(start, status, is_held):
     async def respond(peer):
-        await peer.head()
-        await peer.send(b"HTTP/1.1 %b X\r\nContent-Length: 0\r\n\r\n" % status)
+        while await peer.head():
+            await peer.send(b"HTTP/1.1 %b X\r\nContent-Length: 0\r\n\r\n" % status)
 
     async with proxy_world() as world:
         await serve(world, respond)
-        assert (await world.ask(request(more=b"Connection: close\r\n")))[9:12] == expected
+        for _ in range(2):  # the second finds a pooled connection, and so may take the fast path
+            answer = await world.ask(start + b" HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+            assert answer[9:12] == (b"504" if is_held else status)
+
+
+async def test_list_with_the_common_methods_also_holds_the_others():
+    async with proxy_world() as world:
+        await serve(world, rules=RouteRules(hold=(*HELD_METHODS, "GET")))
+        await check_held(world, request(b"MOVE"))
 
 
 async def test_route_chooses_its_methods():

@@ -163,8 +163,8 @@ async def test_large_held_response_of_an_h2c_upstream_does_not_time_out():
         client = await start_upload(world, request())
         await standby.asked(1)
         await trio.sleep(LONG_WAIT_S)
-        standby.answer(True)
-        standby.answer(True)
+        for _ in range(2 * frame_count):  # each piece of the body may have a confirmation of its own
+            standby.answer(True)
         assert (await client.answer()).endswith(bytes(frame_count * 2**14))
 
 

@@ -28,7 +28,7 @@ def test_switchover_and_takeover_say_what_was_lost_and_raise_no_error():
     found = record(world, events, 40)
     assert found.keys() == {EventKind.FAILOVER_TOOK_OVER, EventKind.FAILOVER_DEGRADED}
     assert (
-        "from b to a: unconfirmed writes (workers, WebSockets, raw TCP) of the 3s"
+        "from b to a: unconfirmed writes (workers, output that is not held) of the 3s"
         in found[EventKind.FAILOVER_TOOK_OVER].message
     )
     assert EventKind.FAILOVER_TOOK_OVER not in record(world, FailoverEvents(), 2)
@@ -53,7 +53,7 @@ def test_lasting_delay_is_reported_without_calling_the_project_unprotected():
 
     (draft,) = record(world, events, 30).values()
     assert (draft.kind, draft.severity) == (EventKind.FAILOVER_SLOW, Severity.WARNING)
-    assert draft.message.endswith("The project is still protected")
+    assert draft.message.endswith("This does not reduce the project's protection")
 
     world.faults = {}
     assert record(world, events, 5).keys() == {EventKind.FAILOVER_CAUGHT_UP}

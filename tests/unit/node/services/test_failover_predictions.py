@@ -45,9 +45,9 @@ def test_plan_of_a_new_project_places_it_and_names_its_members():
 
 
 def test_plan_shows_the_stop_when_failover_is_turned_on_or_off_but_not_otherwise():
-    on = plan(FailoverWorld.running(app(failover=None)), app())
+    on = plan(FailoverWorld.running(app(failover=None), schema=5), app())
     assert (on.is_on, on.entering, on.stops, on.concerns) == (True, ("shop/data",), ("shop/web",), ())
-    world = FailoverWorld.running()
+    world = FailoverWorld.running(schema=5)
     off = plan(world, app(failover=None))
     assert (off.was_on, off.is_on, off.leaving, off.stops) == (True, False, ("shop/data",), ("shop/web",))
     assert "no longer has `failover`" in "".join(protection_warnings(world.state, [app(failover=None)]))

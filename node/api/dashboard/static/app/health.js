@@ -12,7 +12,15 @@ export const needsAttention = ({ tone }) => tone === "bad" || tone === "warn";
 
 const FAILOVER_TONES = { protected: "good", partial: "warn", unprotected: "warn", down: "bad", unneeded: "muted", history: "muted" };
 
+const PROTECTION_LABELS = { protected: "Protected", partial: "Partly protected", unprotected: "Not protected" };
+
+export function protectionHealth({ level }) {
+  return state(PROTECTION_LABELS[level] ?? PROTECTION_LABELS.unprotected, level === "protected" ? "good" : "warn");
+}
+
 export function failoverHealth(failover) {
+  // Other states, such as "down" or "switching", say more than "Not protected" does.
+  if (failover.protection && failover.state in PROTECTION_LABELS) return protectionHealth(failover.protection);
   const label = failover.is_history_only && failover.state === "unprotected" ? "No history" : capitalize(failover.state);
   return state(label, FAILOVER_TONES[failover.state] ?? "info");
 }

@@ -2,6 +2,7 @@
 
 import { request, withQuery } from "../app/api.js";
 import { bytes, capitalize, count, serviceName } from "../app/format.js";
+import { protectionHealth } from "../app/health.js";
 import { navigate, serviceLink } from "../app/router.js";
 import { component, el, ref, shallowRef, watch } from "../app/vue.js";
 import { badge, button, card, empty, errorBox, notice, withCode } from "./basics.js";
@@ -35,7 +36,7 @@ function servicePlan({ service, action, fields, placements, replaces_copies, sto
   );
 }
 
-function failoverPlan({ project, was_on, is_on, entering, leaving, stops, members, concerns, is_history_only }) {
+function failoverPlan({ project, was_on, is_on, entering, leaving, stops, members, concerns, is_history_only, protection }) {
   const room = ({ node_name, is_owner, room_bytes }) => `${node_name} (${is_owner ? "owner" : "standby"}) has room for ${bytes(room_bytes)}`;
   const effects = [
     entering.length > 0 && el("li", `Moves ${entering.join(", ")} into the pool; ${members.map(room).join(", ")}`),
@@ -44,8 +45,8 @@ function failoverPlan({ project, was_on, is_on, entering, leaving, stops, member
     ...concerns.map((text) => el("li.problem", withCode(capitalize(text)))),
   ].filter(Boolean);
   const turn = was_on !== is_on && badge({ label: is_on ? "Turn on" : "Turn off", tone: is_on ? "good" : "warn" });
-  const title = el("div.row", el("strong", `${is_history_only && !was_on ? "History" : "Failover"} of ${project}`), turn);
-  return (turn || effects.length > 0) && el("div.plan", el("div.card-body", title, el("ul.effects", effects)));
+  const title = el("div.row", el("strong", `${is_history_only && !was_on ? "History" : "Failover"} of ${project}`), turn, protection && badge(protectionHealth(protection)));
+  return (turn || protection || effects.length > 0) && el("div.plan", el("div.card-body", title, el("ul.effects", effects)));
 }
 
 function confirmDeploy(source, changes, afterDeploy) {

@@ -24,7 +24,7 @@ function lastTakeover({ at_ms, source, is_planned, is_forced, data_at_ms, failed
   if (is_forced) return [`Forced away from ${source} `, time(at_ms), `. Any write${data_at_ms ? ` after ${dateTime(data_at_ms)}` : ""} may be lost, even a confirmed one.`];
   const endMs = failed_at_ms ?? at_ms;
   const span = data_at_ms ? `from ${dateTime(data_at_ms)} to ${dateTime(endMs + 999)}` : `shortly before ${dateTime(endMs + 999)}`;
-  const loss = data_at_ms >= endMs ? "It has every write until the failure." : `Unconfirmed writes (workers, WebSockets, raw TCP) ${span} may be lost.`;
+  const loss = data_at_ms >= endMs ? "It has every write until the failure." : `Unconfirmed writes (workers, output that is not held) ${span} may be lost.`;
   return [`Took over from ${source} `, time(at_ms), `. ${loss}`];
 }
 
@@ -37,9 +37,12 @@ const COLUMNS = [
 ];
 
 /** Everything that needs attention, the most urgent first. */
-export function failoverNotices({ state, problem, warnings, excluded, is_history_only, delay_problem }) {
+export function failoverNotices({ state, problem, warnings, excluded, is_history_only, delay_problem, protection }) {
   const lack = is_history_only ? "has no history" : "cannot fail over";
   const texts = [problem, delay_problem, ...warnings, ...excluded.map(({ volume, reason }) => `volume ${volume} ${lack}: ${reason}`)];
+  // A gap without a fix of its own repeats one of the texts above.
+  const gaps = (protection?.gaps ?? []).filter((gap) => gap.fix);
+  texts.push(...gaps.map((gap) => `${gap.problem}; ${gap.fix}`));
   return texts.filter(Boolean).map((text) => notice(state === "down" && text === problem ? "bad" : "warn", withCode(capitalize(printable(text)))));
 }
 

@@ -1,0 +1,67 @@
+"""Find the members on which a project's services could not all run at the moment."""
+
+from collections.abc import Iterable
+
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover.volumes import FailoverProject
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot
+from consensus.state.cluster import ServiceRecord
+from consensus.state.failover_records import FailoverGroup
+from orca.model.allocation import DesiredStatus
+from orca.model.ids import NodeId
+from orca.model.image_pin import pin_of
+from orca.model.units import format_bytes, format_cpu
+
+
+def shortages(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, nodes: Iterable[NodeId]
+) -> dict[NodeId, str]:
+    """Return what each of the live `nodes` lacks to be the owner. Those that lack nothing are omitted."""
+    records = [situation.state.services[spec.id] for spec in project.users(group.claimed_ids)]
+    # A finished job reserves nothing, and does not run again after a takeover.
+    records = [record for record in records if record.replicas and not (record.spec.is_job or record.results)]
+
+    found = {}
+    for node in nodes:
+        site = situation.places.sites.get(node)
+        if site is None or (node == group.owner and all(_is_placed(situation, record) for record in records)):
+            continue
+        if reason := _lack_of_room(situation, records, site) or _wrong_architecture(situation, records, site):
+            found[node] = reason
+    return found
+
+
+def _is_placed(situation: SchedulingContext, record: ServiceRecord) -> bool:
+    placed = sum(allocation.desired is DesiredStatus.RUNNING for allocation in situation.allocations[record.id])
+    return placed >= record.replicas
+
+
+def _lack_of_room(situation: SchedulingContext, records: list[ServiceRecord], site: NodeSnapshot) -> str:
+    usage = situation.places.fleet.usage(site.id)
+    needed_cpu = 0
+    needed_memory = 0
+    for record in records:
+        missing = max(0, record.replicas - usage.replicas_by_service.get(record.id, 0))
+        needed_cpu += missing * (record.spec.resources.cpu_milli or 0)
+        needed_memory += missing * (record.spec.resources.memory_bytes or 0)
+
+    free_memory = max(0, site.facts.memory_bytes - usage.memory_bytes)
+    if needed_memory > free_memory:
+        return f"has {format_bytes(free_memory)} of memory left, and the services need {format_bytes(needed_memory)}"
+    free_cpu = max(0, site.facts.cpu_milli - usage.cpu_milli)
+    if needed_cpu > free_cpu:
+        return f"has {format_cpu(free_cpu)} cpu left, and the services need {format_cpu(needed_cpu)}"
+    return ""
+
+
+def _wrong_architecture(situation: SchedulingContext, records: list[ServiceRecord], site: NodeSnapshot) -> str:
+    """An image that no registry has exists only for the architecture of the node that built or loaded it."""
+    for record in records:
+        pin = pin_of(record.spec)
+        if not pin.is_local or pin.origin is None or pin.origin.node is None:
+            continue
+        builder = situation.places.sites.get(pin.origin.node)
+        if builder is not None and builder.facts.architecture != site.facts.architecture:
+            built_for = builder.facts.architecture
+            return f"is {site.facts.architecture}, and the image of {record.spec.name} was built on {built_for}"
+    return ""

@@ -1,0 +1,127 @@
+"""Work out what a project that fails over would lose with any one server. No I/O."""
+
+from collections.abc import Iterator
+
+from consensus.raft.quorum import quorum_size
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover.capacity import shortages
+from consensus.scheduler.failover.members import ownership_obstacle
+from consensus.scheduler.failover.obstacles import node_names
+from consensus.scheduler.failover.service_gaps import service_gaps
+from consensus.scheduler.failover.volumes import FailoverProject
+from consensus.state.failover_records import FailoverGroup
+from consensus.state.host_ties import host_tie
+from consensus.state.schema import explain_lag
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_groups import is_inside
+from consensus.state.volume_queries import data_nodes
+from consensus.subgroup.voter_selection import target_size
+from orca.model.failover_view import FailoverState, FailoverView
+from orca.model.protection import GapKind, Protection, ProtectionGap, protection_with
+from orca.model.roles_and_ca_states import NodeRole
+
+
+def protection_of(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> Protection | None:
+    """Return the protection of the project in `view`; None if it does not ask for failover, or has no volumes."""
+    if view.is_history_only or view.state in {FailoverState.UNNEEDED, FailoverState.ENDING}:
+        return None
+    state = situation.state
+    gaps = [*_replication_gaps(view), *_quorum_gaps(situation)]
+    if view.project in state.failover:
+        gaps += _placement_gaps(situation, project, state.failover[view.project])
+
+    if state.schema < SchemaGate.HELD_OUTPUT:
+        problem = "nodes of an earlier release hold only the responses to POST, PUT, PATCH and DELETE"
+        gaps.append(
+            ProtectionGap(kind=GapKind.UPGRADE, problem=problem, fix=explain_lag(state, SchemaGate.HELD_OUTPUT))
+        )
+    for spec in project.specs:
+        gaps += service_gaps(spec)
+    gaps += _stranded_services(situation, project)
+    gaps += _dns_gaps(situation, project)
+    return protection_with(gaps)
+
+
+def _replication_gaps(view: FailoverView) -> Iterator[ProtectionGap]:
+    if not view.can_fail_over or view.state in {FailoverState.DOWN, FailoverState.SWITCHING}:
+        yield ProtectionGap(kind=GapKind.STANDBY, problem=view.problem or "no standby is ready to take over")
+    elif view.pending:
+        yield ProtectionGap(kind=GapKind.VOLUME, problem=f"the pool does not have {', '.join(view.pending)} yet")
+    for excluded in view.excluded:
+        problem = f"volume {excluded.volume} cannot fail over: {excluded.reason}"
+        yield ProtectionGap(kind=GapKind.VOLUME, problem=problem)
+
+
+def _quorum_gaps(situation: SchedulingContext) -> Iterator[ProtectionGap]:
+    state = situation.state
+    sites = situation.places.sites
+    members = [node for node, record in state.nodes.items() if record.role is NodeRole.MEMBER]
+    broken = [node for node in members if node not in sites or sites[node].facts.store_problem]
+
+    # A working member takes the place of a voter that has failed.
+    voters = target_size(len(members), state.settings.voters)
+    working_voters = min(voters, len(members) - len(broken))
+    if working_voters > quorum_size(voters):
+        return
+
+    if len(members) < 3:
+        fix = "add nodes with `orca nodes add` until three can vote"
+    elif voters < 3:
+        fix = "let three nodes vote; see `orca quorum`"
+    else:
+        fix = f"repair or replace {node_names(state, broken)}"
+    problem = "a takeover needs a quorum, which the loss of one more node would end"
+    yield ProtectionGap(kind=GapKind.QUORUM, problem=problem, fix=fix)
+
+
+def _placement_gaps(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup
+) -> Iterator[ProtectionGap]:
+    """One suitable standby is enough. If another has newer data and takes over, it switches over to that one."""
+    sites = [situation.places.sites[node] for node in group.synchronous if node in situation.places.sites]
+    lacking = shortages(situation, project, group, group.synchronous)
+    reasons = {
+        site.facts.name: ownership_obstacle(situation.state, project, group.claimed_ids, site) or lacking.get(site.id)
+        for site in sites
+    }
+    if reasons and all(reasons.values()):
+        listed = "; ".join(f"{name} {reason}" for name, reason in sorted(reasons.items()))
+        yield ProtectionGap(
+            kind=GapKind.PLACEMENT,
+            problem=f"no standby could run its services ({listed})",
+            fix="change that on one of them, or add a suitable node and raise `failover.standbys`",
+        )
+
+
+def _stranded_services(situation: SchedulingContext, project: FailoverProject) -> Iterator[ProtectionGap]:
+    """Yield the services that would stay down with their node, although the project's volumes fail over."""
+    for name, uses in project.uses.items():
+        spec, slot, volume = uses[0]
+        is_only_read = all(use.volume.mount.read_only for use in uses)
+        if name in project.wanted or not is_only_read or len(data_nodes(situation.state, spec, slot, volume)) != 1:
+            continue
+        fix = "mount it without `:ro` so that it fails over, or mark it `x-orca-data: false` if every node has it"
+        if any(is_inside(volume.path, pooled.path) for pooled in project.wanted.values()):
+            fix = "stop the services that mount it, and start them again"
+        problem = f"{spec.name} reads {volume.label}, which ties it to one node"
+        yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix=fix)
+
+    for spec in project.specs:
+        tie = host_tie(spec)
+        if spec.placement.node is not None or (tie is not None and tie.is_strict):
+            reason = f"is placed on {spec.placement.node}" if tie is None else tie.reason
+            problem = f"{spec.name} {reason}, which ties it to one node"
+            yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix="remove that setting")
+
+
+def _dns_gaps(situation: SchedulingContext, project: FailoverProject) -> Iterator[ProtectionGap]:
+    nodes = [site.facts for site in situation.places.sites.values()]
+    for domain in sorted({route.domain for spec in project.specs for route in spec.routes if route.domain}):
+        # Several nodes report a domain if their configured address is that of a shared load balancer.
+        names = [node.name for node in nodes if node.ingress is not None and domain in node.ingress.sole_domains]
+        if len(names) == 1:
+            yield ProtectionGap(
+                kind=GapKind.DNS,
+                problem=f"DNS sends the clients of {domain} only to {names[0]}",
+                fix="add the other nodes' addresses, or use `orca address zone add` or `orca address floating add`",
+            )

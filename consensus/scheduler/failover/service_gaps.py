@@ -1,0 +1,133 @@
+"""Find the ways in which a service can acknowledge a write that no standby has. No I/O."""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from consensus.state.host_ties import uses_engine_socket
+from orca.model.connectivity import definition_of, is_isolated, network_of
+from orca.model.image_pin import image_of
+from orca.model.protection import GapKind, ProtectionGap
+from orca.model.published_ports import can_relay, has_opted_out
+from orca.model.redis_server import can_get_append_only_file, replies_from_memory
+from orca.model.replication import replicates_itself
+from orca.model.spec import ContainerImage, PortSpec, Protocol, ServiceSpec
+from orca.model.storage import local_volumes
+
+_PORTS_SHOWN: Final = 5
+_TURN_ON: Final = "remove `failover: false` from the service"
+_OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
+_MONGO: Final = re.compile(r"(.*/)?(mongo|mongodb(-community-server)?|percona-server-mongodb)([:@][^/]*)?")
+_DELAYED_COMMIT: Final = re.compile(r"synchronous[_-]commit=off|innodb[_-]flush[_-]log[_-]at[_-]trx[_-]commit=0")
+
+
+def service_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
+    """Yield the gaps of one service of a project that fails over."""
+    if replicates_itself(spec):  # it acknowledges a write only once its own standby has it
+        return
+    yield from _network_gaps(spec)
+    yield from _port_gaps(spec)
+    yield from _route_gaps(spec)
+
+    if uses_engine_socket(spec):
+        yield ProtectionGap(
+            kind=GapKind.DOCKER_SOCKET,
+            problem=f"containers that {spec.name} starts through the Docker socket do not fail over",
+            fix="declare them as services, and remove the socket's mount",
+        )
+    if any(not volume.mount.read_only for volume in local_volumes(spec)):
+        if not spec.fails_over:
+            yield ProtectionGap(kind=GapKind.VOLUME, problem=f"{spec.name} has opted out of failover", fix=_TURN_ON)
+        elif fix := _memory_fix(spec):
+            problem = f"{spec.name} can acknowledge writes that are only in its memory"
+            yield ProtectionGap(kind=GapKind.MEMORY, problem=problem, fix=fix)
+
+
+def _network_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
+    if network_of(spec).mode == "host":
+        yield ProtectionGap(
+            kind=GapKind.HOST_NETWORK,
+            problem=f"{spec.name} uses the host's network, where its output is not held",
+            fix="replace `network_mode: host` with `ports`",
+        )
+    for network in spec.networks:
+        definition = definition_of(spec, network)
+        if definition.external or definition.driver in {"macvlan", "ipvlan"}:
+            yield ProtectionGap(
+                kind=GapKind.HOST_NETWORK,
+                problem=f"output to clients outside the project on network {network}, such as a proxy, is not held",
+                fix="let them use a route or a published port, and leave that network",
+            )
+
+
+def _port_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
+    udp_ports = [relayed.listen for relayed in spec.ingress.udp]
+    tcp_ports_by_fix: dict[str, list[int]] = {}
+    for port in spec.ports:
+        if port.host_port is None or is_isolated(spec):
+            continue
+        if port.protocol is Protocol.UDP:
+            udp_ports.append(port.host_port)
+        elif fix := _opt_out_fix(spec, port.host_port) or _publishing_fix(spec, port):
+            tcp_ports_by_fix.setdefault(fix, []).append(port.host_port)
+    for relayed in spec.ingress.tcp:
+        if fix := _opt_out_fix(spec, relayed.listen):
+            tcp_ports_by_fix.setdefault(fix, []).append(relayed.listen)
+
+    if udp_ports:
+        problem = f"the output of {spec.name} on UDP {_describe(udp_ports)} is not held"
+        yield ProtectionGap(kind=GapKind.UDP, problem=problem, fix="have clients write over TCP, and remove the port")
+    for fix, numbers in tcp_ports_by_fix.items():
+        problem = f"the output of {spec.name} on {_describe(numbers)} is not held"
+        yield ProtectionGap(kind=GapKind.PORT, problem=problem, fix=fix)
+
+
+def _opt_out_fix(spec: ServiceSpec, listen: int) -> str:
+    if not spec.fails_over:
+        return _TURN_ON
+    return _OPT_IN if has_opted_out(spec, listen) else ""
+
+
+def _publishing_fix(spec: ServiceSpec, port: PortSpec) -> str:
+    if spec.is_relayed(port):
+        return ""
+    if spec.is_global:
+        return "use a route or `ingress.tcp`, because each replica of a global service publishes its own port"
+    if not can_relay(spec, port):
+        return f"it is bound to {port.host_ip}. If everyone may reach it, publish it without an address"
+    return "deploy again once every node is upgraded, runs as root and leaves the port free"
+
+
+def _describe(numbers: list[int]) -> str:
+    distinct = sorted(set(numbers))
+    listed = ", ".join(map(str, distinct[:_PORTS_SHOWN]))
+    more = f" and {len(distinct) - _PORTS_SHOWN} more" if len(distinct) > _PORTS_SHOWN else ""
+    return f"port {listed}" if len(distinct) == 1 else f"ports {listed}{more}"
+
+
+def _route_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
+    for route in spec.routes:
+        rules = route.rules or spec.ingress.rules
+        if route.redirect is None and not (spec.fails_over and rules.holds_every_write):
+            yield ProtectionGap(
+                kind=GapKind.ROUTE,
+                problem=f"some responses of {spec.name} at {route.domain or '*'}{route.path} are not held",
+                fix="remove `hold`" if spec.fails_over else _TURN_ON,
+            )
+
+
+def _memory_fix(spec: ServiceSpec) -> str:
+    """Return how to make a well-known server write before it replies; empty if it does, or is not known."""
+    if replies_from_memory(spec) and not spec.has_append_only_file:
+        if can_get_append_only_file(spec):
+            return "deploy again once every node is upgraded"
+        return (
+            "run `config set appendonly yes` in it, wait until that has written the file, and then start it with "
+            "`--appendonly yes --appendfsync always`"
+        )
+
+    command = " ".join(spec.source.command or ()) if isinstance(spec.source, ContainerImage) else ""
+    if _MONGO.fullmatch(image_of(spec)):
+        return "have every client connect with `journal=true`, which Orca cannot check"
+    setting = _DELAYED_COMMIT.search(command)
+    return "" if setting is None else f"remove `{setting[0]}` from its command"

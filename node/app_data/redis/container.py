@@ -1,0 +1,48 @@
+"""Put `start.sh` in front of the command of a Redis or Valkey container."""
+
+from functools import cache
+from importlib.resources import files
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ServiceRecord
+from node.runtime.image_identity import LocalImage
+from orca.model.redis_server import official_program, server_arguments, storage_settings
+from orca.model.spec import ContainerImage, ServiceSpec
+
+
+def with_append_only_file(spec: ServiceSpec, record: ServiceRecord, image: LocalImage | None) -> ServiceSpec:
+    """Return `spec` with the script as its entrypoint. `image` is None before a pull."""
+    source = spec.source
+    assert isinstance(source, ContainerImage), "only a container gets an append-only file"
+    if source.entrypoint is not None:
+        entrypoint = source.entrypoint
+        command = source.command or ()
+    elif image is None:
+        entrypoint = ("docker-entrypoint.sh",)
+        command = source.command or (official_program(spec),)
+    else:
+        entrypoint = image.entrypoint
+        command = source.command or image.command
+
+    arguments = server_arguments((*(source.entrypoint or ()), *command)) or ()
+    environment = {
+        "ORCA_REDIS_START": _script(),
+        "ORCA_REDIS_SETTINGS": "\n".join(f"{name} {value}" for name, value in storage_settings(arguments).items()),
+        "ORCA_REDIS_SINCE": str(_append_only_since_ms(record)),
+        "ORCA_REDIS_FAILS_OVER": "yes" if spec.fails_over else "no",
+    }
+    start = ("sh", "-c", 'eval "$ORCA_REDIS_START"', "orca-redis")
+    source = replace(source, entrypoint=start, command=(*entrypoint, *command))
+    return replace(spec, source=source, env=spec.env | environment)
+
+
+def _append_only_since_ms(record: ServiceRecord) -> int:
+    """Return a time that rises whenever the server may have run without an append-only file."""
+    without = (revision.at_ms + 1 for revision in record.revisions if not revision.spec.has_append_only_file)
+    return max([record.created_at_ms, *without])
+
+
+@cache
+def _script() -> str:
+    return files(__package__).joinpath("start.sh").read_text()

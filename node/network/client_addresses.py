@@ -1,0 +1,133 @@
+"""Connect to a container from the address of the client of its published port.
+
+Many servers trust private addresses: a mail server relays for them. Through an ordinary proxy, everyone would have one.
+
+The socket binds the client's address with `IP_TRANSPARENT`. The container sends its replies to that address through
+this host, where a connection mark and a routing rule deliver them to the socket. Without those rules no connection is
+established, so a failure never hides the client or lets output past the ingress.
+"""
+
+import hashlib
+import math
+import socket
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network, ip_address
+from typing import Final
+
+import structlog
+import trio
+
+from node.core.packet_mark import FOR_REPLICA, FROM_CLIENT_ADDRESS
+from node.network.host_commands import run_command, succeeds
+from orca.errors import RuntimeUnavailableError
+
+_log = structlog.get_logger("orca.network")
+SILENCE_S: Final = 0.5
+"""A container that does not respond within this time suggests that a firewall reload has removed the rules."""
+RECHECK_S: Final = 2.0
+IPV6_STAND_INS: Final = IPv4Network("240.0.0.0/5")
+"""Reserved addresses that no real client has, and that are outside the private ranges of RFC 1918."""
+
+_MARK: Final = f"{FROM_CLIENT_ADDRESS:#x}/{FROM_CLIENT_ADDRESS:#x}"
+_TABLE: Final = "6880"
+_MANGLE: Final = ("iptables", "--wait", "-t", "mangle")
+_MARKING_RULES: Final = (
+    ("OUTPUT", "-m", "mark", "--mark", _MARK, "-j", "CONNMARK", "--set-xmark", _MARK),
+    ("PREROUTING", "-m", "connmark", "--mark", _MARK, "-j", "MARK", "--set-xmark", _MARK),
+)
+_ROUTING_RULES: Final = (
+    # The socket's own packets carry the mark too, and must still reach the container.
+    ("priority", "68", "iif", "lo", "fwmark", _MARK, "lookup", "main"),
+    ("priority", "69", "fwmark", _MARK, "lookup", _TABLE),
+)
+_ROUTE: Final = ("local", "default", "dev", "lo", "table", _TABLE)
+
+
+class ClientAddresses:
+    """Opens such connections, and installs the host's rules when the first needs them."""
+
+    def __init__(self) -> None:
+        self._installed_at = -math.inf
+        self._installing = trio.Lock()
+        self._failure = ""
+
+    async def connect(self, client: str, host: str, port: int) -> trio.SocketStream:
+        """Connect to a replica on this host as `client`. Raises OSError or RuntimeUnavailableError."""
+        source = source_address(client, host)
+        if source is None:
+            return await trio.open_tcp_stream(host, port)
+
+        if self._installed_at > -math.inf:
+            with trio.move_on_after(SILENCE_S):
+                return await _connect_from(source, host, port)
+        await self._install()
+        return await _connect_from(source, host, port)
+
+    async def uninstall(self) -> None:
+        """Remove the rules, if they exist."""
+        for rule in _MARKING_RULES:
+            await succeeds([*_MANGLE, "-D", *rule])
+        for selector in _ROUTING_RULES:
+            await succeeds(["ip", "rule", "del", *selector])
+        await succeeds(["ip", "route", "del", *_ROUTE])
+
+    async def _install(self) -> None:
+        async with self._installing:
+            if trio.current_time() < self._installed_at + RECHECK_S:
+                return
+            try:
+                await _add_missing_rules()
+            except RuntimeUnavailableError as error:
+                if error.message != self._failure:
+                    _log.error("cannot keep client addresses, so published ports are refused", reason=error.message)
+                self._failure = error.message
+                raise
+            self._failure = ""
+            self._installed_at = trio.current_time()
+
+
+def source_address(client: str, replica: str) -> str | None:
+    """Return the address from which to connect to `replica`; None for that of this host, as Docker would use."""
+    address = ip_address(client.partition("%")[0])
+    if address.is_loopback or ip_address(replica).is_loopback:
+        return None
+    if not isinstance(address, IPv4Address):
+        # Replicas are reached over IPv4. One client has a whole /64, so only that part identifies it.
+        digest = hashlib.sha256(address.packed[:8]).digest()
+        return str(IPV6_STAND_INS[int.from_bytes(digest[:4]) % IPV6_STAND_INS.num_addresses])
+
+    # The replica would reply to a neighbour on its own bridge directly, and not through this host.
+    own_address = _own_address_towards(client)
+    is_neighbour = own_address is not None and own_address == _own_address_towards(replica)
+    return None if is_neighbour else client
+
+
+def _own_address_towards(destination: str) -> str | None:
+    """Ask the routing table. Connecting a UDP socket sends nothing."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe, suppress(OSError):
+        probe.connect((destination, 9))
+        return str(probe.getsockname()[0])
+    return None
+
+
+async def _add_missing_rules() -> None:
+    await run_command(["ip", "route", "replace", *_ROUTE])
+    for selector in _ROUTING_RULES:
+        if not await run_command(["ip", "rule", "list", *selector]):
+            await run_command(["ip", "rule", "add", *selector])
+    for rule in _MARKING_RULES:
+        if not await succeeds([*_MANGLE, "-C", *rule]):
+            await run_command([*_MANGLE, "-I", *rule])
+
+
+async def _connect_from(source: str, host: str, port: int) -> trio.SocketStream:
+    connection = trio.socket.socket()
+    try:
+        connection.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA | FROM_CLIENT_ADDRESS)
+        await connection.bind((source, 0))
+        await connection.connect((host, port))
+        return trio.SocketStream(connection)
+    except BaseException:
+        connection.close()
+        raise

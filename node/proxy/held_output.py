@@ -1,0 +1,171 @@
+"""Delay a stream from an app to its client until a standby has the writes that preceded each piece.
+
+Orca cannot tell which bytes of a stream acknowledge a write, so all of them wait. Pieces are numbered as they are read
+from the app. A confirmation releases those that were read before it was asked for, and never a later one.
+
+Reading goes on while earlier pieces wait, so that a download is delayed once rather than for each piece. The read-ahead
+begins small. It grows only while the client has taken everything and waits for more, so a slow client costs little.
+"""
+
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import Final
+from weakref import WeakValueDictionary
+
+import trio
+
+from node.core.wakeup import Wakeup
+from node.proxy.errors import ClientGoneError, TransportError
+from node.proxy.output_gate import ConfirmWrites
+from node.proxy.transport.buffered_socket import BufferedSocket
+from orca.errors import NotAvailableError, OrcaError
+from orca.model.failover import WriteHold
+
+WINDOW_BYTES_MIN: Final = 128 * 1024
+WINDOW_BYTES_MAX: Final = 32 * 2**20
+SHARED_BYTES_MAX: Final = 128 * 2**20
+"""Once the streams of a process have queued this much together, each reads ahead only by `WINDOW_BYTES_MIN`."""
+CONFIRMATIONS_MAX: Final = 3
+"""Apps often send a reply in several pieces. With one confirmation at a time, the second would wait twice as long."""
+SHARED_CONFIRMATIONS_MAX: Final = 16
+_PIECE_OVERHEAD_BYTES: Final = 64
+
+
+class _SharedConfirmations:
+    """Lets the streams under one hold share confirmations. A message to a thousand WebSockets needs only a few."""
+
+    def __init__(self, hold: WriteHold, confirm: ConfirmWrites) -> None:
+        self._hold = hold
+        self._confirm_writes = confirm
+        self._turns = trio.Semaphore(SHARED_CONFIRMATIONS_MAX)
+        self._last_begun = 0
+        self._last_succeeded = 0
+        self._last_failed = 0
+
+    async def confirm(self) -> None:
+        """Return once a confirmation that began after this call has succeeded. Raises OrcaError."""
+        first_valid = self._last_begun + 1
+        async with self._turns:
+            if self._last_succeeded >= first_valid:
+                return
+            if self._last_failed >= first_valid:
+                raise NotAvailableError(f"the data of {self._hold.project} is not confirmed")
+
+            self._last_begun += 1
+            number = self._last_begun
+            try:
+                await self._confirm_writes(self._hold)
+            except OrcaError:
+                self._last_failed = max(self._last_failed, number)
+                raise
+            self._last_succeeded = max(self._last_succeeded, number)
+
+
+class SharedBacklog:
+    """What the held streams of one process have in common: the bytes that wait, and their confirmations."""
+
+    def __init__(self) -> None:
+        self.queued_bytes = 0
+        self.confirmations: WeakValueDictionary[WriteHold, _SharedConfirmations] = WeakValueDictionary()
+
+
+class HeldOutput:
+    """The output to one `client`. It is used once, through `relay`."""
+
+    def __init__(self, client: BufferedSocket, hold: WriteHold, confirm: ConfirmWrites, shared: SharedBacklog) -> None:
+        self._client = client
+        self._standby = shared.confirmations.setdefault(hold, _SharedConfirmations(hold, confirm))
+        self._shared = shared
+        self._changed = Wakeup()
+        self._pieces: deque[bytes] = deque()
+        self._queued_bytes = 0
+        self._window_bytes = WINDOW_BYTES_MIN
+
+        # How many pieces have reached each stage.
+        self._read = 0
+        self._asked = 0
+        self._confirmed = 0
+        self._sent = 0
+
+        self._confirmations = 0
+        self._is_complete = False
+        self._failure: TransportError | None = None
+        self._nursery: trio.Nursery
+
+    async def relay(self, produce: Callable[[], Awaitable[None]]) -> None:
+        """Run `produce`, which calls `send`, and return once the client has been sent everything.
+
+        Raises the TransportError of `produce`, after sending what came before it. Raises ClientGoneError if the client
+        fails or a piece cannot be confirmed. The caller must then reset the connection.
+        """
+        # If this process dies, the kernel closes the connection. A client may take an orderly close for a success.
+        self._client.set_reset_on_close(is_on=True)
+        try:
+            async with trio.open_nursery() as self._nursery:
+                self._nursery.start_soon(self._deliver)
+                try:
+                    await produce()
+                except TransportError as error:
+                    self._failure = error
+                self._is_complete = True
+                self._changed.notify()
+        finally:
+            self._shared.queued_bytes -= self._queued_bytes
+
+        if self._failure is not None:
+            raise self._failure
+        self._client.set_reset_on_close(is_on=False)
+
+    async def send(self, piece: bytes) -> None:
+        """Queue `piece`, and wait until there is room for the next. An empty piece is confirmed like any other."""
+        self._pieces.append(piece)
+        self._count(len(piece) + _PIECE_OVERHEAD_BYTES)
+        self._read += 1
+        if self._confirmations < CONFIRMATIONS_MAX:
+            self._confirmations += 1
+            self._nursery.start_soon(self._confirm_pieces)
+
+        if self._is_full() and self._sent == self._confirmed > 0:
+            self._window_bytes = min(2 * self._window_bytes, WINDOW_BYTES_MAX)
+            await self._changed.wait(self._changed.count)  # so that the window grows once for each confirmation
+        while self._is_full():
+            await self._changed.wait(self._changed.count)
+
+    def _is_full(self) -> bool:
+        has_shared_room = self._shared.queued_bytes < SHARED_BYTES_MAX
+        return self._queued_bytes >= (self._window_bytes if has_shared_room else WINDOW_BYTES_MIN)
+
+    def _count(self, added_bytes: int) -> None:
+        self._queued_bytes += added_bytes
+        self._shared.queued_bytes += added_bytes
+
+    async def _confirm_pieces(self) -> None:
+        while self._asked < self._read:
+            covered = self._read
+            self._asked = covered
+            try:
+                await self._standby.confirm()
+            except OrcaError as error:
+                self._failure = ClientGoneError(error.message)
+                self._nursery.cancel_scope.cancel()
+                return
+            self._confirmed = max(self._confirmed, covered)
+            self._changed.notify()
+        self._confirmations -= 1
+
+    async def _deliver(self) -> None:
+        try:
+            while self._pieces or not self._is_complete:
+                if self._sent == self._confirmed:
+                    await self._changed.wait(self._changed.count)
+                    continue
+                piece = self._pieces.popleft()
+                if piece:
+                    await self._client.send(piece)
+                self._sent += 1
+                self._count(-len(piece) - _PIECE_OVERHEAD_BYTES)
+                self._changed.notify()
+                await trio.lowlevel.checkpoint()  # a whole window at once would stall the other connections
+        except TransportError as error:
+            self._failure = error
+        self._nursery.cancel_scope.cancel()

@@ -1,0 +1,94 @@
+"""Decide at a deploy what Orca does differently from a service's file, and say so. No I/O.
+
+The decisions are stored in the spec, because they change the container. An upgrade therefore replaces no container, and
+the next plan shows the change.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
+from orca.model.ids import ProjectName, display_name, service_id
+from orca.model.node import NodeFacts
+from orca.model.published_ports import WEB_PORTS, can_relay, is_held_if_relayed
+from orca.model.redis_server import can_get_append_only_file
+from orca.model.spec import RuntimeKind, ServiceSpec
+
+_PORTS_SHOWN: Final = 10
+
+
+def with_relayed_ports(
+    state: ClusterState, nodes: Collection[NodeFacts], spec: ServiceSpec, *, is_confined: bool
+) -> ServiceSpec:
+    """Choose the published ports that the ingress serves instead of Docker. `nodes` are the live ones."""
+    if state.schema < SchemaGate.HELD_OUTPUT:
+        return spec
+    record = state.services.get(spec.id)
+    relayed_before = () if record is None else record.spec.relayed_ports
+    can_keep_addresses = spec.runtime is RuntimeKind.WASM or not any(node.owner_uid for node in nodes)
+
+    def is_relayed(number: int) -> bool:
+        holders = [next((held.holder for held in node.held_ports if held.port == number), "") for node in nodes]
+        is_web_port = number in WEB_PORTS.values() and "ingress" in holders
+        if number in relayed_before:
+            return is_web_port or is_held_if_relayed(spec, number)
+        if not can_keep_addresses:
+            return False
+        if is_web_port:
+            # It would get the requests for every name that has no route, including those of other projects.
+            if is_confined:
+                return False
+            # If the ingress of some node leaves the port free, the service may already be reached there.
+            return all(holders) or is_held_if_relayed(spec, number)
+        return not any(holders) and is_held_if_relayed(spec, number)
+
+    candidates = {port.host_port for port in spec.ports if port.host_port is not None and can_relay(spec, port)}
+    return replace(spec, relayed_ports=tuple(filter(is_relayed, sorted(candidates))))
+
+
+def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: ProjectName | None) -> ServiceSpec:
+    """Give a Redis that fails over an append-only file. `source` is the project of which this is a new preview.
+
+    The server keeps the file without failover, and in a preview. Its dump alone would lack the latest writes.
+    """
+    if state.schema < SchemaGate.HELD_OUTPUT or not can_get_append_only_file(spec):
+        return spec
+    earlier = (state.services.get(service_id(project, spec.name)) for project in (spec.project, source) if project)
+    has_file = any(record is not None and record.spec.has_append_only_file for record in earlier)
+    return replace(spec, has_append_only_file=spec.fails_over or has_file)
+
+
+def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    """Describe the adaptations that begin or end with this deploy."""
+    for spec in specs:
+        name = display_name(spec.id)
+        record = state.services.get(spec.id)
+        relayed_before = set(() if record is None else record.spec.relayed_ports)
+
+        added = set(spec.relayed_ports) - relayed_before
+        if web_ports := added.intersection(WEB_PORTS.values()):
+            yield f"{name} shares {_ports(web_ports)} with the ingress, and gets the names that no route claims"
+        if other_ports := added - web_ports:
+            yield (
+                f"{name} is reached at {_ports(other_ports)} of every node, through the ingress. The hosts' firewalls "
+                "must allow that, and rules in DOCKER-USER do not restrict it"
+            )
+
+        published = {port.host_port for port in spec.ports}
+        if returned := relayed_before.intersection(published).difference(spec.relayed_ports):
+            yield f"{name} is reached at {_ports(returned)} only on its own node, whatever that host's firewall says"
+
+        if spec.has_append_only_file and not (record is not None and record.spec.has_append_only_file):
+            yield (
+                f"{name} writes each change to an append-only file before it replies, unless its configuration file "
+                "turns persistence off. It keeps the data that it has"
+            )
+
+
+def _ports(numbers: Collection[int]) -> str:
+    listed = ", ".join(map(str, sorted(numbers)[:_PORTS_SHOWN]))
+    more = f" and {len(numbers) - _PORTS_SHOWN} more" if len(numbers) > _PORTS_SHOWN else ""
+    return f"port {listed}" if len(numbers) == 1 else f"ports {listed}{more}"

@@ -1,0 +1,77 @@
+"""The one answer to what a project would lose with any one server. Every command and the dashboard show this value."""
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from orca.model.open_enum import OpenEnum
+
+
+class ProtectionLevel(OpenEnum):
+    """Writes that no client was told about, such as a worker's, can be lost at every level."""
+
+    PROTECTED = "protected"
+    """A takeover can happen, and everything that a client was told is saved would survive it."""
+    PARTIAL = "partial"
+    """A takeover can happen, but some acknowledged writes, volumes or addresses would not survive it."""
+    UNPROTECTED = "unprotected"
+    """No takeover can happen."""
+
+
+class GapKind(OpenEnum):
+    """The cause of an exception to the protection."""
+
+    STANDBY = "standby"
+    QUORUM = "quorum"
+    PLACEMENT = "placement"
+    """No standby has the capacity or the architecture for the services."""
+    VOLUME = "volume"
+    HOST_TIE = "host-tie"
+    """A service can run on only one node."""
+    UDP = "udp"
+    HOST_NETWORK = "host-network"
+    PORT = "port"
+    ROUTE = "route"
+    DOCKER_SOCKET = "docker-socket"
+    MEMORY = "memory"
+    """A server acknowledges writes that it has only in its memory."""
+    DNS = "dns"
+    UPGRADE = "upgrade"
+
+
+_PREVENT_A_TAKEOVER: Final = frozenset({GapKind.STANDBY, GapKind.QUORUM, GapKind.PLACEMENT})
+_LABELS: Final = {ProtectionLevel.PROTECTED: "protected", ProtectionLevel.PARTIAL: "partly protected"}
+
+
+class ProtectionGap(msgspec.Struct, frozen=True, kw_only=True):
+    """One exception, and the change that removes it. `fix` is empty if the `problem` already says what to do."""
+
+    kind: GapKind
+    problem: str
+    fix: str = ""
+
+    @property
+    def text(self) -> str:
+        """The problem with its fix."""
+        return f"{self.problem}; {self.fix}" if self.fix else self.problem
+
+
+class Protection(msgspec.Struct, frozen=True, kw_only=True):
+    """A project's level of protection, and all reasons why it is not higher."""
+
+    level: ProtectionLevel
+    gaps: tuple[ProtectionGap, ...] = ()
+
+    @property
+    def label(self) -> str:
+        """The level in words."""
+        return _LABELS.get(self.level, "not protected")
+
+
+def protection_with(gaps: Iterable[ProtectionGap]) -> Protection:
+    """Return the protection of a project that has these `gaps`."""
+    distinct = tuple(dict.fromkeys(gaps))
+    if any(gap.kind in _PREVENT_A_TAKEOVER for gap in distinct):
+        return Protection(level=ProtectionLevel.UNPROTECTED, gaps=distinct)
+    return Protection(level=ProtectionLevel.PARTIAL if distinct else ProtectionLevel.PROTECTED, gaps=distinct)

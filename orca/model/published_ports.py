@@ -1,0 +1,47 @@
+"""Which of a service's published ports the ingress can serve, and which of those wait for a standby."""
+
+from typing import Final
+
+from orca.model.connectivity import is_isolated
+from orca.model.ingress import RelayedPort
+from orca.model.replication import replicates_itself
+from orca.model.spec import PortSpec, Protocol, ServiceSpec
+
+WEB_PORTS: Final = {"http": 80, "https": 443}
+"""The ports that the ingress shares with a service that publishes them."""
+_EVERY_ADDRESS: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104
+
+
+def is_on_every_address(port: PortSpec) -> bool:
+    """Return whether a published port is open on all addresses of a host."""
+    return port.host_ip.strip("[]") in _EVERY_ADDRESS
+
+
+def can_relay(spec: ServiceSpec, port: PortSpec) -> bool:
+    """Return whether the ingress could serve a published port without opening it to more clients than Docker does."""
+    if port.protocol is not Protocol.TCP or spec.schedule is not None or is_isolated(spec):
+        return False
+    # The ingress always listens on IPv4, and sends IPv6 to the same port of the container.
+    bindings = [other for other in spec.ports if (other.host_port, other.protocol) == (port.host_port, port.protocol)]
+    has_ipv4 = any(":" not in binding.host_ip for binding in bindings)
+    return has_ipv4 and all(is_on_every_address(binding) and binding.port == port.port for binding in bindings)
+
+
+def has_opted_out(spec: ServiceSpec, listen: int) -> bool:
+    """Return whether the user has turned holding off for the published or forwarded port `listen`."""
+    return spec.ingress.rules.hold == () or listen in spec.ingress.unheld_ports
+
+
+def is_held_if_relayed(spec: ServiceSpec, listen: int) -> bool:
+    """Return whether failover asks for the ingress to serve a published port.
+
+    The clients of a global service want the replica on the node that they chose. A replicated database has its own
+    standbys.
+    """
+    return spec.fails_over and not (has_opted_out(spec, listen) or spec.is_global or replicates_itself(spec))
+
+
+def relays_of(spec: ServiceSpec) -> tuple[RelayedPort, ...]:
+    """Return the published ports that the ingress serves."""
+    targets = {port.host_port: port.port for port in spec.ports if spec.is_relayed(port)}
+    return tuple(RelayedPort(listen=number, port=targets[number]) for number in spec.relayed_ports if number in targets)

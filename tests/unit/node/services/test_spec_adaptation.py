@@ -1,0 +1,119 @@
+"""Which published ports the ingress takes over at a deploy, and which servers get an append-only file."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from node.services.request_to_command import check_rollback
+from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_relayed_ports
+from orca.errors import ConflictError
+from orca.model.node import HeldPort
+from orca.model.redis_server import replies_from_memory
+from orca.specs.reader_types import FileAccess
+from orca.specs.service_validation import find_limit_faults
+from orca.specs.text_loader import read_text
+from tests.support.consensus.scheduler.failover_world import FailoverWorld
+
+INGRESS = tuple(HeldPort(host="::", port=port, holder="ingress") for port in (80, 443))
+
+
+def read(fails_over=True, **keys):
+    service = {"image": "web:1", "restart": "always", "volumes": ["data:/data"]} | keys
+    compose = {"x-orca": {"failover": fails_over}, "services": {"app": service}, "volumes": {"data": {}}}
+    surroundings = {"files": FileAccess(None), "environment": {}, "profiles": frozenset(), "directory": None}
+    return read_text(json.dumps(compose), filename="compose.yaml", project="shop", **surroundings)
+
+
+def spec_of(**keys):
+    reading = read(**keys)
+    assert not reading.findings.problems
+    return reading.services[0].spec
+
+
+@pytest.fixture(scope="module")
+def world():
+    return FailoverWorld.running(schema=5)
+
+
+def relayed(world, spec, *, is_confined=False, **first_node):
+    nodes = [replace(node, held_ports=INGRESS) for node in world.nodes]
+    nodes[0] = replace(nodes[0], **first_node)
+    return with_relayed_ports(world.state, nodes, spec, is_confined=is_confined).relayed_ports
+
+
+@pytest.mark.parametrize(
+    ("ports", "ingress", "expected"),
+    [
+        (["8080:80", "22:22", "53:53/udp", "9000"], {}, (22, 8080)),
+        (["0.0.0.0:8080:80", "[::]:8080:80"], {}, (8080,)),
+        (["127.0.0.1:8080:80", "10.0.0.1:81:81", "[::]:82:82"], {}, ()),
+        (["8080:80", "22:22"], {"unheld_ports": 22}, (8080,)),
+        (["8080:80", "443:443"], {"hold": False}, (443,)),
+    ],
+)
+def test_failover_relays_the_tcp_ports_that_are_open_to_everyone(world, ports, ingress, expected):
+    assert relayed(world, spec_of(ports=ports, **{"x-orca": {"ingress": ingress}})) == expected
+
+
+def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(world):
+    spec = spec_of(fails_over=False, ports=["80:80", "443:443", "8080:80"])
+    assert relayed(world, spec) == (80, 443)
+    assert relayed(world, spec, held_ports=()) == ()
+    assert relayed(world, spec, owner_uid=1000) == ()
+    assert relayed(world, spec, is_confined=True) == ()
+    assert relayed(FailoverWorld.running(schema=4), spec) == ()
+
+
+def test_rollback_does_not_take_a_port_back_from_another_project():
+    published = replace(spec_of(fails_over=False, ports=["80:80"]), relayed_ports=(80,))
+    world = FailoverWorld.running(published, schema=5)
+    world.put(spec_of(fails_over=False))
+    check_rollback(world.state, world.state.services["shop/app"], 1)
+
+    world.put(replace(published, project="wiki"))
+    with pytest.raises(ConflictError, match="port 80"):
+        check_rollback(world.state, world.state.services["shop/app"], 1)
+
+
+def test_opt_out_must_name_a_port_of_the_host():
+    (problem,) = find_limit_faults(spec_of(ports=["8080:80"], **{"x-orca": {"ingress": {"unheld_ports": [80]}}}))
+    assert "port 80 is neither" in problem.message
+
+
+def test_lines_that_plan_suggests_for_a_domain_are_valid():
+    block = {"routes": [{"domain": "app.example.com", "port": 80}], "ingress": {"tls": "acme", "https": "redirect"}}
+    assert list(find_limit_faults(spec_of(ports=["8080:80"], **{"x-orca": block}))) == []
+
+
+@pytest.mark.parametrize(
+    ("image", "command", "outcome"),
+    [
+        ("redis:7-alpine", None, "adapted"),
+        ("mirror.example:5000/valkey/valkey:8@sha256:" + "0" * 64, None, "adapted"),
+        ("redis", "--save 60 1 --loglevel warning", "adapted"),
+        ("redis", "redis-server /etc/redis.conf", "adapted"),
+        ("redis", "redis-server --appendonly yes", "adapted"),
+        ("redis", "redis-server --appendonly yes --appendfsync always", "left"),
+        ("redis", "redis-server --save '' --appendonly no", "left"),
+        ("redis", ["redis-server", '--save ""'], "left"),
+        ("redis", "redis-sentinel /etc/sentinel.conf", "left"),
+        ("redis-commander", None, "left"),
+        ("redis", "redis-server --appendonly no", "reported"),
+        ("redis", "sh -c 'exec redis-server --requirepass x'", "reported"),
+        ("someone/redis:7", None, "reported"),
+    ],
+)
+def test_redis_that_persists_gets_an_append_only_file_or_is_reported(world, image, command, outcome):
+    spec = with_append_only_setting(world.state, spec_of(image=image, command=command), None)
+    assert (spec.has_append_only_file, replies_from_memory(spec)) == (outcome == "adapted", outcome != "left")
+    assert ("append-only" in "".join(adaptation_notes(world.state, [spec]))) == spec.has_append_only_file
+
+
+def test_redis_keeps_its_file_without_failover_and_in_a_preview(world):
+    plain = spec_of(fails_over=False, image="redis")
+    assert not with_append_only_setting(world.state, plain, None).has_append_only_file
+
+    state = FailoverWorld.running(replace(spec_of(image="redis"), has_append_only_file=True), schema=5).state
+    assert with_append_only_setting(state, plain, None).has_append_only_file
+    assert with_append_only_setting(state, replace(plain, project="preview"), "shop").has_append_only_file
