@@ -24,6 +24,7 @@ from typing import NamedTuple
 import psutil
 
 from simulations.bench.report import Measurement, print_progress, show
+from simulations.bench.system.held_ports import measure_held_ports
 from tests.support.apps.failover import SETTING, failover_view, measure_outage_s, set_failover, wait_for_protection
 from tests.support.apps.images import push_app_images
 from tests.support.apps.sites import Blog, Comments
@@ -34,7 +35,8 @@ from tests.support.hosts.slow_links import delayed_packets, limited_rate, round_
 
 BENCH = "takeover"
 PARTS = (
-    "idle", "wear", "throughput", "latency", "no-write", "delay", "busy", "upload", "steady", "more-files", "power-cut",
+    "idle", "wear", "ports", "throughput", "latency", "no-write", "delay", "busy", "upload", "steady", "more-files",
+    "power-cut",
 )  # fmt: skip
 """`wear` is early, because the deletion of other projects' snapshots would count as its writes."""
 ROUNDS = 3
@@ -447,6 +449,7 @@ def main(options):
         steps = {
             "idle": lambda: measure_idle(cluster),
             "wear": lambda: measure_wear(cluster),
+            "ports": lambda: measure_held_ports(cluster),
             "throughput": lambda: measure_throughput(cluster, posts.pair),
             "latency": posts.measure_latency,
             "no-write": posts.measure_no_write,

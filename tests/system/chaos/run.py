@@ -20,6 +20,7 @@ from tests.system.chaos.faults import Faults
 from tests.system.chaos.going_back import GoingBack
 from tests.system.chaos.history import History
 from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, GOING_BACK, RESTORES, episodes
+from tests.system.chaos.streams import Streams
 from tests.system.chaos.traffic import REPORT_PORT, Traffic
 from tests.system.chaos.uploads import Uploads
 from tests.system.chaos.workload import CLIENT, DATABASES, PRESS, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
@@ -83,6 +84,8 @@ class Run:
         self._responses, self._rows, self._health = Responses(self._workload, history), Rows(history), Health(history)
         self._job_runs = JobRuns(history)
         self._uploads = Uploads(cluster, history) if has_failover(commit) else None
+        holds_streams = _has_package(commit, "node/proxy/held_output.py")
+        self._streams = Streams(cluster, history) if only == PRESS and holds_streams else None
         self._traffic = Traffic(cluster, self._judge)
         self._faults = Faults(cluster, history, self._announce_rollback)
         self._operator = Operator(cluster, self._workload, self._rows, self._job_runs, history)
@@ -106,15 +109,21 @@ class Run:
         self._traffic.close()
         if self._uploads:
             self._uploads.stop_visitors()
+        if self._streams:
+            self._streams.stop()
 
     def start(self):
         with self._reporting():
             for host in self._cluster.hosts:  # so that each has the layer that a recompressed image repeats
                 host.docker("pull", "python:3.11-slim")
+            if self._streams:
+                self._streams.add_to(self._uploads.site)
             if self._uploads:
                 self._uploads.deploy()
                 self._uploads.start_visitors()
             self._converge()
+            if self._streams:
+                self._streams.start()
 
     def play_episode(self):
         episode = next(self._episodes)
@@ -131,6 +140,8 @@ class Run:
     def summary(self):
         rows = sum(map(len, self._rows.acknowledged.values()))
         writes = f"{rows} acknowledged rows" + (f" and {self._uploads.count} uploads" if self._uploads else "")
+        if self._streams:
+            writes += f", {self._streams.count} writes over WebSockets and TCP"
         return f"seed {self._seed}: {self.played} episodes, {self._responses.count} responses, {writes}"
 
     def _play(self, steps):
@@ -225,6 +236,8 @@ class Run:
         hosts = self._cluster.hosts
         self._wait(lambda: self._uploads.is_accepted_through(hosts), f"{PRESS} accepts uploads on every host")
         self._uploads.check()
+        if self._streams:
+            self._streams.check()
         digests = self._wait(self._uploads.digests, f"every host has the same snapshot of {PRESS}")
         if len(set(digests.values())) > 1:
             self._history.violate(f"damaged copy: the hosts have different contents in one snapshot: {digests}")
@@ -272,6 +285,8 @@ class Run:
         """Return the containers of each service, once they are what every node reports and the files ask for."""
         wanted = {one.id: one.replicas for one in self._workload.services.values()}
         wanted |= {f"{PRESS}/{self._uploads.release.web}": 1, f"{PRESS}/db": 1} if self._uploads else {}
+        if self._streams:
+            wanted |= {f"{PRESS}/{name}": 1 for name in self._streams.names}
         for host in self._cluster.hosts:
             views = [one for one in host.get("/v1/services").get("services", ()) if one["id"] not in {CLIENT, SEED_JOB}]
             if {one["id"]: one["replicas"] for one in views} != wanted:

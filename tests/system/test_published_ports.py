@@ -1,0 +1,141 @@
+"""WebDAV, socket.io, Redis, RabbitMQ and git, with default settings and only `ports`, while each host loses power."""
+
+import contextlib
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support.apps.failover import cut_power_after_last_writes, failover_view, set_failover, wait_for_protection
+from tests.support.apps.server_images import push_debian_servers, push_python_servers
+from tests.support.apps.writers import Broker, Chat, Git, Shop, WebDav
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
+from tests.support.paths import ROOT
+
+pytestmark = [
+    pytest.mark.steps,
+    pytest.mark.alone,  # six servers and their clients need both cores
+    pytest.mark.filterwarnings("ignore::ResourceWarning"),  # the client libraries do not close a broken connection
+]
+COMPOSE_FILE = "office/compose.yaml"
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as running:
+        push_python_servers(running.registry)
+        push_debian_servers(running.registry)
+        yield running
+
+
+@pytest.fixture(scope="module")
+def git(cluster, tmp_path_factory):
+    return Git(cluster, tmp_path_factory.mktemp("git"))
+
+
+@pytest.fixture(scope="module")
+def writers(cluster, git):
+    return [WebDav(cluster), Chat(cluster), Shop(cluster), Broker(cluster), git]
+
+
+@pytest.fixture(scope="module")
+def office(cluster, git):
+    host = cluster.hosts[0]
+    shutil.copytree(ROOT / "tests/support/apps/office", host.path("office"), ignore=shutil.ignore_patterns("__*"))
+    host.path("office/.env").write_text(f"PUBLIC_KEY={git.public_key}\n")
+    return SimpleNamespace(name="office", cluster=cluster, host=host)
+
+
+def for_each(writers, step):
+    with ThreadPoolExecutor(len(writers)) as pool:
+        return dict(zip(writers, pool.map(step, writers), strict=True))
+
+
+def write_through(hosts, writers):
+    for_each(writers, lambda writer: [writer.wait_for_write(host) for host in hosts])
+
+
+def assert_nothing_lost(writers):
+    assert for_each(writers, lambda writer: writer.lost()) == {writer: set() for writer in writers}
+
+
+def seen_addresses(cluster):
+    return {cluster.request(host, "any.test", "/address", port=8000).text for host in cluster.live}
+
+
+def test_file_deploys_unchanged_although_it_publishes_port_80(cluster, office, writers):
+    with cluster.placing_on(office.host):
+        office.host.orca("deploy", COMPOSE_FILE).good()
+    write_through([office.host], writers)
+
+
+def test_one_line_protects_it_and_keeps_its_data(cluster, office, writers):
+    set_failover(office)
+    plan = office.host.orca("plan", COMPOSE_FILE).good()
+    assert "office would be protected" in plan.out
+    assert "append-only file" in plan.out + plan.err
+
+    office.host.orca("deploy", COMPOSE_FILE).good()
+    office.host.disk.sync()
+    assert wait_for_protection(office) is office.host
+
+    assert failover_view(office)["protection"] == {"level": "protected", "gaps": []}
+    assert "office is protected" in office.host.orca("doctor", "--if-lost", office.host.name).out
+    write_through(cluster.hosts, writers)
+    assert_nothing_lost(writers)
+
+
+def test_servers_see_the_address_of_the_client_also_after_a_firewall_reload(cluster, office):
+    assert seen_addresses(cluster) == {cluster.client.address}
+    for host in cluster.hosts:
+        host.network.run("iptables", "-t", "mangle", "-F")
+    assert seen_addresses(cluster) == {cluster.client.address}
+
+
+@pytest.mark.parametrize("number", range(3))
+def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, number):
+    host = cluster.hosts[number]
+    with contextlib.ExitStack() as traffic:
+        for writer in writers:
+            traffic.enter_context(writer.writing(cluster.hosts))
+        write_through(cluster.hosts, writers)
+        cut_power_after_last_writes(cluster, host, [])
+    write_through(cluster.live, writers)
+
+    assert_nothing_lost(writers)
+    assert failover_view(office)["owner_name"] != host.name
+    cluster.power_on(host)
+    wait_for_protection(office)
+
+
+def test_first_owner_still_has_the_files_to_deploy_from(cluster, office, writers):
+    if wait_for_protection(office) is office.host:
+        cluster.orca("switchover", "office/", "--to", cluster.hosts[1].name)
+    wait_for_protection(office)
+
+    assert {".env", "compose.yaml", "chat.py"} <= set(office.host.run("ls", "-A", "office").good().out.split())
+    assert "6 unchanged" in office.host.orca("plan", COMPOSE_FILE).good().out
+    assert_nothing_lost(writers)
+
+
+def test_without_holding_every_writer_loses_an_acknowledged_write(cluster, office, writers):
+    """This shows that each check above can fail."""
+    path = office.host.path(COMPOSE_FILE)
+    unheld = path.read_text().replace("    ports:", "    x-orca: { ingress: { hold: false } }\n    ports:")
+    path.write_text(unheld)
+    deploy = office.host.orca("deploy", COMPOSE_FILE).good()
+    assert "office is only partly protected" in deploy.out
+    owner = wait_for_protection(office)
+    write_through([owner], writers)
+
+    for other in cluster.others(owner):
+        other.network.block("-s", owner.address)
+    write_through([owner], writers)
+    cut_power_after_last_writes(cluster, owner, [])
+    wait_for(lambda: failover_view(office)["owner_name"] != owner.name, "a standby takes over")
+
+    successor = next(host for host in cluster.live if host.name == failover_view(office)["owner_name"])
+    lost = for_each(writers, lambda writer: writer.lost(successor))
+    assert all(lost.values()), lost
