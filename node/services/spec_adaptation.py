@@ -5,7 +5,6 @@ the next plan shows the change.
 """
 
 from collections.abc import Collection, Iterator, Sequence
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -13,11 +12,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import ProjectName, display_name, service_id
 from orca.model.node import NodeFacts
-from orca.model.published_ports import WEB_PORTS, can_relay, is_held_if_relayed
+from orca.model.published_ports import WEB_PORTS, can_relay, describe_ports, is_held_if_relayed
 from orca.model.redis_server import can_get_append_only_file
 from orca.model.spec import RuntimeKind, ServiceSpec
-
-_PORTS_SHOWN: Final = 10
 
 
 def with_relayed_ports(
@@ -70,25 +67,20 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
 
         added = set(spec.relayed_ports) - relayed_before
         if web_ports := added.intersection(WEB_PORTS.values()):
-            yield f"{name} shares {_ports(web_ports)} with the ingress, and gets the names that no route claims"
+            yield f"{name} shares {describe_ports(web_ports)} with the ingress, and gets the names that no route claims"
         if other_ports := added - web_ports:
             yield (
-                f"{name} is reached at {_ports(other_ports)} of every node, through the ingress. The hosts' firewalls "
-                "must allow that, and rules in DOCKER-USER do not restrict it"
+                f"{name} is reached at {describe_ports(other_ports)} of every node, through the ingress. "
+                "The hosts' firewalls must allow that, and rules in DOCKER-USER do not restrict it"
             )
 
         published = {port.host_port for port in spec.ports}
         if returned := relayed_before.intersection(published).difference(spec.relayed_ports):
-            yield f"{name} is reached at {_ports(returned)} only on its own node, whatever that host's firewall says"
+            ports = describe_ports(returned)
+            yield f"{name} is reached at {ports} only on its own node, whatever that host's firewall says"
 
         if spec.has_append_only_file and not (record is not None and record.spec.has_append_only_file):
             yield (
                 f"{name} writes each change to an append-only file before it replies, unless its configuration file "
                 "turns persistence off. It keeps the data that it has"
             )
-
-
-def _ports(numbers: Collection[int]) -> str:
-    listed = ", ".join(map(str, sorted(numbers)[:_PORTS_SHOWN]))
-    more = f" and {len(numbers) - _PORTS_SHOWN} more" if len(numbers) > _PORTS_SHOWN else ""
-    return f"port {listed}" if len(numbers) == 1 else f"ports {listed}{more}"

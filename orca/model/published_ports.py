@@ -1,5 +1,6 @@
 """Which of a service's published ports the ingress can serve, and which of those wait for a standby."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from orca.model.connectivity import is_isolated
@@ -9,6 +10,7 @@ from orca.model.spec import PortSpec, Protocol, ServiceSpec
 
 WEB_PORTS: Final = {"http": 80, "https": 443}
 """The ports that the ingress shares with a service that publishes them."""
+_PORTS_SHOWN: Final = 10
 _EVERY_ADDRESS: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104
 
 
@@ -45,3 +47,11 @@ def relays_of(spec: ServiceSpec) -> tuple[RelayedPort, ...]:
     """Return the published ports that the ingress serves."""
     targets = {port.host_port: port.port for port in spec.ports if spec.is_relayed(port)}
     return tuple(RelayedPort(listen=number, port=targets[number]) for number in spec.relayed_ports if number in targets)
+
+
+def describe_ports(numbers: Iterable[int]) -> str:
+    """Return `port 80` or `ports 80, 443`. Of a long list, only the first are named."""
+    distinct = sorted(set(numbers))
+    listed = ", ".join(map(str, distinct[:_PORTS_SHOWN]))
+    more = f" and {len(distinct) - _PORTS_SHOWN} more" if len(distinct) > _PORTS_SHOWN else ""
+    return f"port {listed}" if len(distinct) == 1 else f"ports {listed}{more}"

@@ -100,7 +100,7 @@ def _stranded_services(situation: SchedulingContext, project: FailoverProject) -
         is_only_read = all(use.volume.mount.read_only for use in uses)
         if name in project.wanted or not is_only_read or len(data_nodes(situation.state, spec, slot, volume)) != 1:
             continue
-        fix = "mount it without `:ro` so that it fails over, or mark it `x-orca-data: false` if every node has it"
+        fix = "put the same files on every node, and then mark the mount `x-orca-data: false`"
         if any(is_inside(volume.path, pooled.path) for pooled in project.wanted.values()):
             fix = "stop the services that mount it, and start them again"
         problem = f"{spec.name} reads {volume.label}, which ties it to one node"
@@ -111,7 +111,8 @@ def _stranded_services(situation: SchedulingContext, project: FailoverProject) -
         if spec.placement.node is not None or (tie is not None and tie.is_strict):
             reason = f"is placed on {spec.placement.node}" if tie is None else tie.reason
             problem = f"{spec.name} {reason}, which ties it to one node"
-            yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix="remove that setting")
+            fix = "remove that setting if the service can do without it; a port without an address is open to everyone"
+            yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix=fix)
 
 
 def _dns_gaps(situation: SchedulingContext, project: FailoverProject) -> Iterator[ProtectionGap]:

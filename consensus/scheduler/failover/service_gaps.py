@@ -8,13 +8,12 @@ from consensus.state.host_ties import uses_engine_socket
 from orca.model.connectivity import definition_of, is_isolated, network_of
 from orca.model.image_pin import image_of
 from orca.model.protection import GapKind, ProtectionGap
-from orca.model.published_ports import can_relay, has_opted_out
+from orca.model.published_ports import can_relay, describe_ports, has_opted_out
 from orca.model.redis_server import can_get_append_only_file, replies_from_memory
 from orca.model.replication import replicates_itself
 from orca.model.spec import ContainerImage, PortSpec, Protocol, ServiceSpec
 from orca.model.storage import local_volumes
 
-_PORTS_SHOWN: Final = 5
 _TURN_ON: Final = "remove `failover: false` from the service"
 _OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
 _MONGO: Final = re.compile(r"(.*/)?(mongo|mongodb(-community-server)?|percona-server-mongodb)([:@][^/]*)?")
@@ -75,10 +74,10 @@ def _port_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
             tcp_ports_by_fix.setdefault(fix, []).append(relayed.listen)
 
     if udp_ports:
-        problem = f"the output of {spec.name} on UDP {_describe(udp_ports)} is not held"
+        problem = f"the output of {spec.name} on UDP {describe_ports(udp_ports)} is not held"
         yield ProtectionGap(kind=GapKind.UDP, problem=problem, fix="have clients write over TCP, and remove the port")
     for fix, numbers in tcp_ports_by_fix.items():
-        problem = f"the output of {spec.name} on {_describe(numbers)} is not held"
+        problem = f"the output of {spec.name} on {describe_ports(numbers)} is not held"
         yield ProtectionGap(kind=GapKind.PORT, problem=problem, fix=fix)
 
 
@@ -96,13 +95,6 @@ def _publishing_fix(spec: ServiceSpec, port: PortSpec) -> str:
     if not can_relay(spec, port):
         return f"it is bound to {port.host_ip}. If everyone may reach it, publish it without an address"
     return "deploy again once every node is upgraded, runs as root and leaves the port free"
-
-
-def _describe(numbers: list[int]) -> str:
-    distinct = sorted(set(numbers))
-    listed = ", ".join(map(str, distinct[:_PORTS_SHOWN]))
-    more = f" and {len(distinct) - _PORTS_SHOWN} more" if len(distinct) > _PORTS_SHOWN else ""
-    return f"port {listed}" if len(distinct) == 1 else f"ports {listed}{more}"
 
 
 def _route_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:

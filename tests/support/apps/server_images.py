@@ -34,8 +34,8 @@ printf 'loopback_users.guest = false\nlog.console = true\n' >/etc/rabbitmq/rabbi
 """
 """RabbitMQ gets the two settings that its official image has."""
 START_GIT = """
-mkdir -p /run/sshd /root/.ssh
-echo "$PUBLIC_KEY" >/root/.ssh/authorized_keys
+mkdir -p /run/sshd ~/.ssh
+echo "$PUBLIC_KEY" >~/.ssh/authorized_keys
 git init -q --bare /git/project.git
 exec /usr/sbin/sshd -D -e
 """
