@@ -195,9 +195,15 @@ class Node:
         return docker("ps", "-q", "--no-trunc", *(("-a",) if every else ()), *filters, host=host).split()
 
     def started_at(self, *, service: str = "") -> dict[str, str]:
-        """Return the start time of each running container."""
-        found = self.containers(service=service)
-        return {one: docker("inspect", "--format", "{{.State.StartedAt}}", one).strip() for one in found}
+        """Return the start time of each running container. One that a rollout removes meanwhile is left out."""
+        times = {}
+        for container in self.containers(service=service):
+            try:
+                times[container] = docker("inspect", "--format", "{{.State.StartedAt}}", container).strip()
+            except subprocess.CalledProcessError:
+                if container in self.containers(service=service):
+                    raise
+        return times
 
 
 @contextlib.contextmanager
