@@ -18,9 +18,17 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import (
     AdmitNode,
+    Autoscale,
     Change,
+    ClaimNotifications,
     Command,
+    DeleteSecrets,
+    EncryptedEntry,
+    NotificationEntry,
     PromoteService,
+    PutChannel,
+    PutDataKey,
+    PutSecrets,
     PutServices,
     RaiseSchema,
     RestartService,
@@ -41,6 +49,7 @@ from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.previews import ExpirePreview, PreviewEntry
+from consensus.state.commands.public_address import AdoptDomain, PutZone
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
@@ -52,10 +61,14 @@ from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from orca.errors import error_classes
+from orca.model.event import Severity
 from orca.model.ids import LogIndex, ProjectName
 from orca.model.image_pin import ImagePin
+from orca.model.public_address import DnsProvider
 from orca.model.restore import SourceKind, VolumeSource
 from orca.model.rollout_settings import DeployStrategy
+from orca.model.scaling import ScaleSpec
+from orca.model.spec import RouteSpec
 from tests.support.consensus.desired_state import image
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.example_counts import examples
@@ -270,6 +283,27 @@ def applied_to_scheduled_states() -> list[type]:
     return [SwitchProject, PromoteService, SwitchPrimary, ResetReplication, ExpirePreview, *restores]
 
 
+def applied_after_their_preconditions() -> list[type]:
+    """Apply the commands whose preconditions a drawn log meets only by luck, and return their kinds."""
+    scale = ScaleSpec(copies_min=1, copies_max=2, cpu_percent=70)
+    world = FailoverWorld.running(app(volume="", scale=scale, routes=(RouteSpec(domain="www.z.test"),)))
+    assert not world.apply(Autoscale(at_ms=1, service="shop/web", before=1, replicas=2, wanted=2, reason="cpu")).error
+
+    node = world.nodes[0].id
+    sealed = {"key_version": 1, "ciphertext": bytes(40)}
+    world.order(PutDataKey, version=1, wrapped={node: b"w"})
+    world.order(PutSecrets, entries=tuple(EncryptedEntry(secret=name, **sealed) for name in ("shop/key", "/url")))
+    world.order(DeleteSecrets, secrets=("shop/key",))
+
+    world.order(PutZone, zone="z.test", provider=DnsProvider.RFC2136, ttl_s=10, **sealed)
+    world.order(AdoptDomain, pattern="www.z.test")
+
+    world.order(PutChannel, channel="ops", secret="/url")
+    firing = NotificationEntry(alert="crash-loop:shop/web", is_firing=True, severity=Severity.ERROR, since_ms=1)
+    assert not world.apply(ClaimNotifications(at_ms=1, channel="ops", node=node, entries=(firing,))).error
+    return [Autoscale, DeleteSecrets, AdoptDomain, ClaimNotifications]
+
+
 @pytest.mark.medium
 def test_every_command_kind_is_generated_and_applied() -> None:
     kinds = get_args(Command)
@@ -293,6 +327,7 @@ def test_every_command_kind_is_generated_and_applied() -> None:
     ]
     sent, outcomes = run(finished, ClusterState())
     worked.update(applied_to_scheduled_states())
+    worked.update(applied_after_their_preconditions())
     worked.update(type(command) for command, outcome in zip(sent, outcomes, strict=True) if not outcome.error)
     never = [kind.__name__ for kind in kinds if not drawn[kind]]
     assert not never, f"nobody draws {never}"
