@@ -1,6 +1,5 @@
 """Bidirectional byte relay, used after a 101 response and for passthrough."""
 
-import math
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
@@ -9,7 +8,7 @@ import trio
 from node.proxy.errors import ClientGoneError, TransportError, UpstreamLostError
 from node.proxy.held_output import HeldOutput
 from node.proxy.output_gate import UploadPacer
-from node.proxy.transport.buffered_socket import BufferedSocket
+from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket
 
 
 class TunnelGate(NamedTuple):
@@ -89,8 +88,8 @@ class _Tunnel:
 
     async def _copy(self, source: BufferedSocket, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Pass everything that `source` sends to `send`. Raises TransportError."""
-        while source.buffer or await source.fill(math.inf):
+        output = self._gate.output if source is self._upstream else None
+        while piece := await source.take(READ_BYTES if output is None else output.piece_bytes):
             self._scope.deadline = trio.current_time() + self._idle_s
-            await send(bytes(source.buffer))
-            source.buffer.clear()
+            await send(piece)
             self._scope.deadline = trio.current_time() + self._idle_s

@@ -17,12 +17,13 @@ import trio
 from node.core.wakeup import Wakeup
 from node.proxy.errors import ClientGoneError, TransportError
 from node.proxy.output_gate import ConfirmWrites
-from node.proxy.transport.buffered_socket import BufferedSocket
+from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.failover import WriteHold
 
 WINDOW_BYTES_MIN: Final = 128 * 1024
-WINDOW_BYTES_MAX: Final = 32 * 2**20
+WINDOW_BYTES_MAX: Final = 64 * 2**20
+PIECES_PER_WINDOW: Final = 64
 SHARED_BYTES_MAX: Final = 128 * 2**20
 """Once the streams of a process have queued this much together, each reads ahead only by `WINDOW_BYTES_MIN`."""
 CONFIRMATIONS_MAX: Final = 3
@@ -116,6 +117,11 @@ class HeldOutput:
             raise self._failure
         self._client.set_reset_on_close(is_on=False)
 
+    @property
+    def piece_bytes(self) -> int:
+        """How much to read at once. Each piece takes several task switches, so a fast download gets large ones."""
+        return max(READ_BYTES, self._allowed_bytes() // PIECES_PER_WINDOW)
+
     async def send(self, piece: bytes) -> None:
         """Queue `piece`, and wait until there is room for the next. An empty piece is confirmed like any other."""
         self._pieces.append(piece)
@@ -132,8 +138,11 @@ class HeldOutput:
             await self._changed.wait(self._changed.count)
 
     def _is_full(self) -> bool:
+        return self._queued_bytes >= self._allowed_bytes()
+
+    def _allowed_bytes(self) -> int:
         has_shared_room = self._shared.queued_bytes < SHARED_BYTES_MAX
-        return self._queued_bytes >= (self._window_bytes if has_shared_room else WINDOW_BYTES_MIN)
+        return self._window_bytes if has_shared_room else WINDOW_BYTES_MIN
 
     def _count(self, added_bytes: int) -> None:
         self._queued_bytes += added_bytes

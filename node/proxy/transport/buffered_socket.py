@@ -92,7 +92,7 @@ class BufferedSocket:
         await trio.lowlevel.checkpoint_if_cancelled()
         received = self._try_receive()
         if received is None and limit_s == math.inf and self.partner is None:
-            received = await self._wait_and_take()  # no cancel scope: thousands of tunnels wait here
+            received = await self._wait_and_take()  # no cancel scope: thousands of connections wait here
         elif received is None:
             with trio.move_on_after(limit_s):
                 received = await self._receive()
@@ -104,10 +104,26 @@ class BufferedSocket:
         await trio.lowlevel.cancel_shielded_checkpoint()
         return bool(received)
 
-    def _try_receive(self) -> bytes | None:
+    async def take(self, bytes_max: int) -> bytes:
+        """Remove and return `buffer`, or else the next read; empty at end of stream. This waits without a limit.
+
+        A relay has nothing to parse, so its reads need not be copied into `buffer` and out again.
+        """
+        await trio.lowlevel.checkpoint()
+        if self.buffer:
+            buffered = bytes(self.buffer)
+            self.buffer.clear()
+            return buffered
+        received = self._try_receive(bytes_max)
+        if received is None:
+            received = await self._receive()
+        self.has_received = self.has_received or bool(received)
+        return received
+
+    def _try_receive(self, bytes_max: int = READ_BYTES) -> bytes | None:
         """Read without blocking; return empty at end of stream, or None if no data is available."""
         try:
-            return self.socket.recv(READ_BYTES)
+            return self.socket.recv(bytes_max)
         except BlockingIOError:
             return None
         except OSError as error:

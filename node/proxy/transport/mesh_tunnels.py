@@ -33,6 +33,8 @@ from orca.model.spec import Protocol
 _log = structlog.get_logger("orca.proxy")
 CONNECT_S: Final = 5.0
 CHUNK_BYTES: Final = 64 * 1024
+BULK_CHUNK_BYTES: Final = 256 * 1024
+"""The size of a read that follows a full one. Fewer task switches speed up a download."""
 CONNECTED: Final = b"\x01"
 _UDP_SUFFIX: Final = "/udp"
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
@@ -216,7 +218,9 @@ async def pass_bytes(near: trio.SocketStream, far: trio.abc.HalfCloseableStream)
     async def copy(source: trio.abc.HalfCloseableStream, sink: trio.abc.HalfCloseableStream) -> None:
         nonlocal broken
         try:
-            while data := await source.receive_some(CHUNK_BYTES):
+            chunk_bytes = CHUNK_BYTES
+            while data := await source.receive_some(chunk_bytes):
+                chunk_bytes = CHUNK_BYTES if len(data) < CHUNK_BYTES else BULK_CHUNK_BYTES
                 await sink.send_all(data)
             await sink.send_eof()
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:

@@ -73,7 +73,7 @@ async def test_many_streams_share_confirmations_and_none_overtakes_its_write(aut
 
 
 @pytest.mark.parametrize(
-    ("client_delay_s", "shared_bytes", "peak_bytes"), [(0, 2**30, 2**25), (0, 2**20, 2**20), (1, 2**30, 2**17)]
+    ("client_delay_s", "shared_bytes", "peak_bytes"), [(0, 2**30, 2**26), (0, 2**20, 2**20), (1, 2**30, 2**17)]
 )
 async def test_read_ahead_grows_only_for_a_fast_client_and_within_its_limits(
     autojump_clock, monkeypatch, client_delay_s, shared_bytes, peak_bytes
