@@ -47,7 +47,7 @@ from consensus.state.records import (
 )
 from consensus.state.restore_records import FormerService, ProjectRestore
 from consensus.state.transfer_records import LeftoverRecord, MoveRecord, StandbyRecord
-from consensus.state.volume_records import VolumeRecord
+from consensus.state.volume_records import DataSettings, VolumeRecord
 from orca import compat
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.custom_alert_rule import OwnRule
@@ -107,6 +107,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     removed: dict[ServiceId, RemovedSpec] = {}
     allocations: dict[AllocationId, Allocation] = msgspec.field(default_factory=AllocationTable)
     volumes: dict[str, VolumeRecord] = {}
+    data_settings: dict[ServiceId, DataSettings] = {}
     volume_moves: dict[str, MoveRecord] = {}
     standbys: dict[str, StandbyRecord] = {}
     leftovers: dict[str, LeftoverRecord] = {}
@@ -188,6 +189,10 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                 return revision
         raise AssertionError(f"allocation {allocation.id} of {allocation.service} has no spec")
 
+    def data_settings_of(self, service: ServiceId) -> DataSettings:
+        """Return the data settings of a present or a removed service, or empty ones."""
+        return self.data_settings.get(service) or DataSettings()
+
     def retained_revisions(self) -> Iterator[RevisionRecord]:
         """Yield every revision that runs or may run again, each service's newest first."""
         former = (service for services in self.former_services.values() for service in services)
@@ -214,6 +219,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         assert self.schema > 3 or not self.project_copies, "previews need schema 4"
         assert self.schema > 4 or not self.expired_copies, "the names of expired previews need schema 5"
         assert self.schema > 4 or not self.former_services, "former services need schema 5"
+        assert self.schema > 4 or not self.data_settings, "data settings need schema 5"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"

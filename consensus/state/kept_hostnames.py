@@ -26,7 +26,7 @@ def kept_hostname(state: ClusterState, spec: ServiceSpec, slot: int) -> str | No
     preview = state.project_copies.get(spec.project)
     projects = (spec.project,) if preview is None else (preview.source, spec.project)
     for project in projects:
-        record = state.services.get(service_id(project, spec.name))
-        if record is not None and slot < len(record.hostnames) and can_keep_hostname(spec):
-            return record.hostnames[slot]
+        hostnames = state.data_settings_of(service_id(project, spec.name)).hostnames
+        if slot < len(hostnames) and can_keep_hostname(spec):
+            return hostnames[slot]
     return None

@@ -203,7 +203,6 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
     """One service. `revisions` are those available for rollback, oldest first.
 
     The last one is the current revision. For `approved` and `home` (schema 3), see `approvals` and `host_ties`.
-    `hostnames` (schema 5) are those of its replicas, by slot; see `kept_hostnames`.
     """
 
     id: ServiceId
@@ -217,7 +216,6 @@ class ServiceRecord(Record, frozen=True, kw_only=True):
     approved: tuple[str, ...] = ()
     results: tuple[JobResult, ...] = ()
     home: NodeId | None = None
-    hostnames: tuple[str, ...] = ()
 
     @property
     def current(self) -> RevisionRecord:

@@ -51,4 +51,4 @@ class SchemaGate:
     SNAPSHOT_INTERVAL: Final = 5  # a spec may set `failover.snapshot_every`
     JOURNALS: Final = 5  # no member of a pool can go back to a release that would ignore its journal
     HELD_OUTPUT: Final = 5  # every ingress holds streams and serves published ports, and a spec may ask for that
-    KEPT_HOSTNAMES: Final = 5  # a service records the hostnames of its replicas
+    KEPT_HOSTNAMES: Final = 5  # the hostnames of replicas are recorded

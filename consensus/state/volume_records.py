@@ -59,6 +59,17 @@ class VolumeRecord(Record, frozen=True, kw_only=True):
         return {one.node: one for one in self.locations if one.lost_at_ms is not None}
 
 
+class DataSettings(Record, frozen=True, kw_only=True):
+    """What Orca has chosen for a service, and without which its server would not find its data. Since schema 5.
+
+    Like the volumes and their backups, this outlasts the service. `hostnames` are those of its replicas, by slot.
+    `has_append_only_file` is copied from the spec when the service is removed.
+    """
+
+    hostnames: tuple[str, ...] = ()
+    has_append_only_file: bool = False
+
+
 def volume_ids(spec: ServiceSpec) -> tuple[str, ...]:
     """Return the named volumes that a replicated service writes to: the only storage that schema 1 tracks."""
     if spec.is_global:

@@ -217,7 +217,7 @@ def rollback_command(
 
 
 def check_rollback(state: ClusterState, record: ServiceRecord, to: SpecRevision) -> None:
-    """Raise ConflictError if revision `to` uses a volume or a relayed port that another service has taken over.
+    """Raise ConflictError if revision `to` uses a volume that another service has taken over.
 
     Raises InvalidSpecError if it refers to one of Orca's own secrets.
     """
@@ -227,16 +227,6 @@ def check_rollback(state: ClusterState, record: ServiceRecord, to: SpecRevision)
     check_no_own_secrets(state, target)
     if reason := writer_conflict(added_writers(state, [target.spec])):
         raise ConflictError(reason)
-
-    # The ingress would otherwise send the other project's clients to whichever service sorts first.
-    for other in state.services.values():
-        taken = {*other.spec.relayed_ports, *(relayed.listen for relayed in other.spec.ingress.tcp)}
-        shared = taken.intersection(target.spec.relayed_ports)
-        if shared and other.spec.project != record.spec.project:
-            raise ConflictError(
-                f"revision {to} of {display_name(record.id)} publishes port {min(shared)}, which another project has",
-                hint="deploy that revision's file with another port; nothing was changed",
-            )
 
 
 def check_no_own_secrets(state: ClusterState, revision: RevisionRecord) -> None:

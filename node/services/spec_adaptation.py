@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
-from orca.model.ids import ProjectName, display_name, service_id
+from orca.model.ids import ProjectName, ServiceId, display_name, service_id
 from orca.model.node import NodeFacts
 from orca.model.published_ports import WEB_PORTS, can_relay, describe_ports, is_held_if_relayed
 from orca.model.redis_server import can_get_append_only_file
@@ -49,13 +49,20 @@ def with_relayed_ports(
 def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: ProjectName | None) -> ServiceSpec:
     """Give a Redis that fails over an append-only file. `source` is the project of which this is a new preview.
 
-    The server keeps the file without failover, and in a preview. Its dump alone would lack the latest writes.
+    The server keeps the file without failover, after `orca down` and in a preview. Its dump may lack the latest writes.
     """
     if state.schema < SchemaGate.HELD_OUTPUT or not can_get_append_only_file(spec):
         return spec
-    earlier = (state.services.get(service_id(project, spec.name)) for project in (spec.project, source) if project)
-    has_file = any(record is not None and record.spec.has_append_only_file for record in earlier)
+    projects = (spec.project,) if source is None else (spec.project, source)
+    has_file = any(_has_append_only_file(state, service_id(project, spec.name)) for project in projects)
     return replace(spec, has_append_only_file=spec.fails_over or has_file)
+
+
+def _has_append_only_file(state: ClusterState, service: ServiceId) -> bool:
+    record = state.services.get(service)
+    if record is None:
+        return state.data_settings_of(service).has_append_only_file
+    return record.spec.has_append_only_file
 
 
 def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:

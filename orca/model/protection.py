@@ -37,6 +37,8 @@ class GapKind(OpenEnum):
     MEMORY = "memory"
     """A server acknowledges writes that it has only in its memory."""
     DNS = "dns"
+    CAPACITY = "capacity"
+    """The other nodes lack the room for everything that one node runs."""
     UPGRADE = "upgrade"
 
 

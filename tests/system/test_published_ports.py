@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.apps.failover import cut_power_after_last_writes, failover_view, set_failover, wait_for_protection
 from tests.support.apps.server_images import push_debian_servers, push_python_servers
-from tests.support.apps.writers import Broker, Chat, Git, Shop, WebDav
+from tests.support.apps.writers import Broker, Chat, Git, Shop, WebDav, collect_connections
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.paths import ROOT
@@ -37,7 +37,9 @@ def git(cluster, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def writers(cluster, git):
-    return [WebDav(cluster), Chat(cluster), Shop(cluster), Broker(cluster), git]
+    clients = [WebDav(cluster), Chat(cluster), Shop(cluster), Broker(cluster), git]
+    yield clients
+    collect_connections(clients)
 
 
 @pytest.fixture(scope="module")
@@ -87,6 +89,14 @@ def test_one_line_protects_it_and_keeps_its_data(cluster, office, writers):
     assert_nothing_lost(writers)
 
 
+def test_rollback_to_before_the_line_keeps_the_protection(cluster, office, writers):
+    """The power cuts below then happen to the revisions that these rollbacks have made."""
+    for service in ("office/redis", "office/shop"):
+        cluster.orca("scale", f"{service}=0")  # a rollback needs a difference other than `failover`
+        cluster.orca("rollback", service, "--to", "1")
+    assert failover_view(office)["protection"] == {"level": "protected", "gaps": []}
+
+
 def test_servers_see_the_address_of_the_client_also_after_a_firewall_reload(cluster, office):
     assert seen_addresses(cluster) == {cluster.client.address}
     for host in cluster.hosts:
@@ -117,6 +127,14 @@ def test_first_owner_still_has_the_files_to_deploy_from(cluster, office, writers
 
     assert {".env", "compose.yaml", "chat.py"} <= set(office.host.run("ls", "-A", "office").good().out.split())
     assert "6 unchanged" in office.host.orca("plan", COMPOSE_FILE).good().out
+    assert_nothing_lost(writers)
+
+
+def test_servers_find_their_data_after_down_and_deploy(cluster, office, writers):
+    """RabbitMQ's files are under the hostname of its very first container."""
+    cluster.orca("down", "office", "--yes")
+    office.host.orca("deploy", COMPOSE_FILE).good()
+    wait_for_protection(office)
     assert_nothing_lost(writers)
 
 

@@ -23,10 +23,11 @@ def new_hostnames(
         return
     for spec in filter(can_keep_hostname, project.users(project.wanted)):
         record = situation.state.services[spec.id]
-        hostnames = list(record.hostnames)
+        recorded = situation.state.data_settings_of(spec.id).hostnames
+        hostnames = list(recorded)
         while len(hostnames) < record.replicas and (hostname := _choose(situation, record, len(hostnames))):
             hostnames.append(hostname)
-        if len(hostnames) > len(record.hostnames):
+        if len(hostnames) > len(recorded):
             yield spec.id, tuple(hostnames)
 
 
@@ -34,7 +35,7 @@ def _choose(situation: SchedulingContext, record: ServiceRecord, slot: int) -> s
     """Return the hostname for `slot`; empty while its replica has yet to report the one that it has."""
     allocations = [allocation for allocation in situation.allocations[record.id] if allocation.slot == slot]
     if not allocations:
-        # The service gets the same name if it is removed and deployed again, or restored in another cluster.
+        # The service gets the same name if it is deployed in another cluster, where its volumes are restored.
         return hashlib.sha256(f"{record.spec.name}.{slot}".encode()).hexdigest()[:HOSTNAME_DIGITS]
 
     newest = max(allocations, key=lambda allocation: allocation.revision)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from consensus.raft.quorum import quorum_size
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover.capacity import shortages
+from consensus.scheduler.failover.capacity import crowded_nodes, shortages
 from consensus.scheduler.failover.members import ownership_obstacle
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.service_gaps import service_gaps
@@ -90,6 +90,12 @@ def _placement_gaps(
             kind=GapKind.PLACEMENT,
             problem=f"no standby could run its services ({listed})",
             fix="change that on one of them, or add a suitable node and raise `failover.standbys`",
+        )
+    elif crowded := crowded_nodes(situation, project):
+        yield ProtectionGap(
+            kind=GapKind.CAPACITY,
+            problem=f"the other nodes lack the room for all that runs on {node_names(situation.state, crowded)}",
+            fix="add a node, or lower the services' reservations; `orca doctor --if-lost NODE` shows what would wait",
         )
 
 

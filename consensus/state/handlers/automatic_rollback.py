@@ -5,8 +5,10 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_deploy_checks import pooled_database_conflict
 from consensus.state.handlers.deploy_jobs import end_jobs, settle_waiting
+from consensus.state.handlers.kept_protection import with_present_failover
 from consensus.state.handlers.revisions import add_revision, set_stopped, storable_kind
 from consensus.state.handlers.secret_versions import restore_versions
+from consensus.state.handlers.spec_checks import relayed_port_conflict
 from consensus.state.postgres_deploy_checks import deploy_conflict, is_turning_on
 from consensus.state.records import RevisionKind, RevisionRecord, ServiceRecord
 from consensus.state.releases import follower_targets
@@ -26,7 +28,7 @@ def settle_rollout(state: ClusterState, record: ServiceRecord, at_ms: WallMs, *,
 def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallMs) -> None:
     """Roll back to the last complete revision, if configured, because the current one failed with `message`.
 
-    A rollback that fails too is not rolled back again, and none returns to a volume that another service took over.
+    A rollback that fails too is not rolled back again, and none returns to a volume or port that was taken over.
     A service that was stopped meanwhile stays so. A database that fails to become replicated always returns, because
     its plain server has been stopped for that.
     """
@@ -36,7 +38,7 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
         return
     if state.schema >= SchemaGate.VOLUME_WRITERS and writer_conflict(added_writers(state, [base.spec])):
         return
-    if pooled_database_conflict(state, base.spec):
+    if pooled_database_conflict(state, base.spec) or relayed_port_conflict(state, base.spec):
         return
     roll_back_followers(state, record, base.revision, at_ms)
     is_stopped = record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE
@@ -64,21 +66,15 @@ def roll_back_followers(
 
 def _endangers_data(state: ClusterState, target: RevisionRecord) -> bool:
     conflict = writer_conflict(added_writers(state, [target.spec])) or deploy_conflict(state, [target.spec], [])
-    return bool(conflict or pooled_database_conflict(state, target.spec))
-
-
-def with_present_failover(record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
-    """Keep `failover`, or one service would silently differ from its project. It cannot be combined with `standby`."""
-    if target.spec.failover == record.spec.failover or target.spec.standby is not None:
-        return target
-    return replace(target, spec=replace(target.spec, failover=record.spec.failover))
+    return bool(conflict or pooled_database_conflict(state, target.spec) or relayed_port_conflict(state, target.spec))
 
 
 def _return_to(
     state: ClusterState, record: ServiceRecord, target: RevisionRecord, reason: str, at_ms: WallMs, *, is_stopped: bool
 ) -> ServiceChange:
     number, cause = SpecRevision(record.current.revision + 1), f"automatic rollback to {target.revision}"
-    new = replace(with_present_failover(record, target), revision=number, at_ms=at_ms, cause=cause, actor="", note="")
+    new = with_present_failover(state, record, target)
+    new = replace(new, revision=number, at_ms=at_ms, cause=cause, actor="", note="")
     new = replace(new, kind=storable_kind(state, RevisionKind.ROLLBACK))
     change = add_revision(state, new, is_promoted=True, is_stopped=is_stopped)
     restore_versions(state, record.current, new)

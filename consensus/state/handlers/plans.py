@@ -104,7 +104,7 @@ def _retire_base(state: ClusterState, placement: Allocation) -> None:
 def _update_hostnames(state: ClusterState, plan: CommitPlan) -> None:
     for service, hostnames in plan.hostnames.items():
         if service in state.services:
-            state.services[service] = msgspec.structs.replace(state.services[service], hostnames=hostnames)
+            state.data_settings[service] = msgspec.structs.replace(state.data_settings_of(service), hostnames=hostnames)
 
 
 def _update_groups(state: ClusterState, plan: CommitPlan) -> None:

@@ -8,11 +8,12 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import SpecEntry
 from consensus.state.commands.base import Change
 from consensus.state.former_services import KeptRevision, find_revision
+from consensus.state.handlers.kept_protection import with_present_adaptations
 from consensus.state.handlers.releases import stamp_revisions
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.rollbacks import restore_revision, without_contested_routes
 from consensus.state.handlers.scaling import as_scaled
-from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
+from consensus.state.handlers.spec_checks import check_relayed_ports, check_routes, check_secrets, check_writers
 from consensus.state.records import ReleaseRecord, RevisionRecord
 from consensus.state.releases import next_release, services_of
 from consensus.state.restore_records import ServiceGoal
@@ -54,6 +55,8 @@ def _revision_for(state: ClusterState, service: ServiceId, goal: ServiceGoal) ->
 
     present = record.spec
     spec = replace(earlier.spec, failover=present.failover, standby=present.standby, backup=present.backup)
+    earlier = with_present_adaptations(state, record, replace(earlier, spec=spec))
+    spec = earlier.spec
     is_present = (as_scaled(record, spec), earlier.template) == (present, record.current.template)
     if is_present and goal.has_earlier_secrets:
         is_present = replica_pins(spec, earlier.secrets) == replica_pins(spec, pins_of(state, record.current))
@@ -86,6 +89,7 @@ def _check(state: ClusterState, revisions: Sequence[RevisionRecord], leaving: li
     check_routes(state, tuple(SpecEntry(spec=one.spec, template=one.template) for one in revisions), leaving)
     for spec in specs:
         check_secrets(state, spec)
+        check_relayed_ports(state, spec)
 
     # The project's own writers are all stopped, and those that start again have shared their files before.
     own = [record.id for record in services_of(state, specs[0].project)]

@@ -8,16 +8,17 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import RollbackService, SpecEntry
 from consensus.state.commands.base import Change
 from consensus.state.commands.services_and_plans import RollbackProject
-from consensus.state.handlers.automatic_rollback import roll_back_followers, with_present_failover
+from consensus.state.handlers.automatic_rollback import roll_back_followers
 from consensus.state.handlers.deploy_jobs import end_jobs
 from consensus.state.handlers.deploy_order import set_marks, subjects_of
+from consensus.state.handlers.kept_protection import with_present_adaptations, with_present_failover
 from consensus.state.handlers.quotas import check_quotas
 from consensus.state.handlers.releases import stamp_revisions
 from consensus.state.handlers.results_and_validation import CommandRejected, HandlerResult, check_text, touch_plans
 from consensus.state.handlers.revisions import add_revision, next_revision, set_stopped
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.handlers.secret_versions import restore_versions
-from consensus.state.handlers.spec_checks import check_routes, check_secrets, check_writers
+from consensus.state.handlers.spec_checks import check_relayed_ports, check_routes, check_secrets, check_writers
 from consensus.state.records import ReleaseRecord, RevisionKind, RevisionRecord, ServiceRecord
 from consensus.state.releases import Targets, has_been_placed, is_safe_rollback, project_targets, services_of
 from consensus.state.secret_pins import pins_of
@@ -35,7 +36,7 @@ def roll_back_service(
     kept = _kept_revision(record, command.to)
     if kept.revision == record.current.revision:
         raise CommandRejected("conflict", f"{display_name(record.id)} is already at revision {command.to}")
-    wanted = with_present_failover(record, kept)
+    wanted = with_present_failover(state, record, kept)
     if wanted.spec == record.spec != kept.spec and pins_of(state, wanted) == pins_of(state, record.current):
         raise CommandRejected(
             "conflict",
@@ -65,6 +66,7 @@ def roll_back_project(state: ClusterState, at: StateRevision, command: RollbackP
             f"the last deploy of {command.project} has nothing left to undo; to go further back, {_ALTERNATIVES}",
         )
     restored = [_kept_revision(state.services[service], to) for service, to in targets.items() if to is not None]
+    restored = [with_present_adaptations(state, state.services[earlier.spec.id], earlier) for earlier in restored]
     _check_something_remains(state, command, targets)
     _check_data_is_kept(state, restored)
     unrouted = without_contested_routes([record for record in stopping if not targets.get(record.id)], restored)
@@ -152,6 +154,7 @@ def _check_restorable(state: ClusterState, revisions: Sequence[RevisionRecord]) 
     check_routes(state, tuple(SpecEntry(spec=revision.spec, template=revision.template) for revision in revisions), [])
     for revision in revisions:
         check_secrets(state, revision.spec)
+        check_relayed_ports(state, revision.spec)
     check_writers(state, [revision.spec for revision in revisions], [])
 
 

@@ -14,6 +14,7 @@ from consensus.state.handlers.volumes import release_volumes
 from consensus.state.records import RemovedSpec, ServiceRecord
 from consensus.state.restore_records import FormerService
 from consensus.state.secret_pins import pins_of
+from consensus.state.volume_records import DataSettings
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import ChangeAction, ServiceChange
 from orca.model.ids import ProjectName, ServiceId
@@ -25,6 +26,8 @@ FORMER_SERVICES_MAX: Final = 200
 """For each project."""
 REMEMBERED_MS: Final = 366 * 86_400_000
 """How long a removal is known after its revisions are gone. Until then, a restore from a backup names what it lacks."""
+UNUSED_DATA_SETTINGS_MAX: Final = 1000
+"""How many data settings are kept for projects whose volumes are deleted. A backup may still bring those back."""
 
 
 def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, release: int = 0) -> ServiceChange:
@@ -33,6 +36,7 @@ def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, re
     replicas = state.allocations_of(service)
     if not is_run(record.spec) and is_restorable(state, record.spec.project):
         _keep_for_restores(state, record, at_ms, release)
+    _keep_data_settings(state, record)
     release_volumes(state, record.spec)
     forget_empty_project(state, record.spec.project)
     settle_rollout(state, record, at_ms, is_removed=True)
@@ -50,6 +54,20 @@ def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, re
     for replica in replicas:
         state.allocations[replica.id] = replace(replica, desired=DesiredStatus.STOPPED)
     return ServiceChange(service=service, action=ChangeAction.REMOVE, revision=record.current.revision)
+
+
+def _keep_data_settings(state: ClusterState, record: ServiceRecord) -> None:
+    settings = state.data_settings.pop(record.id, DataSettings())
+    settings = replace(settings, has_append_only_file=record.spec.has_append_only_file)
+    if settings == DataSettings():
+        return
+    state.data_settings[record.id] = settings  # the latest removal is last
+
+    with_volumes = {volume.partition("/")[0] for volume in state.volumes}
+    removed = [service for service in state.data_settings if service not in state.services]
+    unused = [service for service in removed if service.partition("/")[0] not in with_volumes]
+    for service in unused[:-UNUSED_DATA_SETTINGS_MAX]:
+        del state.data_settings[service]
 
 
 def _keep_for_restores(state: ClusterState, record: ServiceRecord, at_ms: WallMs, release: int) -> None:

@@ -45,6 +45,30 @@ def check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: l
                 )
 
 
+def relayed_port_conflict(state: ClusterState, earlier: ServiceSpec) -> str:
+    """Return why a service cannot go back to the relayed ports of an `earlier` spec; empty if it can.
+
+    The ingress would send the clients of both projects to whichever service sorts first.
+    """
+    if not earlier.relayed_ports:
+        return ""
+    for other in state.services.values():
+        taken = {*other.spec.relayed_ports, *(relayed.listen for relayed in other.spec.ingress.tcp)}
+        shared = taken.intersection(earlier.relayed_ports)
+        if shared and other.spec.project != earlier.project:
+            return (
+                f"the earlier revision of {display_name(earlier.id)} publishes port {min(shared)}, which another "
+                "project has now; nothing was changed. Deploy that revision's file with another port"
+            )
+    return ""
+
+
+def check_relayed_ports(state: ClusterState, earlier: ServiceSpec) -> None:
+    """Reject the return to an `earlier` spec whose relayed port another project has taken."""
+    if reason := relayed_port_conflict(state, earlier):
+        raise CommandRejected("conflict", reason)
+
+
 def check_writers(state: ClusterState, specs: Sequence[ServiceSpec], leaving: list[ServiceId]) -> None:
     """Reject `specs` that would open data beside a service that is not `leaving`."""
     added = added_writers(state, specs, leaving) if state.schema >= SchemaGate.VOLUME_WRITERS else ()

@@ -1,6 +1,7 @@
 """Clients of several protocols, each of which remembers the writes that its server has acknowledged."""
 
 import contextlib
+import gc
 import itertools
 import re
 import socket
@@ -14,6 +15,21 @@ from tests.support.http_client import request
 
 TIMEOUT_S = 20
 PAUSE_S = 0.5
+CLIENT_THREADS = re.compile("keep_writing|_read_loop|_write_loop")
+"""The names of the writers' threads, and of those that socket.io's client starts."""
+
+
+def collect_connections(writers):
+    """Close what the client libraries have left open after failures, or a later test would get those warnings."""
+
+    def have_ended():
+        return not any(CLIENT_THREADS.search(thread.name) for thread in threading.enumerate())
+
+    with contextlib.suppress(AssertionError):  # a thread that never ends keeps its connection, and causes no warning
+        wait_for(have_ended, "the clients' threads end")
+    for writer in writers:
+        writer.last_error = None
+    gc.collect()
 
 
 class Writer:

@@ -118,7 +118,17 @@ def test_project_is_not_protected_if_no_standby_has_room():
     assert verdict(world_with_full_standbys(2)) == ("not protected", ["placement"])
 
 
-def test_running_container_passes_its_hostname_on_also_after_failover_is_turned_off():
+@pytest.mark.parametrize("project", ["shop", "other"])
+@pytest.mark.parametrize(("workers", "expected"), [(5, ("protected", [])), (6, ("partly protected", ["capacity"]))])
+def test_replicas_without_volumes_need_room_after_a_loss_too(project, workers, expected):
+    third = Resources(memory_bytes=running().nodes[0].memory_bytes * 3 // 10)
+    world = running(replace(app(), resources=third))
+    world.put(replace(app("worker", volume="", failover=None, replicas=workers), project=project, resources=third))
+    world.run()
+    assert verdict(world) == expected
+
+
+def test_running_container_passes_its_hostname_on_also_without_failover_and_after_a_removal():
     world = running(app(failover=None))
     assert kept_hostname(world.state, app(), 0) is None
     (allocation,) = world.state.allocations
@@ -128,6 +138,12 @@ def test_running_container_passes_its_hostname_on_also_after_failover_is_turned_
         world.put(spec)
         world.run()
         assert kept_hostname(world.state, spec, 0) == "0123456789ab"
+
+    world.remove("shop/web")
+    world.run()
+    world.put(app())
+    world.run()
+    assert kept_hostname(world.state, app(), 0) == "0123456789ab"
 
 
 def test_new_replicas_have_distinct_hostnames_that_are_the_same_in_every_cluster():

@@ -360,6 +360,7 @@ async def test_budget_lasts_until_a_deploy_sets_another():
 async def test_budget_needs_every_node_to_be_upgraded():
     world = await with_copy()
     world.state.schema = 4
+    world.state.data_settings.clear()  # schema 4 has none
     with pytest.raises(ConflictError, match="every node is upgraded"):
         await world.deploy(budget_bytes=2**30)
     entry = PreviewEntry(project="pr", source="shop", budget_bytes=2**30)

@@ -5,9 +5,12 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from node.services.request_to_command import check_rollback
+from consensus.state.commands import RollbackService
+from consensus.state.handlers.restore_goals import revisions_for_goals
+from consensus.state.handlers.results_and_validation import CommandRejected
+from consensus.state.handlers.rollbacks import roll_back_service
+from consensus.state.restore_records import ServiceGoal
 from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_relayed_ports
-from orca.errors import ConflictError
 from orca.model.node import HeldPort
 from orca.model.redis_server import replies_from_memory
 from orca.specs.reader_types import FileAccess
@@ -65,15 +68,47 @@ def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(
     assert relayed(FailoverWorld.running(schema=4), spec) == ()
 
 
-def test_rollback_does_not_take_a_port_back_from_another_project():
+def roll_back(world):
+    state = world.state
+    command = RollbackService(request_id="back", actor="test", at_ms=world.at_ms, service="shop/app", to=1)
+    roll_back_service(state, state.revision, state.services["shop/app"], command)
+    return state.services["shop/app"].current
+
+
+def restore(world):
+    (revision,) = revisions_for_goals(world.state, {"shop/app": ServiceGoal(revision=1, is_running=True)})
+    return revision
+
+
+@pytest.mark.parametrize("go_back", [roll_back, restore])
+def test_earlier_revision_does_not_take_a_port_back_from_another_project(go_back):
     published = replace(spec_of(fails_over=False, ports=["80:80"]), relayed_ports=(80,))
     world = FailoverWorld.running(published, schema=5)
     world.put(spec_of(fails_over=False))
-    check_rollback(world.state, world.state.services["shop/app"], 1)
-
     world.put(replace(published, project="wiki"))
-    with pytest.raises(ConflictError, match="port 80"):
-        check_rollback(world.state, world.state.services["shop/app"], 1)
+    with pytest.raises(CommandRejected, match="port 80"):
+        go_back(world)
+
+    world.remove("wiki/app")
+    assert go_back(world).spec.relayed_ports == (80,)
+
+
+@pytest.mark.parametrize("go_back", [roll_back, restore])
+@pytest.mark.parametrize("has_worked", [True, False])
+def test_earlier_revision_gets_the_held_ports_and_the_file_once_those_have_worked(go_back, has_worked):
+    world = FailoverWorld.running(spec_of(fails_over=False, image="redis:6", ports=["6379:6379"]), schema=5)
+    world.run(30)
+    later = spec_of(image="redis:7", ports=["6379:6379", "81:81"])
+    world.put(replace(later, relayed_ports=(81, 6379), has_append_only_file=True))
+    if has_worked:
+        world.run(30)
+    templates = [revision.template for revision in world.state.services["shop/app"].revisions]
+
+    revision = go_back(world)
+    assert (revision.spec.source.image, revision.spec.fails_over) == ("redis:6", True)
+    assert revision.spec.relayed_ports == ((6379,) if has_worked else ())
+    assert revision.spec.has_append_only_file == has_worked
+    assert (revision.template not in templates) == has_worked
 
 
 def test_opt_out_must_name_a_port_of_the_host():
@@ -110,10 +145,14 @@ def test_redis_that_persists_gets_an_append_only_file_or_is_reported(world, imag
     assert ("append-only" in "".join(adaptation_notes(world.state, [spec]))) == spec.has_append_only_file
 
 
-def test_redis_keeps_its_file_without_failover_and_in_a_preview(world):
+def test_redis_keeps_its_file_without_failover_in_a_preview_and_after_a_removal(world):
     plain = spec_of(fails_over=False, image="redis")
     assert not with_append_only_setting(world.state, plain, None).has_append_only_file
 
-    state = FailoverWorld.running(replace(spec_of(image="redis"), has_append_only_file=True), schema=5).state
+    adapted = FailoverWorld.running(replace(spec_of(image="redis"), has_append_only_file=True), schema=5)
+    state = adapted.state
     assert with_append_only_setting(state, plain, None).has_append_only_file
     assert with_append_only_setting(state, replace(plain, project="preview"), "shop").has_append_only_file
+
+    adapted.remove("shop/app")
+    assert with_append_only_setting(adapted.state, plain, None).has_append_only_file

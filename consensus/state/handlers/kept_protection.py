@@ -1,0 +1,45 @@
+"""Keep the present protection of a service's data when a rollback or a restore returns to an earlier revision."""
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.records import RevisionRecord, ServiceRecord
+from consensus.state.secret_pins import pins_of, replica_pins
+from orca.model.core_api_view import RolloutState
+from orca.model.published_ports import can_relay, is_held_if_relayed
+from orca.model.redis_server import can_get_append_only_file
+from orca.model.spec import ServiceSpec, template_hash
+
+
+def with_present_failover(state: ClusterState, record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
+    """Keep `failover`, or one service would silently differ from its project. It cannot be combined with `standby`."""
+    if target.spec.failover != record.spec.failover and target.spec.standby is None:
+        target = replace(target, spec=replace(target.spec, failover=record.spec.failover))
+    return with_present_adaptations(state, record, target)
+
+
+def with_present_adaptations(state: ClusterState, record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
+    """Keep the held ports and the append-only file, although `target` was deployed without them.
+
+    They are taken from the last revision that has worked. In a later one, they may be the reason for the rollback.
+    """
+    proven = record.current if record.rollout.state is RolloutState.COMPLETED else record.base or record.current
+    spec = _adapted_like(proven.spec, target.spec)
+    if spec == target.spec:
+        return target
+
+    # Both settings are a part of the container, so the replicas of `target` cannot be kept.
+    digest = template_hash(spec)
+    has_same_secrets = replica_pins(spec, pins_of(state, target)) == replica_pins(spec, pins_of(state, proven))
+    if has_same_secrets and digest == template_hash(proven.spec):
+        return replace(target, spec=spec, template=proven.template)
+    return replace(target, spec=spec, template=f"{digest}+a{record.current.revision + 1}")
+
+
+def _adapted_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
+    if present.has_append_only_file and can_get_append_only_file(earlier):
+        earlier = replace(earlier, has_append_only_file=True)
+
+    relayable = {port.host_port for port in earlier.ports if can_relay(earlier, port)}
+    held = {number for number in present.relayed_ports if number in relayable and is_held_if_relayed(earlier, number)}
+    return replace(earlier, relayed_ports=tuple(sorted(held.union(earlier.relayed_ports))))
