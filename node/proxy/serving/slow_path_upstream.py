@@ -413,9 +413,10 @@ class Exchange:
             if payload:
                 await wire.send(payload)
             while not self._body.is_over:
+                received_before = self._received
                 piece = self._take_upload()
                 if piece:
-                    await pacer.admit(len(piece))
+                    await pacer.admit(self._received - received_before)  # the app does not store a chunk's framing
                     await wire.send(piece)
                 elif not self._body.is_over and not await self._client.fill(self._stall_timeout_s):
                     self._upload_failure = ClientGoneError("client disconnected during the request body")

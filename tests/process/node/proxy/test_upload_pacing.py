@@ -79,7 +79,9 @@ async def test_upload_does_not_pause_between_its_last_byte_and_its_last_chunk():
         client = await world.client()
         await client.send(b"PUT / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n")
         await until(lambda: bool(upstream.received))
-        await client.send(b"%x\r\n%b\r\n" % (MIB, b"#" * MIB))
+        await client.send(b"%x\r\n%b" % (MIB, b"#" * (MIB - 1)))
+        await until(lambda: upstream.received.count(b"#") == MIB - 1)
+        await client.send(b"#\r\n")  # if the framing counted, the window would be full before this byte
         await until(lambda: upstream.received.count(b"#") == MIB)
         await client.send(b"0\r\n\r\n")
         standby.answer(True)
