@@ -38,7 +38,7 @@ def auto_rollback(state: ClusterState, record: ServiceRecord, message: str, at_m
         return
     if state.schema >= SchemaGate.VOLUME_WRITERS and writer_conflict(added_writers(state, [base.spec])):
         return
-    if pooled_database_conflict(state, base.spec) or relayed_port_conflict(state, base.spec):
+    if pooled_database_conflict(state, base.spec) or relayed_port_conflict(state, [base.spec], []):
         return
     roll_back_followers(state, record, base.revision, at_ms)
     is_stopped = record.is_stopped and state.schema >= SchemaGate.STOPPED_BASE
@@ -57,16 +57,21 @@ def roll_back_followers(
         if number is None:
             end_jobs(state, follower, only_waiting=True)
             changes.append(set_stopped(state, service, at_ms, is_stopped=True))
-        elif (target := follower.find(number)) is not None and not _endangers_data(state, target):
+        elif (target := follower.find(number)) is not None and not _endangers_data(state, target, record):
             end_jobs(state, follower, only_waiting=True)
             reason = f"revision {follower.current.revision} was deployed with {display_name(record.id)}, which failed"
             changes.append(_return_to(state, follower, target, reason, at_ms, is_stopped=follower.is_stopped))
     return changes
 
 
-def _endangers_data(state: ClusterState, target: RevisionRecord) -> bool:
+def _endangers_data(state: ClusterState, target: RevisionRecord, failed: ServiceRecord) -> bool:
+    """The present ports of `failed` do not count, because it is about to be rolled back too."""
     conflict = writer_conflict(added_writers(state, [target.spec])) or deploy_conflict(state, [target.spec], [])
-    return bool(conflict or pooled_database_conflict(state, target.spec) or relayed_port_conflict(state, target.spec))
+    return bool(
+        conflict
+        or pooled_database_conflict(state, target.spec)
+        or relayed_port_conflict(state, [target.spec], [failed.id])
+    )
 
 
 def _return_to(

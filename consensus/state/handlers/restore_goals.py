@@ -89,7 +89,7 @@ def _check(state: ClusterState, revisions: Sequence[RevisionRecord], leaving: li
     check_routes(state, tuple(SpecEntry(spec=one.spec, template=one.template) for one in revisions), leaving)
     for spec in specs:
         check_secrets(state, spec)
-        check_relayed_ports(state, spec)
+    check_relayed_ports(state, specs, leaving)
 
     # The project's own writers are all stopped, and those that start again have shared their files before.
     own = [record.id for record in services_of(state, specs[0].project)]

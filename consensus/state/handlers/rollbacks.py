@@ -25,6 +25,7 @@ from consensus.state.secret_pins import pins_of
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.model.core_api_view import RolloutState, ServiceChange
 from orca.model.ids import SpecRevision, StateRevision, display_name
+from orca.model.spec import ServiceSpec
 
 _ALTERNATIVES = "deploy the earlier files, or roll back single services with `orca rollback SERVICE`"
 
@@ -119,14 +120,26 @@ def _kept_revision(record: ServiceRecord, number: SpecRevision) -> RevisionRecor
 def without_contested_routes(
     stopping: Sequence[ServiceRecord], restored: Sequence[RevisionRecord]
 ) -> list[RevisionRecord]:
-    """Return a revision for each new service that has to give back a route. Even a stopped one would keep it."""
+    """Return a revision for each new service that has to give back a route or a port. A stopped one would keep it."""
     claims = {route.claim for revision in restored for route in revision.spec.routes}
+    ports = {number for revision in restored for number in revision.spec.relayed_ports}
     revisions = []
     for record in stopping:
         routes = tuple(route for route in record.spec.routes if route.claim not in claims)
-        if routes != record.spec.routes:
-            revisions.append(replace(record.current, spec=replace(record.spec, routes=routes)))
+        spec = _without_relayed_ports(replace(record.spec, routes=routes), ports)
+        if spec != record.spec:
+            revisions.append(replace(record.current, spec=spec))
     return revisions
+
+
+def _without_relayed_ports(spec: ServiceSpec, numbers: set[int]) -> ServiceSpec:
+    """Stop publishing these ports. The template can stay, because it was the ingress that published them."""
+    ports = tuple(
+        replace(port, host_port=None) if spec.is_relayed(port) and port.host_port in numbers else port
+        for port in spec.ports
+    )
+    relayed_ports = tuple(number for number in spec.relayed_ports if number not in numbers)
+    return replace(spec, ports=ports, relayed_ports=relayed_ports)
 
 
 def _check_something_remains(state: ClusterState, command: RollbackProject, targets: Targets) -> None:
@@ -154,7 +167,7 @@ def _check_restorable(state: ClusterState, revisions: Sequence[RevisionRecord]) 
     check_routes(state, tuple(SpecEntry(spec=revision.spec, template=revision.template) for revision in revisions), [])
     for revision in revisions:
         check_secrets(state, revision.spec)
-        check_relayed_ports(state, revision.spec)
+    check_relayed_ports(state, [revision.spec for revision in revisions], [])
     check_writers(state, [revision.spec for revision in revisions], [])
 
 

@@ -45,27 +45,33 @@ def check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: l
                 )
 
 
-def relayed_port_conflict(state: ClusterState, earlier: ServiceSpec) -> str:
-    """Return why a service cannot go back to the relayed ports of an `earlier` spec; empty if it can.
+def relayed_port_conflict(state: ClusterState, earlier: Sequence[ServiceSpec], leaving: Collection[ServiceId]) -> str:
+    """Return why services cannot go back to the relayed ports of their `earlier` specs; empty if they can.
 
-    The ingress would send the clients of both projects to whichever service sorts first.
+    If a service that is not `leaving` has such a port, the ingress would send all clients to whichever sorts first.
     """
-    if not earlier.relayed_ports:
-        return ""
-    for other in state.services.values():
-        taken = {*other.spec.relayed_ports, *(relayed.listen for relayed in other.spec.ingress.tcp)}
-        shared = taken.intersection(earlier.relayed_ports)
-        if shared and other.spec.project != earlier.project:
-            return (
-                f"the earlier revision of {display_name(earlier.id)} publishes port {min(shared)}, which another "
-                "project has now; nothing was changed. Deploy that revision's file with another port"
-            )
+    after = {name: record.spec for name, record in state.services.items() if name not in leaving}
+    after.update((spec.id, spec) for spec in earlier)
+    for spec in earlier:
+        wanted = _ingress_ports(spec)
+        for other in after.values() if wanted else ():
+            shared = wanted & _ingress_ports(other) & {*spec.relayed_ports, *other.relayed_ports}
+            if shared and other.id != spec.id:
+                holder = display_name(other.id) if other.project == spec.project else "another project"
+                return (
+                    f"the earlier revision of {display_name(spec.id)} uses port {min(shared)}, which {holder} has now; "
+                    "nothing was changed. Deploy that revision's file with another port"
+                )
     return ""
 
 
-def check_relayed_ports(state: ClusterState, earlier: ServiceSpec) -> None:
-    """Reject the return to an `earlier` spec whose relayed port another project has taken."""
-    if reason := relayed_port_conflict(state, earlier):
+def _ingress_ports(spec: ServiceSpec) -> set[int]:
+    return {*spec.relayed_ports, *(forwarded.listen for forwarded in spec.ingress.tcp)}
+
+
+def check_relayed_ports(state: ClusterState, earlier: Sequence[ServiceSpec], leaving: Collection[ServiceId]) -> None:
+    """Reject the return to `earlier` specs whose relayed ports a service that is not `leaving` has taken."""
+    if reason := relayed_port_conflict(state, earlier, leaving):
         raise CommandRejected("conflict", reason)
 
 

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.state.commands import RollbackService
+from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.handlers.restore_goals import revisions_for_goals
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.rollbacks import roll_back_service
@@ -81,15 +82,16 @@ def restore(world):
 
 
 @pytest.mark.parametrize("go_back", [roll_back, restore])
-def test_earlier_revision_does_not_take_a_port_back_from_another_project(go_back):
+@pytest.mark.parametrize("project", ["shop", "wiki"])
+def test_earlier_revision_does_not_take_a_port_back_from_another_service(go_back, project):
     published = replace(spec_of(fails_over=False, ports=["80:80"]), relayed_ports=(80,))
     world = FailoverWorld.running(published, schema=5)
     world.put(spec_of(fails_over=False))
-    world.put(replace(published, project="wiki"))
+    world.put(replace(published, project=project, name="proxy", mounts=()))
     with pytest.raises(CommandRejected, match="port 80"):
         go_back(world)
 
-    world.remove("wiki/app")
+    world.remove(f"{project}/proxy")
     assert go_back(world).spec.relayed_ports == (80,)
 
 
@@ -109,6 +111,18 @@ def test_earlier_revision_gets_the_held_ports_and_the_file_once_those_have_worke
     assert revision.spec.relayed_ports == ((6379,) if has_worked else ())
     assert revision.spec.has_append_only_file == has_worked
     assert (revision.template not in templates) == has_worked
+
+
+def test_project_rollback_takes_a_port_back_from_the_new_service_that_it_stops():
+    published = replace(spec_of(fails_over=False, ports=["80:80"]), relayed_ports=(80,))
+    world = FailoverWorld.running(published, schema=5)
+    world.run(30)
+    world.put(spec_of(fails_over=False), replace(published, name="proxy", mounts=()))
+
+    world.order(RollbackProject, project="shop", release=world.state.releases["shop"].number)
+    proxy = world.record("shop/proxy")
+    assert world.record("shop/app").spec == published
+    assert (proxy.is_stopped, proxy.spec.relayed_ports, proxy.spec.ports[0].host_port) == (True, (), None)
 
 
 def test_opt_out_must_name_a_port_of_the_host():
