@@ -64,6 +64,17 @@ class Membership:
         """Return the members that left, sorted by name."""
         return self.members.in_status(MemberStatus.LEFT)
 
+    def status_times(self) -> dict[str, int]:
+        """Return the Lamport time of each member's status, as a push/pull reports it.
+
+        A push/pull cannot say that a member is leaving, so the receiver takes that member's time for a join. The time
+        just before the leave is sent instead, or the receiver would ignore the leave intent when it arrives.
+        """
+        times = {member.node: member.status_ltime for member in self.members}
+        for member in self.members.in_status(MemberStatus.LEAVING):
+            times[member.node] = max(member.status_ltime - 1, 0)
+        return times
+
     def joined(self, view: MemberView, now: Instant) -> None:
         """Handle a member that SWIM found alive."""
         known = self.members.get(view.node)

@@ -160,11 +160,10 @@ class Serf:
 
     def local_state(self, is_join: bool) -> bytes:
         """Return the Serf state for a push/pull, which is the same for a join."""
-        members = self._membership.members
         return encode_serf(
             SerfState(
                 ltime=self._membership.clock.time,
-                status_ltimes={member.node: member.status_ltime for member in members},
+                status_ltimes=self._membership.status_times(),
                 left_members=tuple(member.node for member in self._membership.departed()),
                 event_ltime=self._events.clock.time,
                 events=self._events.ring.past_events(),

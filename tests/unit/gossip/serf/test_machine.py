@@ -80,6 +80,20 @@ def test_graceful_leave_is_seen_as_left_and_takes_its_steps_in_order() -> None:
         assert changes(world, node).count(("n0", StatusChange.LEFT)) == 1
 
 
+@pytest.mark.parametrize("sender", ["n0", "n2"])
+def test_push_pull_that_overtakes_a_leave_intent_does_not_cancel_it(sender):
+    world = World(3)
+    world.run(1.0)
+    world.serfs["n0"].step(LeaveRequested(), world.now)
+    intent = LeaveIntent(ltime=world.serfs["n0"].members()[0].status_ltime, node="n0")
+    say(world, "n2", intent)
+
+    world.serfs["n1"].merge_state(world.serfs[sender].local_state(False), False, world.now)
+    say(world, "n1", intent)
+
+    assert statuses(world, "n1")["n0"] is MemberStatus.LEAVING
+
+
 def test_leave_waits_five_seconds_at_most_for_its_own_transmissions() -> None:
     world = World(2)
     world.run(1.0)
