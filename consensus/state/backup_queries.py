@@ -65,6 +65,19 @@ def volume_backups(state: ClusterState, volume: str, node: NodeId) -> list[Volum
     return sorted(found, key=lambda one: -one.at_ms)
 
 
+def is_in_repository(state: ClusterState, volume: str) -> bool:
+    """Return whether the repository is known to have a backup of `volume`."""
+    repository = state.known_backups.repository
+    copies = () if repository is None else repository.status.copies
+    return any(one.volume == volume and one.at_ms is not None for one in copies)
+
+
+def lost_volume_command(state: ClusterState, volume: str) -> str:
+    """Return the command that restores a lost volume. Unlike `orca restore`, it lets the user choose the node."""
+    source = f"--volume {volume}" if is_in_repository(state, volume) else "FILE"
+    return f"orca backup restore {source} --on NODE"
+
+
 def restore_hold(state: ClusterState, service: ServiceId) -> str:
     """Return why a restore keeps `service` from being placed; empty if none does. A stopped one still has to stop."""
     if state.restores and running_restore(state, split_service_id(service)[0]) is not None:

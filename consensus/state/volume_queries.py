@@ -2,7 +2,7 @@
 
 import msgspec
 
-from consensus.state.backup_queries import is_being_restored, restore_hold
+from consensus.state.backup_queries import is_being_restored, lost_volume_command, restore_hold
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import EMPTIED
 from consensus.state.replicated_data.lookup import group_of_service, groups_failing_over, member_groups, replicated_data
@@ -102,7 +102,8 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
                 command = replicated.takeover_command(loss.volume.id)
                 return f"{lost}. Start from its standby, losing later writes: `{command}`{keep}"
     other = "with whatever is there now, which deletes nothing" if is_present else "without the data"
-    return f"{lost}. Restore it with `orca backup restore FILE --on NODE`, or start {other}: {accept}"
+    command = lost_volume_command(state, losses[0].volume.id)
+    return f"{lost}. Restore it with `{command}`, or start {other}: {accept}"
 
 
 def must_have_files(state: ClusterState, volume: str, node: NodeId) -> bool:

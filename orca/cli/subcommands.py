@@ -64,7 +64,7 @@ _ROWS_BY_GROUP = {
         ("ca", "cluster.tokens_and_ca", "Show or rotate the cluster's certificate authority."),
         ("certs", "ingress.acme_certificates", "Manage public TLS certificates (ACME)."),
         ("gossip", "cluster.nodes_and_gossip", "Show gossip status, manage its keys, pause or resume it."),
-        ("volume", "data.volumes", "List, move and remove volumes, and keep standby copies."),
+        ("volume", "data.volumes", "List, move and remove volumes."),
         ("backup", "data.backups", "Create, verify and restore encrypted backups."),
         ("model", "alerting.language_model", "List or download this host's language model."),
     ),

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import trio
 
-from consensus.state.backup_queries import primary_of
+from consensus.state.backup_queries import lost_volume_command, primary_of
 from consensus.state.commands import ConfirmVolume
 from consensus.state.commands.volumes import RecordVolumeBackup
 from consensus.state.replicated_data.lookup import failover_group_of
@@ -133,9 +133,8 @@ class VolumeBackups:
             homes = [one.node for one in record.locations if one.fingerprint]
         names = {node: state.nodes[node].name for node in sorted(set(homes)) if node in state.nodes}
         if not names and record is not None and record.lost:
-            raise NotFoundError(
-                f"volume {volume} was lost with its node", hint="restore it with `orca backup restore FILE`"
-            )
+            command = lost_volume_command(state, record.id)
+            raise NotFoundError(f"volume {volume} was lost with its node", hint=f"restore it with `{command}`")
         if not names:
             known = sorted(one.partition("/")[2] for one in state.volumes if one.startswith(f"{project}/"))
             raise NotFoundError(

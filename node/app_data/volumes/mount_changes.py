@@ -42,7 +42,7 @@ def without_false_sharing(state: ClusterState, spec: ServiceSpec) -> tuple[Servi
         else:
             mounts = (replace(mount, shared=False) if mount == volume.mount else mount for mount in spec.mounts)
             spec = replace(spec, mounts=tuple(mounts))
-            warnings.append(f"{problem}, so it stays on one node; to survive that node, give it a `standby`")
+            warnings.append(f"{problem}, so it stays on one node; to survive that node, turn on `failover`")
     return spec, warnings
 
 
@@ -134,7 +134,7 @@ def _check_shared(state: ClusterState, volume: Volume, findings: Findings, eligi
         raise ConflictError(
             f"volume {volume.label} cannot be shared: its files are only on {names}, and `shared` copies nothing; "
             "nothing was changed",
-            hint="keep the mount local and give it a `standby`; or stop the service, copy the files to a network file "
+            hint="keep the mount local and turn on `failover`; or stop the service, copy the files to a network file "
             "system that every node mounts, and use that under a new path or volume name",
         )
 

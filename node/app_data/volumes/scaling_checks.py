@@ -48,7 +48,7 @@ def _check_database(state: ClusterState, spec: ServiceSpec, replicas: int) -> No
             raise ConflictError(
                 f"{display_name(spec.id)} cannot have {replicas} replicas: it keeps a database in volume "
                 f"{volume.label}, and a second server would corrupt those files or start empty; nothing was changed",
-                hint="keep one replica, and protect it with `standby`, or with `postgres` if it is Postgres. Only for "
+                hint="keep one replica, and protect it with `failover`, or with `postgres` if it is Postgres. Only for "
                 f"servers that replicate among themselves, {_ONE_PER_NODE} gives each an empty local volume",
             )
 

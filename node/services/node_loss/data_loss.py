@@ -10,7 +10,7 @@ from consensus.scheduler.data_controller import REPAIR_FIX
 from consensus.scheduler.data_controllers import replication_advice
 from consensus.scheduler.failover.obstacles import failover_advice
 from consensus.scheduler.failover.service_gaps import service_gaps
-from consensus.state.backup_queries import volume_backups
+from consensus.state.backup_queries import is_in_repository, volume_backups
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import (
     group_failing_over_from,
@@ -20,6 +20,7 @@ from consensus.state.replicated_data.lookup import (
 from consensus.state.replicated_data.project_volumes import ProjectVolumes
 from consensus.state.transfer_queries import standbys_of
 from consensus.state.volume_queries import has_moved_away
+from node.app_data.backups.coverage import coverage
 from node.services.node_loss.scenario import Scenario
 from node.services.node_loss.takeover import STANDBY_FIX
 from orca.model.event import Severity
@@ -41,7 +42,20 @@ class _Fallback(NamedTuple):
     name: str
 
 
-def standby_fix(scenario: Scenario, volume: str) -> str:
+def fallback_fix(scenario: Scenario, volume: str) -> str:
+    """Return how to protect a volume that cannot fail over: with backups, unless they would leave it out."""
+    state, repository = scenario.state, scenario.state.known_backups.repository
+    items, _ = coverage(state, () if repository is None else repository.settings.exclude)
+    if standbys_of(state, (volume,)) or all(item.volume != volume for item in items):
+        return _standby_fix(scenario, volume)
+    if repository is None or not repository.settings.is_off_hosts:
+        return _BACKUP_FIX
+    if not is_in_repository(state, volume):
+        return "back it up: `orca backup now`"
+    return "it cannot fail over; to lose less in a restore, back up more often: `orca backup repository --every TIME`"
+
+
+def _standby_fix(scenario: Scenario, volume: str) -> str:
     """Return the command that gives `volume` a standby, on a node without a volume of that name."""
     state, record = scenario.state, scenario.state.volumes.get(volume)
     owners = set() if record is None else {one.node for one in record.homes}
@@ -156,7 +170,7 @@ def _lost_volume(scenario: Scenario, volume: str, path: str, writers: list[Servi
     elif any(one.target in scenario.remaining for one in standbys_of(scenario.state, (volume,), scenario.node)):
         fix = f"refresh its standby more often: `orca volume standby {volume} --every TIME`"
     else:
-        fix = standby_fix(scenario, volume)
+        fix = fallback_fix(scenario, volume)
     return LossImpact(
         topic=LossTopic.DATA,
         severity=Severity.ERROR,

@@ -14,7 +14,7 @@ from consensus.state.host_ties import home_of, host_tie
 from consensus.state.replicated_data.lookup import group_of_service, replicated_data
 from consensus.state.volume_queries import data_nodes
 from node.core.service_references import dependencies_of
-from node.services.node_loss.data_loss import protection_fix, standby_fix
+from node.services.node_loss.data_loss import fallback_fix, protection_fix
 from node.services.node_loss.recovery_time import detection_s, replacement_s
 from node.services.node_loss.scenario import Replicas, Scenario
 from node.services.node_loss.takeover import pool_outage
@@ -192,7 +192,7 @@ def _tie(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> tuple[str
 
 
 def _data_tie(scenario: Scenario, spec: ServiceSpec, volume: Volume) -> tuple[str, str]:
-    reason, fix = f"volume {volume.label} is on {scenario.name}", standby_fix(scenario, volume.id)
+    reason, fix = f"volume {volume.label} is on {scenario.name}", fallback_fix(scenario, volume.id)
     for replicated in replicated_data(scenario.state, (volume.id,), scenario.node):
         if replicated.successors(scenario.remaining):
             reason = f"its standby waits for `{replicated.takeover_command(volume.id)}`"

@@ -1,6 +1,9 @@
 """Advice during an outage names a command that works in that situation, and never one that loses more than needed."""
 
+from consensus.state.records import BackupsRecord
 from consensus.state.releases import is_safe_rollback
+from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
+from consensus.state.volume_queries import describe_losses
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.services.views import service_view
 from orca.model.postgres import PostgresSpec
@@ -62,3 +65,15 @@ def test_rollback_that_undoes_replication_or_leaves_data_behind_is_not_suggested
     assert reader(cluster).rollback_scope("default/web") == "web"
     cluster.deploy(database("data", "uploads"))
     assert reader(cluster).rollback_scope("default/web") == ""
+
+
+def test_lost_volume_needs_a_backup_file_only_if_the_repository_lacks_it():
+    cluster = VolumeCluster.running()
+    cluster.remove_node(A)
+    spec = cluster.record().spec
+    assert "`orca backup restore FILE --on NODE`" in describe_losses(cluster.state, spec)
+
+    status = RepositoryStatus(copies=(ItemStatus(volume="default/data", copy="1", at_ms=1),))
+    repository = RepositoryRecord(settings=RepositorySettings(url="/r"), since_ms=1, runner="n-b", status=status)
+    cluster.state.backups = BackupsRecord(repository=repository)
+    assert "`orca backup restore --volume default/data --on NODE`" in describe_losses(cluster.state, spec)

@@ -6,8 +6,10 @@ from msgspec.structs import replace
 from consensus.postgres.group import GroupPhase
 from consensus.raft.config import RaftConfig
 from consensus.state.records import BackupRecord, BackupsRecord, SavedVolume
+from consensus.state.repository_records import ItemStatus, RepositoryRecord, RepositorySettings, RepositoryStatus
 from consensus.state.transfer_records import StandbyRecord, VolumeRef
 from consensus.state.volume_queries import volumes_on
+from consensus.state.volume_records import VolumeLocation
 from gossip.swim.config import ORCA, WAN
 from node.services.node_loss.report import predict_losses
 from node.services.node_loss.scenario import ClusterFacts
@@ -216,3 +218,28 @@ def test_primary_whose_standbys_may_lack_commits_stays_down_and_loses_data():
     assert about(loss)["db"].stays_down
     assert about(loss, "data")["volume default/data"].loses_data
     assert volumes_on(cluster.state, primary)
+
+
+@pytest.mark.parametrize(
+    ("settings", "backup_at_ms", "command"),
+    [
+        (None, None, "orca backup repository URL"),
+        (RepositorySettings(url="/r"), 1, "orca backup repository URL"),
+        (RepositorySettings(url="s3:h/b", is_off_hosts=True), None, "orca backup now"),
+        (RepositorySettings(url="s3:h/b", is_off_hosts=True), 1, "orca backup repository --every"),
+        (RepositorySettings(url="s3:h/b", is_off_hosts=True, exclude=("*",)), None, "orca volume standby"),
+    ],
+)
+def test_volume_that_cannot_fail_over_is_sent_to_backups_unless_they_leave_it_out(settings, backup_at_ms, command):
+    placement = PlacementSpec(copies_per_node_max=1)
+    cluster = ThreeNodes.running(make_spec(replicas=2, mounts=volumes("data"), placement=placement))
+    record = cluster.state.volumes["default/data"]
+    locations = tuple(VolumeLocation(node=one.node, node_name=one.node[2:], fingerprint="x") for one in record.homes)
+    cluster.state.volumes[record.id] = replace(record, locations=locations)
+    if settings is not None:
+        status = RepositoryStatus(copies=(ItemStatus(volume=record.id, copy="1", at_ms=backup_at_ms),))
+        repository = RepositoryRecord(settings=settings, since_ms=1, runner="n-a", status=status)
+        cluster.state.backups = BackupsRecord(repository=repository)
+
+    (impact,) = about(predict(cluster, cluster.hosts("web")[0]), "data").values()
+    assert command in impact.fix
