@@ -31,22 +31,19 @@ nav:
       - production.md
   - "Guides: apps":
       - deploys.md
-      - previews.md
       - images.md
       - secrets.md
       - jobs.md
       - scheduling.md
       - wasm.md
   - "Guides: data":
-      - Choosing a protection: data-protection.md
-      - storage.md
-      - backups.md
-      - restore.md
-      - drills.md
+      - data-protection.md
       - failover.md
+      - restore.md
+      - backups.md
+      - previews.md
+      - storage.md
       - postgres.md
-      - volume-moves.md
-      - node-loss.md
   - "Guides: traffic":
       - ingress.md
       - public-address.md
@@ -71,6 +68,7 @@ nav:
       - service-toml.md
       - cluster-toml.md
       - api.md
+      - other-data-tools.md
       - container-engines.md
       - egress.md
       - serf.md

@@ -1,10 +1,10 @@
-"""Every alert rule links to the troubleshooting section that names it."""
+"""Every alert rule links to the troubleshooting section that names it, and the quoted messages are real."""
 
 import pytest
 
 from orca.model.alert import AlertRule
 from orca.model.troubleshooting import troubleshooting_link
-from tests.unit.docs.pages import ROOT, anchors, code_spans, prose
+from tests.unit.docs.pages import DOCS, ROOT, anchors, blocks, code_spans, prose
 
 
 @pytest.mark.parametrize("rule", AlertRule, ids=lambda rule: rule.value)
@@ -16,3 +16,11 @@ def test_rule_links_to_the_section_that_names_it(rule):
 
 def test_rule_of_a_later_release_links_to_the_page():
     assert (ROOT / troubleshooting_link(AlertRule("from-the-future"))).is_file()
+
+
+def test_quoted_messages_are_in_the_source():
+    files = [file for package in ("orca", "node", "consensus") for file in (ROOT / package).rglob("*.py")]
+    source = "".join(file.read_text() for file in files)
+    messages = "".join(blocks((DOCS / "troubleshooting.md").read_text(), "text")).splitlines()
+    assert messages
+    assert [message for message in messages if not all(part in source for part in message.split("…"))] == []
