@@ -26,12 +26,14 @@ import msgspec
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import base
 from consensus.state.commands.base import CommandStruct
+from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import PutServices
 from consensus.state.schema_gates import SchemaGate
 from orca.errors import NotAvailableError
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.ids import NodeId
+from orca.model.image_pin import pin_of
 from orca.model.options_for_older_nodes import without_file_owners
 from orca.model.spec import ContainerImage, ServiceSpec, without_lifecycle_options, without_wasm_options
 from orca.model.storage import without_storage_options
@@ -44,6 +46,8 @@ def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
     if spec.relayed_ports or spec.has_append_only_file or spec.ingress.unheld_ports:
         return SchemaGate.HELD_OUTPUT
+    if spec.placement.architecture or pin_of(spec).architectures:
+        return SchemaGate.ARCHITECTURES
     if _sets_snapshot_interval(spec):
         return SchemaGate.SNAPSHOT_INTERVAL
     if _failover_key(spec):
@@ -83,6 +87,8 @@ def schema_of(command: CommandStruct) -> int:
         needed = max([needed, *(schema_of_spec(entry.spec) for entry in command.entries)])
         if command.copy is not None and command.copy.budget_bytes is not None:
             needed = max(needed, SchemaGate.PREVIEW_BUDGETS)
+    if isinstance(command, PinImage) and command.pin.architectures:
+        needed = SchemaGate.ARCHITECTURES
     goals = command.goals.values() if isinstance(command, RestoreProject) else ()
     if any(goal.is_removed or goal.has_earlier_secrets for goal in goals):
         needed = SchemaGate.FORMER_SERVICES

@@ -52,3 +52,4 @@ class SchemaGate:
     JOURNALS: Final = 5  # no member of a pool can go back to a release that would ignore its journal
     HELD_OUTPUT: Final = 5  # every ingress holds streams and serves published ports, and a spec may ask for that
     KEPT_HOSTNAMES: Final = 5  # the hostnames of replicas are recorded
+    ARCHITECTURES: Final = 5  # a pin lists the architectures of its image, and a spec may ask for one

@@ -26,6 +26,7 @@ from orca.model.spec import (
     ContainerImage,
     DependencySpec,
     FileSpec,
+    ImageOrigin,
     MountSpec,
     PlacementSpec,
     RestartSpec,
@@ -66,6 +67,8 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
         FailoverSpec: "snapshot_every_s",
         ServiceSpec: "relayed_ports has_append_only_file",
         IngressSpec: "unheld_ports",
+        ImageOrigin: "architectures",
+        PlacementSpec: "architecture",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

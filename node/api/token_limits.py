@@ -238,7 +238,7 @@ LIMITS: Final = (
             DeployRequest: "logins",
             RegistryCredentials: "username password identity_token",
             ContainerImage: "image pull digest volumes origin",
-            ImageOrigin: "fingerprint node source bases",
+            ImageOrigin: "fingerprint node source bases architectures",
         },
     ),
     Limit(
@@ -287,7 +287,7 @@ LIMITS: Final = (
             Resources: "cpu_milli memory_bytes pids_max gpu",
             GpuRequest: "count model memory_bytes",
             PlacementSpec: "labels node spread constraints prefer strategy beside apart_from copies_per_node_max "
-            "rebalance",
+            "rebalance architecture",
             Preference: "match weight",
             ScaleSpec: "copies_max copies_min cpu_percent answers_per_s idle_s",
             ContainerImage: "shm_bytes",

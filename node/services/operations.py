@@ -102,7 +102,7 @@ from orca.model.ids import (
     StateRevision,
 )
 from orca.model.job_derivation import is_run
-from orca.model.options_for_older_nodes import OWNERS_PENDING, without_file_owners
+from orca.model.options_for_older_nodes import OWNERS_PENDING, PLATFORM_PENDING, without_file_owners, without_platform
 from orca.model.plan_view import FailoverPlan, PlanReply, ServicePlan
 from orca.model.removal import RemovalRequest
 from orca.model.roles_and_ca_states import Author
@@ -218,6 +218,11 @@ class ServiceOperations:
         files = await trio.to_thread.run_sync(lambda: set(filter(os.path.isfile, paths))) if paths else ()
         request, warnings = choose_mounts(self._replica.state, request, files, is_confined=bool(deployer.projects))
         request = self._with_relayed_ports(request, deployer)
+        has_platform = any(spec.placement.architecture for spec in request.specs)
+        if has_platform and await wait_for_schema(self._replica, SchemaGate.ARCHITECTURES):
+            request = msgspec.structs.replace(request, specs=tuple(map(without_platform, request.specs)))
+            warnings = (*warnings, PLATFORM_PENDING)
+
         needed = max(map(schema_of_spec, request.specs), default=1)
         if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
             return request, warnings

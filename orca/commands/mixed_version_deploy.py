@@ -11,8 +11,10 @@ from orca.model.core_api_view import DeployRequest
 from orca.model.options_for_older_nodes import (
     OPTIONS_PENDING,
     OWNERS_PENDING,
+    PLATFORM_PENDING,
     without_file_owners,
     without_newer_options,
+    without_platform,
 )
 from orca.model.spec import LIFECYCLE_PENDING, ServiceSpec, without_lifecycle_options
 from orca.model.storage import needs_storage_options, without_storage_options
@@ -37,6 +39,17 @@ async def send_specs(
 
     The `_ESSENTIAL_KEYS` are never left out: NotAvailableError is raised instead.
     """
+    without = tuple(map(without_platform, request.specs))
+    if without != request.specs:
+        try:
+            return await send(request)
+        except (UpgradePendingError, InvalidRequestError) as error:
+            if not _is_too_old(error):
+                raise
+        report(SpecWarning(text=PLATFORM_PENDING))
+        request = replace(request, specs=without)
+        unshipped = tuple(map(without_platform, unshipped))
+
     try:
         return await _send_supported(send, request, unshipped, report)
     except InvalidRequestError as error:

@@ -33,6 +33,18 @@ class ImagePin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
         """Whether only nodes, and no registry, have the image."""
         return self.digest.startswith(CONTENT_PREFIX)
 
+    @property
+    def architectures(self) -> tuple[str, ...]:
+        """The architectures for which the image exists; empty if they are unknown."""
+        return () if self.origin is None else self.origin.architectures
+
+    def with_architectures(self, architectures: tuple[str, ...]) -> "ImagePin":
+        """Return the pin with other architectures, or unchanged if no node has described its image."""
+        if self.origin is None:
+            return self
+        origin = msgspec.structs.replace(self.origin, architectures=architectures)
+        return msgspec.structs.replace(self, origin=origin)
+
 
 def pin_of(spec: ServiceSpec) -> ImagePin:
     """Return the pin of `spec`, which is empty for a Wasm module."""

@@ -100,6 +100,7 @@ def job_of(base: ServiceSpec, name: ServiceName, labels: dict[str, str]) -> Serv
         placement=PlacementSpec(
             labels=base.placement.labels,
             constraints=base.placement.constraints,
+            architecture=base.placement.architecture,
             node=base.placement.node,
             prefer=base.placement.prefer,
             beside=tuple(dict.fromkeys(joined_namespaces(base).values())),

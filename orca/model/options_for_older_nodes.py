@@ -14,6 +14,7 @@ OPTIONS_PENDING: Final = (
     "drivers and the settings of networks are ignored"
 )
 OWNERS_PENDING: Final = "until every node is upgraded, uid and gid of secrets and configs are ignored"
+PLATFORM_PENDING: Final = "until every node is upgraded, `platform` does not limit where a service runs"
 _IGNORED: Final = (
     *("tty", "stdin_open", "annotations", "mem_reservation", "cpu_shares", "oom_score_adj"),
     *("log_driver", "log_options"),
@@ -25,6 +26,13 @@ def without_file_owners(spec: ServiceSpec) -> ServiceSpec:
     if not any(one.uid or one.gid for one in spec.files):
         return spec
     return replace(spec, files=tuple(replace(one, uid=0, gid=0) for one in spec.files))
+
+
+def without_platform(spec: ServiceSpec) -> ServiceSpec:
+    """Remove Compose's `platform`, which releases before state schema 5 ignored with a warning."""
+    if spec.placement.architecture is None:
+        return spec
+    return replace(spec, placement=replace(spec.placement, architecture=None))
 
 
 def without_newer_options(spec: ServiceSpec) -> ServiceSpec:

@@ -39,6 +39,8 @@ class GapKind(OpenEnum):
     DNS = "dns"
     CAPACITY = "capacity"
     """The other nodes lack the room for everything that one node runs."""
+    SPARE_NODE = "spare-node"
+    """No third node could get a standby, so writes stop after a loss."""
     UPGRADE = "upgrade"
 
 

@@ -128,16 +128,18 @@ class Ulimit(_Value, frozen=True):
 
 
 class ImageOrigin(_Value, frozen=True):
-    """Provenance of a pinned image. It has no effect on what runs.
+    """Provenance of a pinned image. A change of it replaces no replica.
 
     `fingerprint` hashes the layers and configuration for one platform. `node` had the image under its name; it is None
     if a registry resolved the name. A built image has the hash of its `source` and the fingerprints of its `bases`.
+    `architectures` are those for which the image exists, and are empty if they are unknown.
     """
 
     fingerprint: str
     node: NodeId | None = None
     source: str = ""
     bases: dict[str, str] = {}
+    architectures: tuple[str, ...] = ()
 
 
 class ContainerImage(_Value, frozen=True, tag="container"):
@@ -349,6 +351,9 @@ class PlacementSpec(_Value, frozen=True):
 
     Replicas are spread evenly over the values of the label `spread`. Ties are broken by `prefer`, then `strategy`.
     Without `rebalance`, a healthy replica is never moved to improve its placement.
+
+    New replicas go to nodes that can run `architecture`, which is Compose's `platform`. Unlike a constraint, it moves
+    no running replica, and does not release a service from the host that it is tied to.
     """
 
     labels: dict[str, str] = {}
@@ -361,6 +366,7 @@ class PlacementSpec(_Value, frozen=True):
     apart_from: tuple[ServiceName, ...] = ()
     copies_per_node_max: int | None = None
     rebalance: bool = True
+    architecture: str | None = None
 
 
 class DisconnectSpec(_Value, frozen=True):

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from orca.model.architectures import ARCHITECTURES
 from orca.model.ids import ServiceName
 from orca.model.placement_constraint import ALLOWED, parse_constraint
 from orca.model.spec import (
@@ -25,7 +26,7 @@ STOP_AFTER_S_MIN: Final = 5.0
 _SECONDS_MAX: Final = 7 * 86_400.0
 _KEYS: Final = (
     *("labels", "node", "spread", "constraints", "prefer", "strategy"),
-    *("beside", "apart_from", "replicas_per_node_max", "rebalance"),
+    *("beside", "apart_from", "replicas_per_node_max", "rebalance", "architecture"),
 )
 
 
@@ -46,6 +47,9 @@ def read_placement(item: Item) -> PlacementSpec:
         apart_from=tuple(ServiceName(name) for name in table.read("apart_from", Item.strings_or_one, ())),
         copies_per_node_max=table.read("replicas_per_node_max", Item.integer, None),
         rebalance=table.read("rebalance", Item.boolean, True),
+        architecture=table.read(
+            "architecture", lambda given: given.choice({name: name for name in ARCHITECTURES}), None
+        ),
     )
 
 
@@ -80,6 +84,11 @@ def read_disconnect(item: Item) -> DisconnectSpec:
     )
 
 
+def _architecture_faults(architecture: str | None) -> Iterator[Fault]:
+    if architecture not in (None, *ARCHITECTURES):
+        yield Fault("placement.architecture", f"unknown architecture {shown(architecture)}", ", ".join(ARCHITECTURES))
+
+
 def find_placement_faults(spec: ServiceSpec) -> Iterator[Fault]:
     """Validate the placement, priority and disconnect settings of `spec`."""
     placement = spec.placement
@@ -89,6 +98,7 @@ def find_placement_faults(spec: ServiceSpec) -> Iterator[Fault]:
     for field, text in (("node", placement.node), ("spread", placement.spread)):
         if text is not None and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_./-]{0,252}", text):
             yield Fault(f"placement.{field}", f"invalid name {shown(text)}", "letters, digits, '_', '.', '-'")
+    yield from _architecture_faults(placement.architecture)
     expressions = [(f"placement.constraints[{n}]", text) for n, text in enumerate(placement.constraints)]
     expressions += [(f"placement.prefer[{n}]", one.match) for n, one in enumerate(placement.prefer)]
     if len(expressions) > _EXPRESSIONS_MAX:

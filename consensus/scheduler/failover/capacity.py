@@ -5,13 +5,13 @@ from dataclasses import dataclass
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.volumes import FailoverProject
+from consensus.scheduler.placement.architecture import architecture_mismatch
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.cluster import ServiceRecord
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import host_tie
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, ProjectName
-from orca.model.image_pin import pin_of
 from orca.model.storage import local_volumes
 from orca.model.units import format_bytes, format_cpu
 
@@ -29,7 +29,7 @@ def shortages(
         site = situation.places.sites.get(node)
         if site is None or (node == group.owner and all(_is_placed(situation, record) for record in records)):
             continue
-        if reason := _lack_of_room(situation, records, site) or _wrong_architecture(situation, records, site):
+        if reason := _lack_of_room(situation, records, site) or _wrong_architecture(records, site):
             found[node] = reason
     return found
 
@@ -57,16 +57,10 @@ def _lack_of_room(situation: SchedulingContext, records: list[ServiceRecord], si
     return ""
 
 
-def _wrong_architecture(situation: SchedulingContext, records: list[ServiceRecord], site: NodeSnapshot) -> str:
-    """An image that no registry has exists only for the architecture of the node that built or loaded it."""
+def _wrong_architecture(records: list[ServiceRecord], site: NodeSnapshot) -> str:
     for record in records:
-        pin = pin_of(record.spec)
-        if not pin.is_local or pin.origin is None or pin.origin.node is None:
-            continue
-        builder = situation.places.sites.get(pin.origin.node)
-        if builder is not None and builder.facts.architecture != site.facts.architecture:
-            built_for = builder.facts.architecture
-            return f"is {site.facts.architecture}, and the image of {record.spec.name} was built on {built_for}"
+        if reason := architecture_mismatch(record.spec, site):
+            return f"{reason}, for {record.spec.name}"
     return ""
 
 

@@ -9,6 +9,7 @@ from consensus.scheduler.failover.members import ownership_obstacle
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.scheduler.failover.volumes import FailoverProject
+from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import host_tie
 from consensus.state.schema import explain_lag
@@ -19,6 +20,7 @@ from consensus.subgroup.voter_selection import target_size
 from orca.model.failover_view import FailoverState, FailoverView
 from orca.model.protection import GapKind, Protection, ProtectionGap, protection_with
 from orca.model.roles_and_ca_states import NodeRole
+from orca.model.spec import ServiceSpec
 
 
 def protection_of(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> Protection | None:
@@ -29,6 +31,7 @@ def protection_of(situation: SchedulingContext, project: FailoverProject, view: 
     gaps = [*_replication_gaps(view), *_quorum_gaps(situation)]
     if view.project in state.failover:
         gaps += _placement_gaps(situation, project, state.failover[view.project])
+        gaps += _spare_node_gaps(situation, project, state.failover[view.project])
 
     if state.schema < SchemaGate.HELD_OUTPUT:
         problem = "nodes of an earlier release hold only the responses to POST, PUT, PATCH and DELETE"
@@ -99,6 +102,28 @@ def _placement_gaps(
         )
 
 
+def _spare_node_gaps(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup
+) -> Iterator[ProtectionGap]:
+    """After the loss of one of two copies, held responses wait for a new standby, so a third node must suit it."""
+    if not group.settings.needs_standby:
+        return
+    reasons = {}
+    for site in situation.places.sites.values():
+        pool_problem = "" if site.facts.pool is None else site.facts.pool.problem
+        if reason := pool_problem or ownership_obstacle(situation.state, project, group.claimed_ids, site):
+            reasons[site.facts.name] = reason
+
+    # Other gaps describe a cluster that has too few nodes, or no suitable standby at all.
+    if reasons and len(situation.places.sites) - len(reasons) == 2:
+        name, reason = min(reasons.items())
+        yield ProtectionGap(
+            kind=GapKind.SPARE_NODE,
+            problem=f"only two nodes can have its data, so it accepts no writes while one is down ({name}: {reason})",
+            fix="change that, or add a suitable node",
+        )
+
+
 def _stranded_services(situation: SchedulingContext, project: FailoverProject) -> Iterator[ProtectionGap]:
     """Yield the services that would stay down with their node, although the project's volumes fail over."""
     for name, uses in project.uses.items():
@@ -119,6 +144,24 @@ def _stranded_services(situation: SchedulingContext, project: FailoverProject) -
             problem = f"{spec.name} {reason}, which ties it to one node"
             fix = "remove that setting if the service can do without it; a port without an address is open to everyone"
             yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix=fix)
+        elif problem := _describe_only_node(situation, spec):
+            yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix="change that, or add a suitable node")
+
+
+def _describe_only_node(situation: SchedulingContext, spec: ServiceSpec) -> str:
+    """Say why only one of several nodes can run a service, as for its architecture or labels; otherwise nothing."""
+    if spec.is_job or not spec.replicas:
+        return ""
+    suitable = []
+    example = ""
+    for site in situation.places.sites.values():
+        if misfit := check_static_fit(spec, site):
+            example = f"{site.facts.name}: {misfit.reason}"
+        else:
+            suitable.append(site.facts.name)
+        if len(suitable) > 1:
+            return ""
+    return f"{spec.name} can run only on {suitable[0]} ({example})" if suitable and example else ""
 
 
 def _dns_gaps(situation: SchedulingContext, project: FailoverProject) -> Iterator[ProtectionGap]:

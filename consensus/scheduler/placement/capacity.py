@@ -58,6 +58,8 @@ class NodeTable:
         self._columns_from = columns_from
         self._facts: list[NodeFacts] = []
         self._records: list[NodeRecord] = []
+        self._machines: dict[NodeId, str] = {}
+        """Nodes that are down stay in it, because the images that they built are still placed."""
         self._columns: Columns | None = None
         self._usages: dict[NodeId, Usage] = {}
         self._shares: dict[ServiceId, list[_Reservation]] = {}
@@ -88,8 +90,9 @@ class NodeTable:
         sites: list[NodeSnapshot] = []
         for node in sorted(nodes):
             before, facts, record = known.get(node), nodes[node], records.get(node)
+            self._machines[node] = facts.architecture
             is_same = before is not None and before.facts is facts and before.record is record
-            sites.append(before if is_same and before is not None else snapshot_node(facts, record))
+            sites.append(before if is_same and before is not None else snapshot_node(facts, record, self._machines))
         self.sites = sites
         self.by_id = {one.id: one for one in sites}
         self.is_draining = any(one.is_draining for one in sites)

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from consensus.scheduler.placement.architecture import architecture_mismatch
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from orca.model.connectivity import options_of
 from orca.model.gpu import GpuRequest
@@ -132,6 +133,7 @@ def check_static_fit(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility | N
         _check_runtime(spec, site.facts)
         or _check_placement(spec, site)
         or _check_constraints(spec, site)
+        or _check_architecture(spec, site)
         or _check_total_capacity(spec, site.facts)
     )
 
@@ -207,6 +209,11 @@ def _check_constraints(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility |
                 f"{shown_attribute(constraint.attribute)} is {has}, but a constraint requires {text}", Outlook.LASTING
             )
     return None
+
+
+def _check_architecture(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility | None:
+    reason = architecture_mismatch(spec, site)
+    return Infeasibility(reason, Outlook.LASTING) if reason else None
 
 
 def _check_total_capacity(spec: ServiceSpec, node: NodeFacts) -> Infeasibility | None:

@@ -10,11 +10,15 @@ from orca.model.node import NodeAvailability, NodeFacts
 
 
 class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """A live node. `labels` are those from its configuration, overridden by those that operators set."""
+    """A live node. `labels` are those from its configuration, overridden by those that operators set.
+
+    `machines` has the kernel's name for the architecture of each known node. All snapshots of a cluster share it.
+    """
 
     facts: NodeFacts
     record: NodeRecord | None
     labels: dict[str, str]
+    machines: Mapping[NodeId, str] = {}
 
     @property
     def id(self) -> NodeId:
@@ -40,12 +44,16 @@ class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
         return ("is drained" if self.is_draining else "is cordoned") + (f" ({reason})" if reason else "")
 
 
-def snapshot_node(facts: NodeFacts, record: NodeRecord | None) -> NodeSnapshot:
+def snapshot_node(
+    facts: NodeFacts, record: NodeRecord | None, machines: Mapping[NodeId, str] | None = None
+) -> NodeSnapshot:
     """Combine a node's `facts` with its cluster `record`."""
     set_here = {} if record is None else record.labels
-    return NodeSnapshot(facts=facts, record=record, labels={**facts.labels, **set_here} if set_here else facts.labels)
+    labels = {**facts.labels, **set_here} if set_here else facts.labels
+    return NodeSnapshot(facts=facts, record=record, labels=labels, machines=machines or {})
 
 
 def snapshot_nodes(nodes: Mapping[NodeId, NodeFacts], records: Mapping[NodeId, NodeRecord]) -> list[NodeSnapshot]:
     """Return all live nodes, sorted by ID."""
-    return [snapshot_node(nodes[node], records.get(node)) for node in sorted(nodes)]
+    machines = {node: facts.architecture for node, facts in nodes.items()}
+    return [snapshot_node(nodes[node], records.get(node), machines) for node in sorted(nodes)]

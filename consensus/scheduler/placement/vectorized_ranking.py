@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from consensus.scheduler.placement.architecture import architecture_mismatch
 from consensus.scheduler.placement.feasible import FREE_MIN, AllowedNodes, Usage
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from orca.model.placement_constraint import Constraint, Operator, attribute_of, parse_constraint
@@ -32,6 +33,8 @@ class Columns:
         self._memory_used = np.zeros(len(sites), dtype=np.int64)
         self._replicas = np.zeros(len(sites), dtype=np.int64)
         self._observed = np.array([one.facts.memory_used_percent / 100 for one in sites])
+        self._machines = np.array([site.facts.architecture for site in sites])
+        self._site_of_each_machine = {site.facts.architecture: site for site in sites}
         self._stale = dict.fromkeys(range(len(sites)))
         self._takes: dict[RuntimeKind, Mask] = {}
         self._holds: dict[Constraint, Mask] = {}
@@ -90,6 +93,9 @@ class Columns:
             wanted.append(Constraint(f"labels.{placement.spread}", Operator.SET))
         for constraint in wanted:
             mask &= self._constraint_mask(constraint)
+        for machine, site in self._site_of_each_machine.items():
+            if architecture_mismatch(spec, site):
+                mask &= self._machines != machine
         if bounds is not None:
             mask &= np.array([one.id in bounds.nodes for one in self._sites], dtype=np.bool_)
         mask &= self._cpu_used + (resources.cpu_milli or 0) <= self._cpu

@@ -52,7 +52,10 @@ CLUSTER: Final = Deployer()
 
 
 class Resolution:
-    """Resolves one request, whose specs have no pins. A plan pulls and stores nothing."""
+    """Resolves one request, whose specs have no pins. A plan pulls and stores nothing.
+
+    The cluster `is_mixed` if its nodes have different CPU architectures.
+    """
 
     def __init__(
         self,
@@ -63,6 +66,7 @@ class Resolution:
         deployer: Deployer,
         *,
         is_plan: bool,
+        is_mixed: bool = False,
     ) -> None:
         self.warnings: list[str] = []
         self._replica = replica
@@ -71,6 +75,7 @@ class Resolution:
         self._request = request
         self._deployer = deployer
         self._is_plan = is_plan
+        self._is_mixed = is_mixed
         self._builds = {parse_reference(name): source for name, source in request.builds.items() if is_plan}
         self._search = ImageSearch(lookup, peers, request.logins, may_pull=not is_plan)
 
@@ -124,7 +129,8 @@ class Resolution:
         previous = pin_policy.previous_of(self._replica.state, spec)
         if parse_reference(image_of(spec)) in self._builds:
             return await self._predict_build(spec, previous.pin)
-        pin = await self._choose(spec, previous, await self._find(spec, previous))
+        found = await self._find(spec, previous)
+        pin = await self._choose(spec, previous, found)
         if pin_policy.needs_registry_consent(self._replica.state, self._deployer.projects, image_of(spec), pin):
             pin = await self._with_consent(spec)
         if pin.digest == previous.pin.digest and any(one and not pin_policy.is_same_image(one, pin) for one in running):
@@ -136,6 +142,20 @@ class Resolution:
         if pin.origin is None and (record := self._replica.state.services.get(spec.id)):
             # Until a replica shows what the new image declares, its predecessor's data must stay attached.
             pin = msgspec.structs.replace(pin, volumes=pin_of(record.spec).volumes)
+        return await self._complete_architectures(spec, pin, found)
+
+    async def _complete_architectures(self, spec: ServiceSpec, pin: ImagePin, found: Candidate | None) -> ImagePin:
+        """Add the architectures to a pin from an earlier release, or of an image that the user has pulled.
+
+        That can count against a registry's pull limit, so it is done only where it affects placement.
+        """
+        is_supported = self._replica.state.schema >= SchemaGate.ARCHITECTURES
+        if pin.origin is None or pin.architectures or self._is_plan or not (self._is_mixed and is_supported):
+            return pin
+        if not pin.is_local:
+            return pin.with_architectures(await self._search.architectures(self._query(spec), pin.digest))
+        if found is not None and found.pin.digest == pin.digest:
+            return pin.with_architectures(found.pin.architectures)
         return pin
 
     async def _find(self, spec: ServiceSpec, previous: Previous) -> Candidate | None:
@@ -174,7 +194,11 @@ class Resolution:
         verdict = pin_policy.compare(previous, found)
         if verdict is Verdict.SAME:
             is_better = found.evidence is Evidence.BUILD or not previous.pin.fingerprint
-            return msgspec.structs.replace(found.pin, digest=previous.pin.digest) if is_better else previous.pin
+            if not is_better:
+                return previous.pin
+            pin = msgspec.structs.replace(found.pin, digest=previous.pin.digest)
+            # The architectures belong to the digest, which may name a manifest list.
+            return pin if found.pin.digest == pin.digest else pin.with_architectures(previous.pin.architectures)
         if verdict is Verdict.NEWER:
             return found.pin
         if verdict is Verdict.REBUILT:

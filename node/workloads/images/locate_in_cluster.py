@@ -70,6 +70,13 @@ class ImageSearch:
             with trio.move_on_at(self._deadline), suppress(OrcaError):
                 await self._query_registry(exact, Depth.ACCESS)
 
+    async def architectures(self, query: ImageQuery, digest: str) -> tuple[str, ...]:
+        """Return the architectures for which the registry has `digest`; none if it cannot tell."""
+        exact = msgspec.structs.replace(query, image=f"{parse_reference(query.image).repository}@{digest}")
+        with trio.move_on_at(self._deadline), suppress(OrcaError):
+            return (await self._query_registry(exact, Depth.ARCHITECTURES)).pin.architectures
+        return ()
+
     async def in_registry(self, query: ImageQuery) -> Candidate | None:
         """Query the registry. If that fails, try through peers: they may have a route or login that this node lacks."""
         async with self._locks[query]:

@@ -16,6 +16,7 @@ import trio
 from node.core.egress_connector import DeniedError, Guard
 from node.runtime.image_identity import declared_volumes, fingerprint
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
+from orca.model.architectures import linux_architectures
 from orca.model.image_pin import ImagePin
 from orca.model.image_reference import DEFAULT_REGISTRY, ImageReference
 from orca.model.registry_credentials import RegistryCredentials
@@ -106,6 +107,7 @@ def _read_pin(session: "_Session", reference: ImageReference, platform: str) -> 
         return digest, msgspec.json.decode(content)
 
     digest, manifest = document("manifests", reference.digest or reference.tag)
+    entries = []
     if "manifests" in manifest:
         entries = [(_platform(one.get("platform") or {}), one["digest"]) for one in manifest["manifests"]]
         best = min(entries, key=lambda one: (one[0] != platform, not one[0].startswith("linux/")))
@@ -114,7 +116,10 @@ def _read_pin(session: "_Session", reference: ImageReference, platform: str) -> 
         session.check_layer_url(url)
     _, image = document("blobs", manifest["config"]["digest"])
     config, layers = image.get("config") or {}, image["rootfs"].get("diff_ids") or ()
-    origin = ImageOrigin(fingerprint=fingerprint(_platform(image), layers, config))
+    platforms = [listed for listed, _ in entries] or [_platform(image)]
+    origin = ImageOrigin(
+        fingerprint=fingerprint(_platform(image), layers, config), architectures=linux_architectures(platforms)
+    )
     return ImagePin(digest=digest, volumes=declared_volumes(config), origin=origin)
 
 

@@ -67,6 +67,7 @@ class ImageService:
         self._clock = clock
         self._replica = replica
         self._docker = docker
+        self._alive = alive
         self.logins = RegistryLogins(replica, secrets, egress)
         self.builder = None if docker is None else ImageBuilder(docker, self.logins, replica, egress)
         self._lookup = ImageLookup(node, docker, self.builder, self.logins, egress)
@@ -89,7 +90,10 @@ class ImageService:
         self, request: DeployRequest, deployer: Deployer, *, is_plan: bool
     ) -> tuple[DeployRequest, tuple[str, ...]]:
         """Return `request` with pinned specs, and warnings for the user. Raises like `Resolution.run`."""
-        resolution = Resolution(self._replica, self._lookup, self.peers, request, deployer, is_plan=is_plan)
+        is_mixed = len({facts.architecture for facts in self._alive().values()}) > 1
+        resolution = Resolution(
+            self._replica, self._lookup, self.peers, request, deployer, is_plan=is_plan, is_mixed=is_mixed
+        )
         resolved = await resolution.run()
         if not is_plan:
             await self._update_origins(resolved)

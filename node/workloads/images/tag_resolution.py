@@ -9,6 +9,7 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
 from node.cluster.replication.wait_for_schema import POLL_S
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.egress_connector import Guard
@@ -20,6 +21,7 @@ from node.workloads.images.registry_manifest_client import check_access, fetch_p
 from node.workloads.images.registry_preflight import pull_problem
 from orca.client.docker_credentials import docker_credentials
 from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
+from orca.model.architectures import linux_architectures
 from orca.model.ids import AllocationId, NodeId, ProjectName
 from orca.model.image_pin import CONTENT_PREFIX, ImagePin, image_of, pin_of
 from orca.model.image_reference import parse_reference
@@ -42,6 +44,8 @@ class Depth(enum.Enum):
     ACCESS = "access"
     """Only check that a digest can be pulled."""
     METADATA = "metadata"
+    ARCHITECTURES = "architectures"
+    """Metadata, read again even if the image is known, because its pin lacks the architectures."""
     PULL = "pull"
     """Metadata, and the whole image if there is no other way to get that."""
 
@@ -76,7 +80,9 @@ def _registry_pins(state: ClusterState, project: ProjectName, image: str) -> dic
     )
     pins = (pin_of(one) for one in specs if image_of(one) and parse_reference(image_of(one)).repository == repository)
     return {
-        pin.digest: msgspec.structs.replace(pin, origin=ImageOrigin(fingerprint=pin.fingerprint))
+        pin.digest: msgspec.structs.replace(
+            pin, origin=ImageOrigin(fingerprint=pin.fingerprint, architectures=pin.architectures)
+        )
         for pin in pins
         if pin.fingerprint and not pin.is_local
     }
@@ -126,6 +132,7 @@ class ImageLookup:
                 return None  # its own deploy was superseded or rejected, or is still to come
             origin = msgspec.structs.replace(build.origin, node=self._node)
             pin = ImagePin(digest=CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
+            pin = self._with_architectures(pin, linux_architectures([found.platform]))
             evidence = Evidence.OWN_TAG if build.is_deployed else Evidence.BUILD
             return Candidate(pin=pin, evidence=evidence, since_ms=found.created_at_ms)
         pin = await self._pin(query, found)
@@ -168,7 +175,14 @@ class ImageLookup:
             except OrcaError:
                 digest = ""
         origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node)
-        return ImagePin(digest=digest or CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
+        pin = ImagePin(digest=digest or CONTENT_PREFIX + found.fingerprint, volumes=found.volumes, origin=origin)
+        # A registry may have the same digest for other architectures too.
+        return self._with_architectures(pin, linux_architectures([found.platform])) if pin.is_local else pin
+
+    def _with_architectures(self, pin: ImagePin, architectures: tuple[str, ...]) -> ImagePin:
+        """Return the pin with `architectures`, or without any while a node would reject that field."""
+        is_supported = self._egress.state().schema >= SchemaGate.ARCHITECTURES
+        return pin.with_architectures(architectures if is_supported else ())
 
     async def registry(
         self, query: ImageQuery, offered: RegistryCredentials | None = None, *, depth: Depth = Depth.METADATA
@@ -237,7 +251,11 @@ class ImageLookup:
             if depth is Depth.ACCESS:
                 await check_access(reference, credentials, guard)
                 return ImagePin(digest=reference.digest)
-            return await self._fetch_pin(query, credentials, platform, guard)
+            if depth is Depth.ARCHITECTURES:
+                pin = await fetch_pin(reference, credentials, platform, guard)
+            else:
+                pin = await self._fetch_pin(query, credentials, platform, guard)
+            return self._with_architectures(pin, pin.architectures)
         except NotAvailableError:
             if engine is None:
                 raise

@@ -9,6 +9,7 @@ SERVICE_KEYS: Final = (
     *("depends_on", "healthcheck", "deploy", "restart", "labels", "label_file", "secrets", "configs", "profiles"),
     *("networks", "network_mode", "container_name", "links", "external_links"),
     *("stop_grace_period", "logging", "mem_limit", "cpus", "pids_limit", "scale", "pull_policy", "isolation"),
+    "platform",
     *COMPOSE_KEYS,
     "x-orca",
 )
@@ -16,7 +17,6 @@ SERVICE_KEYS: Final = (
 SERVICE_IGNORED: Final = {
     "attach": "only affects the output of `docker compose up`",
     "develop": "only affects local development",
-    "platform": "each node runs the variant for its own architecture",
     "pull_refresh_after": "tags are resolved when you deploy",
     **dict.fromkeys(("cpu_count", "cpu_percent", "credential_spec"), "only affects Windows containers"),
 }

@@ -26,6 +26,7 @@ from orca.specs.compose.key_support import (
 from orca.specs.compose.labels import read_routes, read_service_labels
 from orca.specs.compose.networks import with_networks
 from orca.specs.compose.placement import read_placement
+from orca.specs.compose.platform import with_platform
 from orca.specs.compose.ports import read_ports
 from orca.specs.compose.restart_dependencies_and_updates import (
     with_lifecycle,
@@ -90,6 +91,7 @@ def read_service(service: ComposeService, context: Context) -> ReadService:
     )
     if module is None:
         spec = with_nested_options(spec, section, resources, origins)
+        spec, build = with_platform(spec, build, section)
     if block is not None:
         spec = with_block(spec, block, service, context, origins)
     spec = with_networks(spec, section, service, origins)

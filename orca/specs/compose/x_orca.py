@@ -214,6 +214,7 @@ def _placement(
         spread=compose.spread or own.spread,
         constraints=(*own.constraints, *compose.constraints),
         copies_per_node_max=compose.copies_per_node_max or own.copies_per_node_max,
+        architecture=own.architecture or compose.architecture,
         rebalance=compose.rebalance and own.rebalance,
         beside=tuple(names.get(one, one) for one in own.beside),
         apart_from=tuple(names.get(one, one) for one in own.apart_from),

@@ -192,6 +192,15 @@ def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry
     assert node.service(app.id)["image_volumes"] == [f"/{own}"]
     assert versions(node, app) == [own]
 
+    entries[0]["platform"]["architecture"] = "s390x"
+    index = json.dumps({"schemaVersion": 2, "mediaType": f"{media}.list.v2+json", "manifests": entries[:1]}).encode()
+    assert fetch(port, "PUT", f"/v2/{app.project}/manifests/foreign", body=index, headers=headers).status == 201
+    app.service(f'image = "{registry}/{app.project}:foreign"')
+    rejected = node.cli(*app.args())
+    assert rejected.code, rejected
+    assert f"is {own}, but the image is only for s390x" in rejected.out + rejected.err
+    assert versions(node, app) == [own]
+
 
 @needs_registry
 def test_collection_removes_only_orcas_images_that_no_cluster_needs(app, registry):

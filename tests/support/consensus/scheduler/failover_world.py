@@ -31,8 +31,9 @@ class FailoverWorld(Admitted):
     """`faults` override the fields of a node's `CopyReport`, and `pools` those of its `PoolReport`, by node name."""
 
     @classmethod
-    def running(cls, *specs, nodes="abc", schema=4, **pools):
-        world = cls(nodes=tuple(map(make_node, nodes)))
+    def running(cls, *specs, nodes="abc", schema=4, arm="", **pools):
+        machines = {name: "aarch64" if name in arm else "x86_64" for name in nodes}
+        world = cls(nodes=tuple(replace(make_node(name), architecture=machines[name]) for name in nodes))
         world.faults, world.pools = {}, pools
         for node in world.nodes:
             world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=schema))

@@ -8,7 +8,7 @@ from orca.errors import InvalidRequestError, NotAvailableError
 from orca.model.connectivity import with_options
 from orca.model.core_api_view import DeployRequest
 from orca.model.failover import FailoverSpec
-from orca.model.spec import FileSpec
+from orca.model.spec import FileSpec, PlacementSpec
 from tests.support.consensus.desired_state import make_spec
 
 
@@ -24,6 +24,21 @@ async def test_node_without_file_owners_still_gets_the_other_options():
     warnings = []
     assert await send_specs(send, request(1000), (), warnings.append) == request(0)
     assert len(warnings) == 1
+
+
+async def test_platform_is_left_out_with_a_warning_for_a_node_that_ignored_it():
+    async def send(sent):
+        if b'"architecture"' in msgspec.json.encode(sent):
+            raise InvalidRequestError("Object contains unknown field `architecture`")
+        return sent
+
+    warnings = []
+    request = DeployRequest(specs=(make_spec(placement=PlacementSpec(architecture="amd64"), failover=FailoverSpec()),))
+
+    sent = await send_specs(send, request, (), warnings.append)
+
+    assert sent.specs == (make_spec(failover=FailoverSpec()),)
+    assert "`platform`" in warnings[0].text
 
 
 async def test_failover_is_never_left_out_for_an_older_node():

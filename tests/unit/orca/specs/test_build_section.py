@@ -21,6 +21,32 @@ def compose(build, more=""):
     return load(f"services:\n  web:\n    build: {build}\n{more}{TOP}")
 
 
+@pytest.mark.parametrize(
+    ("platform", "architecture", "built_for"),
+    [
+        ("linux/amd64", "amd64", "linux/amd64"),
+        ("linux/x86_64", "amd64", "linux/x86_64"),
+        ("Linux/ARM64/v8", "arm64", "linux/arm64/v8"),
+        ("aarch64", "arm64", "linux/aarch64"),
+        ("linux", None, None),
+        ("${UNSET:-}", None, None),
+    ],
+)
+def test_platform_of_a_service_selects_its_nodes_and_its_build(platform, architecture, built_for):
+    loaded = compose(".", f"    platform: {platform}\n    x-orca: {{placement: {{spread: zone}}}}\n")
+
+    assert loaded.specs[0].placement.architecture == architecture
+    assert loaded.builds[0].options.platform == built_for
+
+
+@pytest.mark.parametrize("platform", ["windows/amd64", "linux/amd46"])
+def test_platform_that_no_node_has_is_ignored_with_a_warning(platform):
+    loaded = compose(".", f"    platform: {platform}\n")
+
+    assert loaded.specs[0].placement.architecture is None
+    assert "nodes run linux/" in str(loaded.ignored)
+
+
 def test_toml_and_compose_give_the_same_build():
     from_compose = compose(
         "{context: app, dockerfile: ../D, args: [A=1], target: t, labels: [a=b], tags: [x], pull: true, no_cache: true,"

@@ -1,0 +1,49 @@
+"""Decide whether a node's CPU can run a service."""
+
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot
+from orca.model.architectures import can_run, image_architecture
+from orca.model.image_pin import pin_of
+from orca.model.placement_constraint import Operator, parse_constraint
+from orca.model.spec import ContainerImage, ServiceSpec
+
+
+def architecture_mismatch(spec: ServiceSpec, site: NodeSnapshot) -> str:
+    """Return why the CPU of `site` does not suit `spec`, or an empty string. Only its architecture matters."""
+    machine = site.facts.architecture
+    required = spec.placement.architecture
+    available = _image_architectures(spec, site)
+
+    if required and not can_run(machine, (required,)):
+        reason = f"the service's platform is {required}"
+    elif available and not can_run(machine, available):
+        reason = f"the image is only for {' and '.join(available)}"
+    else:
+        return ""
+
+    own = image_architecture(machine)
+    return "" if _asks_for_emulation(spec, own) else f"is {own}, but {reason}"
+
+
+def _image_architectures(spec: ServiceSpec, site: NodeSnapshot) -> tuple[str, ...]:
+    """Return the architectures for which the image exists, or none if they are unknown."""
+    source = spec.source
+    if not isinstance(source, ContainerImage) or source.origin is None:
+        return ()
+    if source.origin.architectures:
+        return source.origin.architectures
+
+    # Earlier releases recorded only the node that built or loaded an image.
+    builder = source.origin.node
+    if builder is not None and builder in site.machines and pin_of(spec).is_local:
+        return (image_architecture(site.machines[builder]),)
+    return ()
+
+
+def _asks_for_emulation(spec: ServiceSpec, architecture: str) -> bool:
+    """Return whether a constraint names exactly this architecture, which is how a user runs an image under QEMU."""
+    if pin_of(spec).is_local:
+        return False  # nodes do not hand an image to a peer of another architecture
+    for constraint in map(parse_constraint, spec.placement.constraints):
+        if constraint.attribute == "arch" and constraint.operator is Operator.IN:
+            return constraint.values == (architecture,)
+    return False
