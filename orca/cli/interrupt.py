@@ -55,5 +55,33 @@ async def run_until_interrupt(work: Callable[[], Awaitable[int | None]]) -> int:
     return code
 
 
+async def run_until_terminated(work: Callable[[], Awaitable[int]]) -> int:
+    """Run `work` and return its exit code. SIGTERM and SIGHUP cancel it, which lets it clean up.
+
+    The exit code is then 128 plus the signal's number, as in a shell.
+    """
+    import trio
+
+    watched = [signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # nohup ignores it
+        watched.append(signal.SIGHUP)
+    scope = trio.CancelScope()
+    code = 0
+
+    async def watch() -> None:
+        nonlocal code
+        async for number in signals:
+            code = 128 + number
+            scope.cancel()
+
+    with trio.open_signal_receiver(*watched) as signals:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            with scope:
+                code = await work()
+            nursery.cancel_scope.cancel()
+    return code
+
+
 def _leave(_number: int, _frame: FrameType | None) -> None:
     os._exit(EXIT_INTERRUPTED)

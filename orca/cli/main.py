@@ -18,6 +18,9 @@ def main() -> None:
     text = _static_output(given)
     if text:
         sys.exit(_print(text))
+    from orca.cli.operating_system import exit_unless_unix
+
+    exit_unless_unix()
     _use_utf8()
     from orca.cli.interrupt import EXIT_INTERRUPTED, exit_on_interrupt
 

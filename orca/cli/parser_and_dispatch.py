@@ -12,6 +12,7 @@ import asyncclick as click
 
 from orca.cli.context_completion import complete_context
 from orca.cli.interrupt import EXIT_INTERRUPTED, run_until_interrupt
+from orca.cli.operating_system import check_command_runs_here
 from orca.cli.output.console import Console, error_lines
 from orca.cli.piped_input import remedy_for, warn_of_unread_input
 from orca.cli.subcommands import HOST_COMMANDS, SUBCOMMANDS, find_subcommand, help_text, standard_form
@@ -232,7 +233,9 @@ class Command(click.Command):
         token, aliases = api_token or root["api_token"], _merge_aliases(self.params, values)
         context = context_name or root["context_name"] or ""
         session = Session(console, node or root["node"], token, ca_file or root["ca_file"], aliases, context)
-        is_for_host = self.path.partition(" ")[0] in HOST_COMMANDS
+        command = self.path.partition(" ")[0]
+        check_command_runs_here(command)
+        is_for_host = command in HOST_COMMANDS
 
         def perform(**given: Any) -> Any:
             return self.function(session if is_for_host else session.in_context(), **given)

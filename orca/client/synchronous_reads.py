@@ -146,7 +146,7 @@ def plain_reads(
 
 
 def _connect_unix(connection: socket.socket, path: str) -> None:
-    if len(os.fsencode(path)) <= _UNIX_PATH_BYTES_MAX:
+    if len(os.fsencode(path)) <= _UNIX_PATH_BYTES_MAX or not hasattr(os, "O_PATH"):  # macOS lacks it
         connection.connect(path)
         return
     # Too long for a socket address: connect through the directory's descriptor.

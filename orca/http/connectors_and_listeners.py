@@ -88,7 +88,7 @@ async def _clear_stale(path: str, short: str) -> None:
 @contextlib.contextmanager
 def _short_path(path: str) -> Iterator[str]:
     """Yield a name for `path` that fits a socket address, using its directory's descriptor if it is too long."""
-    if len(os.fsencode(path)) <= UNIX_PATH_BYTES_MAX:
+    if len(os.fsencode(path)) <= UNIX_PATH_BYTES_MAX or not hasattr(os, "O_PATH"):  # macOS lacks it
         yield path
         return
     directory = os.open(os.path.dirname(path), os.O_PATH | os.O_DIRECTORY)  # noqa: PTH120

@@ -165,7 +165,7 @@ class Tunnels:
                 offer = await self._update_kernel()
             except (RuntimeUnavailableError, OSError) as error:
                 hint = error.hint if isinstance(error, OrcaError) else ""
-                self._report(Obstacle(str(error), hint or "check the requirements in cluster-network.md"))
+                self._report(Obstacle(str(error), hint or "see orca/docs/cluster-network.md#requirements"))
                 if not self._device.interface.exists():
                     self._watch(PeerPlan())
                     await self._publish(None)

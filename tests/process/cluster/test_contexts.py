@@ -1,4 +1,4 @@
-"""Contexts against three real nodes, over SSH and HTTPS."""
+"""Contexts against three real nodes, over SSH and HTTPS, from a simulated macOS."""
 
 import contextlib
 import json
@@ -17,6 +17,7 @@ from tests.support.daemon import running_node
 from tests.support.http_client import fetch
 from tests.support.local_cluster import Cluster
 from tests.support.loopback_sshd import SSHD, SshHosts
+from tests.support.other_systems import simulate
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
@@ -32,7 +33,7 @@ class Laptop:
         self.environ = {
             "PATH": f"{ssh.directory}:{Path(sys.executable).parent}:{os.environ['PATH']}",
             "HOME": str(ssh.directory),
-            "PYTHONPATH": str(ROOT),
+            "PYTHONPATH": f"{simulate('macos', ssh.directory / 'startup')}:{ROOT}",
         }
         self.file = ssh.directory / ".config/orca/contexts.json"
 

@@ -1,0 +1,25 @@
+"""The systems that Orca runs on: a node needs Linux, and the client any Unix."""
+
+import os
+import sys
+
+_NODE_COMMANDS = ("up", "join", "system", "demo")
+
+
+def exit_unless_unix() -> None:
+    """Exit with one line on Windows. Call this before importing a module that needs Unix."""
+    if not hasattr(os, "fork"):
+        sys.exit("error: Orca does not run on native Windows; install it in WSL, which `wsl --install` sets up")
+
+
+def check_command_runs_here(command: str) -> None:
+    """Raise InvalidRequestError if `command` runs a node, and this machine cannot."""
+    system = sys.platform
+    if system == "linux" or command not in _NODE_COMMANDS:
+        return
+    from orca.errors import InvalidRequestError
+
+    raise InvalidRequestError(
+        f"`orca {command}` needs Linux, because it runs a node on this machine",
+        hint="set up Linux servers or virtual machines from here with `orca init USER@HOST`",
+    )
