@@ -52,7 +52,8 @@ def find_postgres_faults(spec: ServiceSpec) -> Iterator[Fault]:
         yield Fault(
             "postgres",
             "a replicated database needs exactly one writable volume, for its data; make other mounts read-only",
-            'volumes = ["pgdata:/var/lib/postgresql/data"]',
+            'volumes = ["pgdata:/var/lib/postgresql"] for Postgres 18 and later, or '
+            '["pgdata:/var/lib/postgresql/data"] for 17 and earlier',
         )
 
 

@@ -115,7 +115,7 @@ def _service(lines: _Lines, wish: RequestedService, services: Sequence[Requested
     _running(lines, wish, known, is_alone=is_alone)
     _networking(lines, wish, known)
     if keeps:
-        paths = wish.volumes or list(known.keeps) or ["/data"]
+        paths = wish.volumes or _data_paths(wish, known)
         volumes = [
             f"{wish.name}{'' if not number else f'-{number + 1}'}-data:{path}" for number, path in enumerate(paths)
         ]
@@ -125,6 +125,16 @@ def _service(lines: _Lines, wish: RequestedService, services: Sequence[Requested
     elif known.keeps and not known.is_cache:
         lines.note("no volume: data is lost when the replica is replaced")
     _tables(lines, wish, known, services)
+
+
+def _data_paths(wish: RequestedService, known: KnownImage) -> list[str]:
+    """Return where the requested version of an image stores its data."""
+    if wish.known == "postgres" and wish.tag:
+        # From 18 on, the image refuses to start with the earlier mount. A tag without a number is the newest release.
+        major = re.match(r"\d{1,3}", wish.tag)
+        if major is None or int(major[0]) >= 18:
+            return ["/var/lib/postgresql"]
+    return list(known.keeps) or ["/data"]
 
 
 def _image(lines: _Lines, wish: RequestedService, known: KnownImage) -> None:

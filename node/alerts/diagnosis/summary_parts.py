@@ -33,7 +33,7 @@ _ADVICE: Final = {
     _K.MISSING_LIBRARY: "Install the module and rebuild the image",
     _K.MISSING_SECRET: "Create the secret or add it to the spec",
     _K.MISSING_SETTING: "Add the setting",
-    _K.OPEN_FILES_LIMIT: "Raise the limit on open files or fix the leak",
+    _K.OPEN_FILES_LIMIT: "Fix the leak, or raise nofile in ulimits, which is only 1,024 by default since Docker 29",
     _K.OUT_OF_MEMORY: "Raise the memory limit or use less memory",
     _K.PERMISSION_DENIED: "Check the user and its permissions",
     _K.PORT_IN_USE: "Free the port or choose another",

@@ -79,7 +79,8 @@ def _warning(
         # Most likely staging beside production, which must be neither removed nor deployed over.
         text = f"{fact}, in use in project {project}. A second environment needs no further step"
         if can_link and image_of(spec):
-            text += f". For a rename, see the manual; the volume's Docker name is {engine_name_of(state, old.id)}"
+            text += ". For a rename, see orca/docs/storage.md#existing-docker-volumes"
+            text += f"; the volume's Docker name is {engine_name_of(state, old.id)}"
         return text
     steps = [f"run `orca rm {display_name(service)}`"] if service in state.services else []
     if project == spec.project:

@@ -144,3 +144,19 @@ def test_any_sentence_yields_a_valid_file_or_an_explained_error(sentence: str) -
     except InvalidRequestError:
         return
     assert check_services(found.specs, ()) == ()
+
+
+@pytest.mark.parametrize(
+    ("prompt", "target"),
+    [
+        ("postgres", "/var/lib/postgresql/data"),
+        ("postgres:17.2-alpine", "/var/lib/postgresql/data"),
+        ("postgres 18", "/var/lib/postgresql"),
+        ("postgres:18-alpine", "/var/lib/postgresql"),
+        ("postgres:latest", "/var/lib/postgresql"),
+    ],
+)
+def test_postgres_gets_the_mount_that_its_version_accepts(prompt, target):
+    (spec,) = generate(prompt).specs
+
+    assert [mount.target for mount in spec.mounts] == [target]
