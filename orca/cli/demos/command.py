@@ -4,10 +4,12 @@ Every step uses the public interface: `orca up` in a child process, service file
 failure is real: `docker kill` for the container or, without Docker, SIGKILL for the node.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import asyncclick as click
 
+from orca.cli.interrupt import run_until_terminated
 from orca.cli.parser_and_dispatch import Session, first_error, option, report_error, subcommand
 
 if TYPE_CHECKING:
@@ -29,7 +31,7 @@ CLEAN_S_MAX: Final = 90.0
         help=f"Run N nodes (WebAssembly only) and kill one under load (default: 1, maximum: {NODES_MAX}).",
     ),
     option("--break", "is_broken", is_flag=True, help="Deploy failing services and show their alerts."),
-    option("--tls", "in_tls", is_flag=True, help="Serve and request HTTPS using the cluster CA."),
+    option("--tls", "in_tls", is_flag=True, help="Serve and request HTTPS using the ingress CA."),
     more=(
         "Uses only the loopback address and a temporary directory. Docker is optional. --json prints answers, "
         "healed_s and status; with --keep it adds node (api, process, directory, and end, the cleanup command)."
@@ -39,7 +41,14 @@ CLEAN_S_MAX: Final = 90.0
 async def demo_command(
     session: Session, is_kept: bool, port: int | None, nodes: int, is_broken: bool, in_tls: bool
 ) -> int:
-    """Run the selected demo."""
+    """Run the selected demo. Its nodes have sessions of their own, so it must live to stop them."""
+    run = partial(_run_demo, session, is_kept=is_kept, port=port, nodes=nodes, is_broken=is_broken, in_tls=in_tls)
+    return await run_until_terminated(run)
+
+
+async def _run_demo(
+    session: Session, *, is_kept: bool, port: int | None, nodes: int, is_broken: bool, in_tls: bool
+) -> int:
     from orca.cli.demos.node import DemoNode
     from orca.cli.demos.steps import Demo
     from orca.errors import InvalidRequestError

@@ -3,6 +3,7 @@
 import platform
 import secrets
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -198,13 +199,16 @@ class Demo:
         self.say("")
         self.say("Next steps:", "bold")
         for command, why in (
-            ("orca up", "run a permanent node"),
+            ("orca init root@n1 root@n2 root@n3", "turn three servers into a cluster"),
+            ("orca up", "or run a permanent node here"),
             ("orca deploy service.toml", "or a compose.yaml; waits until healthy"),
             ("orca status, orca ps, orca logs web -f", "inspect it"),
             ("orca scale web=3, orca rollback web", "scale it or roll it back"),
             ("orca help", "list all commands"),
         ):
             self.say(f"  {command:<40} {why}")
+        tutorial = Path(__file__).parents[2] / "docs/tutorial.md"
+        self.say(f"The tutorial makes a Compose app survive the loss of a server: {tutorial}")
 
     async def keep(self) -> None:
         """Print how to reach and stop the node."""
@@ -237,15 +241,17 @@ class Demo:
         from orca.commands.remove import remove_services
         from orca.errors import OrcaError
 
-        self.say("")
-        self.say("Cleaning up", "bold")
+        with suppress(OSError):  # the terminal or the pipe may be gone, and the node must stop all the same
+            self.say("")
+            self.say("Cleaning up", "bold")
         with trio.move_on_after(CLEAN_S_MAX / 3):
             try:
                 async with open_client(self.node.address, timeout_s=5.0) as client:
                     names = [service.id for service in (await client.services()).services]
                     await remove_services(client, names, ignore, timeout_s=20.0)
             except OrcaError as error:
-                self.console.note(f"failed to remove the services: {error.message}", "yellow")
+                with suppress(OSError):
+                    self.console.note(f"failed to remove the services: {error.message}", "yellow")
         await self.node.stop()
         if (self.node.directory / CONTAINER_SERVICE).exists() and self.cluster:
             for left in await trio.to_thread.run_sync(docker_clean, self.cluster, self.image):

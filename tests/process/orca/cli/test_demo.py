@@ -5,12 +5,14 @@ import os
 import platform
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace
 
+import psutil
 import pytest
 import trio
 
@@ -83,6 +85,23 @@ def test_demonstration_succeeds_without_docker_and_leaves_nothing() -> None:
         assert list(Path(home).iterdir()) == []
     finally:
         shutil.rmtree(home)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP], ids=["terminated", "terminal closed"])
+def test_demo_that_is_stopped_leaves_no_node(number, tmp_path):
+    environ = {**os.environ, "TMPDIR": str(tmp_path), "DOCKER_HOST": f"unix://{tmp_path}/no.sock"}
+    command = ["env", "--default-signal=HUP", sys.executable, "-m", "orca", "demo"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environ) as demo:
+        next(line for line in demo.stdout if "API http" in line)
+        (node,) = psutil.Process(demo.pid).children()
+        if number == signal.SIGHUP:
+            demo.stdout.close()
+
+        demo.send_signal(number)
+
+        assert demo.wait(180) in {128 + number, 128 + signal.SIGPIPE}
+    assert not node.is_running()
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_demonstration_succeeds_on_a_python_without_the_newer_system_calls(tmp_path: Path) -> None:
