@@ -91,10 +91,10 @@ def install_wheels(python: Path, requirements: list[str]) -> str | None:
     return canonicalize_name(missing[1])
 
 
-def install_dependencies(python: Path, lock: str, allowed: dict[str, SpecifierSet]) -> list[str]:
-    """Install the packages that `lock` pins, and return a line for each that has no wheel of the pinned version."""
+def install_dependencies(python: Path, pins: dict[str, str], allowed: dict[str, SpecifierSet]) -> list[str]:
+    """Install the pinned packages, and return a line for each that has no wheel of the pinned version."""
     # The hashes are not checked, because wheels for a new Python are often added to a release after it was locked.
-    pins = {name: version for name, (version, _) in parse_pins(lock).items()}
+    pins = dict(pins)
 
     # pip reports only the first pin that has no wheel, so each attempt finds one more.
     without_wheel: dict[str, str] = {}
@@ -130,7 +130,8 @@ def cached_python(version: str) -> Path:
             report(f"Installing Python {version} and the dependencies into {prefix} …")
             shutil.rmtree(prefix, ignore_errors=True)
             output_of(*MICROMAMBA_CREATE, f"--prefix={prefix}", f"python=={version}", "pip")
-            deviations_file.write_text("\n".join(install_dependencies(python, lock, allowed)))
+            pins = {name: pinned for name, (pinned, _) in parse_pins(lock, version).items()}
+            deviations_file.write_text("\n".join(install_dependencies(python, pins, allowed)))
 
     for deviation in deviations_file.read_text().splitlines():
         report(deviation)

@@ -108,6 +108,18 @@ def named_source(name: str, file: str = "") -> Source:
     return next(built_in, Source(repository=repository, revision=revision or "main", file=file))
 
 
+def describe_download(source: Source) -> str:
+    """Name a model, with the size and duration of its download if it is a built-in one."""
+    for built_in, size in _FILE_BYTES:
+        if source == built_in:
+            minutes = math.ceil(size * 8 / 100e6 / 60)
+            return (
+                f"{source.repository} ({format_bytes(size)}, about {minutes} min at 100 Mbit/s; "
+                f"it needs {format_bytes(needed_bytes(size))} of memory while it runs)"
+            )
+    return source.repository
+
+
 def _too_large(name: str, size: int, memory_bytes_max: float) -> InvalidRequestError:
     return InvalidRequestError(
         f"{name} needs {format_bytes(needed_bytes(size))} of memory, but a node allows its model "

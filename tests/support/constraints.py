@@ -1,62 +1,68 @@
 """The pinned, hashed dependencies in `.ci/`, and how they are regenerated.
 
-`constraints-node.txt` has what a node needs, with the `dns` extra, and `constraints.txt` adds what the checks need.
-`constraints-ai.txt` adds llama.cpp, and `constraints-ai-build.txt` has the tools that build it. All agree on versions.
-They name no index, so any mirror or directory of wheels works. The resolver is pip-tools, in a temporary environment.
+`constraints-node.txt` has what a node needs, with the `dns` extra, and `constraints-build.txt` what builds Orca.
+`constraints.txt` has both and what the checks need. `constraints-ai.txt` adds llama.cpp, and `constraints-ai-build.txt`
+has the tools that build it. All agree on versions, and hold for every supported Python.
+They name no index, so any mirror or directory of wheels works. The resolver is uv.
 """
 
-import os
 import subprocess
 import sys
 import tempfile
+import tomllib
 from collections.abc import Collection
 from pathlib import Path
 
-RESOLVER = "pip-tools==7.6.2"
+from packaging.markers import Marker
+
 ALL = Path(".ci/constraints.txt")
 NODE = Path(".ci/constraints-node.txt")
+BUILD = Path(".ci/constraints-build.txt")
 AI = Path(".ci/constraints-ai.txt")
 AI_BUILD = Path(".ci/constraints-ai-build.txt")
 AI_BUILD_TOOLS = ("scikit-build-core", "pip>=23.1")
 """Debian 12's older pip ignores its cache of built wheels when it checks hashes, and would compile on every install."""
+OLDEST_PYTHON = "3.11"
+WITH_WHEELS = (
+    "numpy>=2.6; python_version >= '3.15'",
+    "numpy; python_version < '3.15'",
+    "pyyaml>=6.0.5; python_version >= '3.15'",
+    "pyyaml; python_version < '3.15'",
+)
+"""A server has no compiler, so each Python needs releases that have wheels for it."""
 _HEADER = """\
 # {what}, pinned and hashed.
 # Made from pyproject.toml by: python -m tests --constraints
 """
-_OPTIONS = (
-    "--quiet",
-    "--generate-hashes",
-    "--allow-unsafe",
-    "--strip-extras",
-    "--no-header",
-    "--no-annotate",
-    "--no-emit-index-url",
-    "--no-emit-trusted-host",
-    "--no-emit-find-links",
-    "--no-emit-options",
-)
+_OPTIONS = ("--quiet", "--universal", "--generate-hashes", "--no-header", "--no-annotate")
 
 
-def parse_pins(text: str) -> dict[str, tuple[str, int]]:
-    """Version and number of hashes of every package pinned in `text`, by normalised name.
+def parse_pins(text: str, python: str = OLDEST_PYTHON) -> dict[str, tuple[str, int]]:
+    """Version and number of hashes of every package that `text` pins for `python` on this system, by normalised name.
 
     Raises ValueError for a line that is no pin, no hash and no comment: an index option
     for example, which must never get in.
     """
     pins: dict[str, tuple[str, int]] = {}
     name = ""
+    applies = True
+    environment = {"python_version": ".".join(python.split(".")[:2]), "python_full_version": python}
     for number, raw in enumerate(text.splitlines(), start=1):
         line = raw.strip().removesuffix("\\").strip()
         if not line or line.startswith("#"):
             continue
         if line.startswith("--hash=sha256:") and name:
-            version, hashes = pins[name]
-            pins[name] = (version, hashes + 1)
+            if applies:
+                version, hashes = pins[name]
+                pins[name] = (version, hashes + 1)
             continue
-        name, separator, version = line.partition("==")
+        pin, _, marker = line.partition(" ; ")
+        name, separator, version = pin.partition("==")
         if not separator or name.startswith("-"):
             raise ValueError(f"line {number}: {line!r} is neither name==version nor a sha256 hash")
-        pins[name] = (version, 0)
+        applies = not marker or Marker(marker).evaluate(environment)
+        if applies:
+            pins[name] = (version, 0)
     return pins
 
 
@@ -75,41 +81,38 @@ def without(text: str, names: Collection[str]) -> str:
 def regenerate(root: Path, *, upgrade: bool) -> None:
     """Write the files again; with `upgrade` every package moves to its newest version.
 
-    Raises subprocess.CalledProcessError when the resolver fails; the files are then as
-    they were.
+    Raises subprocess.CalledProcessError when the resolver fails; the files are then as they were.
     """
+    settings = tomllib.loads((root / "pyproject.toml").read_text())
+    build = settings["build-system"]["requires"]
+    extras = settings["project"]["optional-dependencies"]
+    node = [*settings["project"]["dependencies"], *extras["dns"], *WITH_WHEELS]
+    wanted = {
+        ALL: ("What Orca and its checks need", [*node, *build, *extras["dev"]]),
+        NODE: ("What an Orca node needs", node),
+        BUILD: ("What builds Orca and its manual", build),
+        AI: ("What a language model on an Orca node needs beside it, for pip install --no-deps", extras["ai"]),
+        AI_BUILD: ("What builds llama.cpp", AI_BUILD_TOOLS),
+    }
+
+    resolved: dict[Path, str] = {}
+    for target, (_, requirements) in wanted.items():
+        previous = "" if upgrade else (root / target).read_text()
+        resolved[target] = _resolve(requirements, previous, resolved.get(ALL, ""))
+    resolved[AI] = without(resolved[AI], parse_pins(resolved[NODE]))
+
+    for target, (what, _) in wanted.items():
+        (root / target).write_text(_HEADER.format(what=what) + resolved[target])
+        print(f"Wrote {target}: {len(parse_pins(resolved[target]))} packages.", flush=True)
+
+
+def _resolve(requirements: Collection[str], previous: str, constraints: str) -> str:
+    """Return pins for `requirements` that agree with `constraints`, and with `previous` where they can."""
     with tempfile.TemporaryDirectory(prefix="orca-constraints-") as scratch:
-        place = Path(scratch)
-        print(f"Making a throw-away environment with {RESOLVER} …", flush=True)
-        subprocess.run([sys.executable, "-m", "venv", str(place / "venv")], check=True)
-        tools = place / "venv" / "bin"
-        subprocess.run([str(tools / "pip"), "install", "--quiet", RESOLVER], check=True)
-        everything, node, model = place / "all.txt", place / "node.txt", place / "ai.txt"
-        if not upgrade and (root / ALL).exists():
-            everything.write_text((root / ALL).read_text())
-        print("Resolving what the checks need …", flush=True)
-        _compile(root, tools, everything, "--extra=dev", "--extra=dns", *(["--upgrade"] if upgrade else []))
-        print("Resolving what a node needs, at the same versions …", flush=True)
-        _compile(root, tools, node, "--extra=dns", f"--constraint={everything}")
-        print("Resolving what a language model needs …", flush=True)
-        _compile(root, tools, model, "--extra=ai", f"--constraint={everything}")
-        model.write_text(without(model.read_text(), parse_pins(node.read_text())))
-        (place / "build.in").write_text("\n".join(AI_BUILD_TOOLS))
-        _compile(root, tools, place / "build.txt", f"--constraint={everything}", source=str(place / "build.in"))
-        for target, made, what in (
-            (AI_BUILD, place / "build.txt", "What builds llama.cpp"),
-            (ALL, everything, "What Orca and its checks need"),
-            (NODE, node, "What an Orca node needs"),
-            (AI, model, "What a language model on an Orca node needs beside it, for pip install --no-deps"),
-        ):
-            pins = "".join(line for line in made.read_text().splitlines(keepends=True) if not line.startswith("#"))
-            (root / target).write_text(_HEADER.format(what=what) + pins.lstrip("\n").replace("\n\n", "\n"))
-            print(f"Wrote {target}: {len(parse_pins(pins))} packages.", flush=True)
-
-
-def _compile(root: Path, tools: Path, output: Path, *options: str, source: str = "pyproject.toml") -> None:
-    if source == "pyproject.toml":
-        options += ("--build-deps-for=editable",)
-    command = [str(tools / "pip-compile"), *_OPTIONS, *options, f"--output-file={output}", source]
-    environment = {**os.environ, "CUSTOM_COMPILE_COMMAND": "python -m tests --constraints"}
-    subprocess.run(command, cwd=root, env=environment, check=True)
+        Path(scratch, "wanted.in").write_text("\n".join(requirements))
+        Path(scratch, "constraints.txt").write_text(constraints)
+        Path(scratch, "pins.txt").write_text(previous)
+        command = [sys.executable, "-m", "uv", "pip", "compile", *_OPTIONS, f"--python-version={OLDEST_PYTHON}"]
+        command += ["--constraint=constraints.txt", "--output-file=pins.txt", "wanted.in"]
+        subprocess.run(command, cwd=scratch, check=True)
+        return Path(scratch, "pins.txt").read_text()

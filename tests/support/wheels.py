@@ -11,15 +11,15 @@ from tests.support.paths import CACHE, ROOT
 REQUIREMENTS = ROOT / ".ci/constraints-node.txt"
 
 
-def node_wheels(python_version):
-    directory = CACHE / f"wheels-{python_version}-{hashlib.sha256(REQUIREMENTS.read_bytes()).hexdigest()[:16]}"
+def node_wheels(python_version, lock=REQUIREMENTS):
+    directory = CACHE / f"wheels-{python_version}-{hashlib.sha256(lock.read_bytes()).hexdigest()[:16]}"
     CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / "wheels.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with (CACHE / "wheels.lock").open("w") as cache_lock:
+        fcntl.flock(cache_lock, fcntl.LOCK_EX)
         if not directory.exists():
             partial = directory.with_name(f"partial-{directory.name}")
             tags = ("2014", *(f"_2_{minor}" for minor in range(17, 37)))
-            command = [sys.executable, "-m", "pip", "download", "--no-deps", "--only-binary=:all:", "-r", REQUIREMENTS]
+            command = [sys.executable, "-m", "pip", "download", "--no-deps", "--only-binary=:all:", "-r", lock]
             command += [f"--python-version={python_version}", f"--dest={partial}"]
             command += [f"--platform=manylinux{tag}_{platform.machine()}" for tag in tags]
             done = subprocess.run(command, capture_output=True, text=True, timeout=900, check=False)

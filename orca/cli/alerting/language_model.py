@@ -2,6 +2,7 @@
 
 import importlib.util
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -54,8 +55,8 @@ def _get_model(
 ) -> None:
     """Download a model from Hugging Face and convert it for llama.cpp.
 
-    The default is SmolLM3-3B (a 6.2 GB download) if the host has about 5 GiB of memory or more, SmolLM2-1.7B (3.4 GB)
-    from about 3 GiB, otherwise SmolLM2-360M (720 MB). To use another model, give a Hugging Face REPOSITORY
+    The default is SmolLM3-3B (a 1.9 GB download) if the host has about 5 GiB of memory or more, SmolLM2-1.7B (1.1 GB)
+    from about 3 GiB, otherwise SmolLM2-360M (390 MB). To use another model, give a Hugging Face REPOSITORY
     (OWNER/NAME) and optionally one of its GGUF files, or a local FOLDER (starting with "/" or ".") with the published
     model files, or a local GGUF file.
 
@@ -70,6 +71,7 @@ def _get_model(
         if _offer_sharing(session, is_confirmed) if is_shared is None else is_shared:
             _share(session, names, is_confirmed)
             return
+        _announce_download(console, names, limit)
         _offer_packages(console, names, is_confirmed, runs_here=True)
         _get(console, names, limit)
     except OSError as error:
@@ -129,17 +131,28 @@ def _share(session: Session, names: list[str], is_confirmed: bool) -> None:
     share_model(session.in_context(), path or names, is_confirmed=is_confirmed)
 
 
+def _announce_download(console: "Console", names: list[str], memory_bytes_max: int) -> None:
+    """State the size first. A host that has no room for a model also learns that before it compiles anything."""
+    from orca.weights.download import default_source, describe_download, named_source
+
+    if _local_path(names) is None:
+        source = named_source(*names) if names else default_source(memory_bytes_max)
+        console.note(f"the model is {describe_download(source)}")
+
+
 def _offer_packages(console: "Console", names: list[str], is_confirmed: bool, *, runs_here: bool) -> None:
     """Install what is missing, if the user agrees. Without llama.cpp, a model can still be downloaded."""
     from orca.errors import NotAvailableError
     from orca.weights.model_paths import INSTALL
-    from orca.weights.runtime_packages import install_requirements, missing_requirements
+    from orca.weights.runtime_packages import COMPILE_TIME, install_requirements, missing_requirements
 
     path = _local_path(names)
     tools = missing_requirements(("gguf", "huggingface_hub") if path is None else ("gguf",) if path.is_dir() else ())
     missing = [*tools, *missing_requirements(("llama_cpp",) if runs_here else ())]
+    if missing != tools:
+        console.note(f"llama.cpp is missing, and compiling it takes {COMPILE_TIME}")
     if missing and (is_confirmed or _agrees(console, f"Install {' '.join(missing)} into {sys.prefix}?")):
-        console.note(f"installing {' '.join(missing)}; this can take several minutes")
+        console.note(f"installing {' '.join(missing)}")
         install_requirements(missing)
     elif tools:
         raise NotAvailableError(f"not installed: {' '.join(missing)}", hint=INSTALL)
@@ -147,6 +160,7 @@ def _offer_packages(console: "Console", names: list[str], is_confirmed: bool, *,
 
 def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
     from orca.weights.download import default_source, get_model, import_file, import_folder, named_source
+    from orca.weights.download_progress import reporting_growth
     from orca.weights.model_paths import models_dir
 
     folder = models_dir(console.environ)
@@ -154,7 +168,8 @@ def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
         (import_folder if path.is_dir() else import_file)(path, folder, memory_bytes_max)
         return
     source = named_source(*names) if names else default_source(memory_bytes_max)
-    if console.as_json or console.is_quiet or not console.err.isatty():
+    has_bars = console.err.isatty() and not (console.as_json or console.is_quiet)
+    if not has_bars:
         from huggingface_hub.utils import disable_progress_bars
 
         disable_progress_bars()
@@ -163,7 +178,8 @@ def _get(console: "Console", names: list[str], memory_bytes_max: int) -> None:
         console.note(f"{reason}\ndownloading the full weights of {source.repository} instead, to convert them")
 
     console.note(f"downloading {(source.ready or source).repository}")
-    get_model(source, folder, memory_bytes_max, on_fallback)
+    with nullcontext() if has_bars else reporting_growth(folder, console.note):
+        get_model(source, folder, memory_bytes_max, on_fallback)
 
 
 def _list(console: "Console", memory_bytes_max: int) -> None:

@@ -66,6 +66,8 @@ class Connection:
         self.needs_password = False
         self.ssh_address = ""
         """The host's own address at which the connection arrived."""
+        self.show_progress: Callable[[str], None] = lambda _: None
+        """Receives the lines that a long call reports before its result."""
         self._password: str | None = None
         self._open()
 
@@ -114,6 +116,9 @@ class Connection:
             self._is_in_python = True
         self._send_json((function.__module__, function.__name__, arguments, keywords))
         reply = msgspec.json.decode(self._read_line())
+        while "progress" in reply:
+            self.show_progress(f"{self.label}: {reply['progress']}")
+            reply = msgspec.json.decode(self._read_line())
         if "error" in reply:
             raise HostStepError(f"{self.label}: {reply['error']}", hint=reply["hint"])
         result: T = msgspec.convert(reply["result"], get_type_hints(function)["return"])

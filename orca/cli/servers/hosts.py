@@ -28,6 +28,7 @@ def connect_all(stack: ExitStack, console: Console, destinations: Iterable[SshDe
     for destination in dict.fromkeys(destinations):
         console.note(f"{destination}: checking")
         host = Connection(destination)
+        host.show_progress = lambda line: console.note(clean(line))
         stack.callback(host.close)
         host.log_in()
         first = hosts.setdefault(host.survey.instance, host)

@@ -9,11 +9,14 @@ from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session
 from orca.cli.servers.commands import ssh_members
 from orca.cli.servers.connection import Connection
-from orca.cli.servers.hosts import confirm, connect_all, on_each, read_state
+from orca.cli.servers.hosts import confirm, connect_all, install_packages, on_each, read_state
 from orca.cli.servers.join_plan import check_can_join
 from orca.cli.servers.remote import models
+from orca.errors import InvalidRequestError
 from orca.model.units import format_bytes
-from orca.weights.runtime_packages import BUILD_PACKAGES
+from orca.weights.download import default_source, describe_download, named_source
+from orca.weights.memory import allowed_bytes
+from orca.weights.runtime_packages import BUILD_PACKAGES, COMPILE_TIME
 
 _CHUNKS_PER_NOTE = 32
 
@@ -27,28 +30,51 @@ def share_model(session: Session, source: Path | list[str], *, is_confirmed: boo
         check_can_join(on_each(hosts, read_state), cluster)
         found = on_each(hosts, lambda host: host.call(models.describe))
         bare = [host for host in hosts if found[host.label].needs_compiler]
-        plan = [f"{host.label}: install {', '.join(BUILD_PACKAGES)}" for host in bare]
-        plan += [f"{host.label}: install the model, and llama.cpp if it is missing" for host in hosts]
-        confirm(console, plan, is_confirmed=is_confirmed)
-        on_each(bare, lambda host: host.install_packages(BUILD_PACKAGES))
+        compiling = [host for host in hosts if not found[host.label].has_runtime]
+        # The default model that fits the smallest host fits them all.
+        first = min(hosts, key=lambda host: found[host.label].memory_bytes)
+        confirm(console, _plan(found, first.label, source), is_confirmed=is_confirmed)
+
+        on_each(bare, lambda host: install_packages(console, host, BUILD_PACKAGES))
+        on_each(compiling, lambda host: host.call(models.install_runtime))
         if isinstance(source, Path):
             name, digest, read = source.name, models.digest(str(source)), partial(models.read_chunk, str(source))
         else:
-            # The default model that fits the smallest host fits them all.
-            first = min(hosts, key=lambda host: found[host.label].memory_bytes)
-            console.note(f"{first.label}: installing the runtime and downloading; this takes several minutes")
             path = first.call(models.get, source)
             name, digest = Path(path).name, first.call(models.digest, path)
             read = partial(_read_from, first, path)
         if lacking := [host for host in hosts if not host.call(models.has_model, name, digest)]:
             _copy(console, read, lacking)
             on_each(lacking, lambda host: host.call(models.keep_incoming, name, digest))
-        console.note("activating the model; compiling llama.cpp takes several minutes where it is missing")
+        console.note("activating the model")
         on_each(hosts, lambda host: host.call(models.activate, name))
     if console.as_json:
         console.data({"model": name, "hosts": [host.label for host in hosts]})
     else:
         console.line(f"{name} is installed on {', '.join(host.label for host in hosts)}", "green")
+
+
+def _plan(found: dict[str, models.ModelHost], downloader: str, source: Path | list[str]) -> list[str]:
+    """Describe each step with its time or size."""
+    plan = []
+    for label, host in found.items():
+        if host.needs_compiler:
+            plan.append(f"{label}: install {', '.join(BUILD_PACKAGES)}")
+        if not host.has_runtime:
+            plan.append(f"{label}: compile llama.cpp at a low priority, which takes {COMPILE_TIME}")
+
+    if isinstance(source, Path):
+        return [*plan, f"copy {source.name} ({format_bytes(source.stat().st_size)}) to each host that lacks it"]
+    try:
+        limit = allowed_bytes(None, found[downloader].memory_bytes)
+        download = describe_download(named_source(*source) if source else default_source(limit))
+    except InvalidRequestError as error:
+        # The host decides, because its own settings may allow more memory.
+        download = f"a model only if [ai] memory_bytes_max allows one, because {error.message} by default"
+    plan.append(f"{downloader}: download {download}")
+    if len(found) > 1:
+        plan.append("copy the model through this machine to each other host that lacks it")
+    return plan
 
 
 def _read_from(host: Connection, path: str, offset: int) -> str:

@@ -25,11 +25,17 @@ _PACKAGES: Final = {
     "wireguard": ("wireguard-go",),
 }
 _DESCRIPTIONS: Final = {
-    "python": "Python 3.11 or later with venv",
+    "python": "Python 3.11 to 3.15 with venv (3.15 also needs its headers and a C compiler, because lmdb has no "
+    "wheel for it)",
     "docker": "Docker",
     "ip": "iproute2",
     "wg": "wireguard-tools",
     "wireguard": "the WireGuard kernel module or wireguard-go",
+}
+_PYTHON_ADVICE: Final = {
+    "ubuntu 22.04": "Ubuntu 22.04 has only Python 3.10 and a pre-release of 3.11, so upgrade it to 24.04, or add a "
+    "Python from the third-party deadsnakes archive: `sudo add-apt-repository ppa:deadsnakes/ppa && sudo apt-get "
+    "install python3.12-venv`; leave `python3` as it is",
 }
 _OPTIONAL: Final = ("btrfs", "restic")
 """Only failover and a backup repository need these, so a system on which Orca installs nothing may lack them."""
@@ -76,11 +82,14 @@ def packages_to_install(host: str, survey: Survey, *, needs_docker: bool) -> tup
     if survey.system not in _DOCKER_PACKAGES:
         missing = [one for one in missing if one not in _OPTIONAL]
     if missing and survey.system not in _DOCKER_PACKAGES:
-        raise InvalidRequestError(
-            f"{host} runs {survey.system} and lacks: {'; '.join(_DESCRIPTIONS.get(one, one) for one in missing)}",
-            hint="install these and try again; Orca installs packages only on Debian 12 and 13, and on Ubuntu 24.04 "
-            "and 26.04",
+        lacking = "; ".join(_DESCRIPTIONS.get(name, name) for name in missing)
+        hint = (
+            "install these and try again; Orca installs packages only on Debian 12 and 13, and on Ubuntu 24.04 "
+            "and 26.04"
         )
+        if "python" in missing and survey.system in _PYTHON_ADVICE:
+            hint += f". {_PYTHON_ADVICE[survey.system]}"
+        raise InvalidRequestError(f"{host} runs {survey.system} and lacks: {lacking}", hint=hint)
     packages = survey.unfinished.split()
     for one in missing:
         packages += _DOCKER_PACKAGES[survey.system] if one == "docker" else _PACKAGES[one]

@@ -18,7 +18,7 @@ _ROOT: Final = Path(__file__).parents[3]
 _SUFFIXES: Final = frozenset(
     {".py", ".sh", ".css", ".html", ".js", ".json", ".md", ".svg", ".toml", ".wasm", ".wat", ".yaml", ".yml", ".conf"}
 )
-_NAMES: Final = frozenset({"Dockerfile", "requirements.txt"})
+_NAMES: Final = frozenset({"Dockerfile", "requirements.txt", "manual.zip"})
 """With `_SUFFIXES`, what a wheel contains. A checkout may have other files, such as an example's `.env`."""
 
 

@@ -7,8 +7,9 @@ from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, install_packages, on_each, read_state, take_over, wait_out
 from orca.cli.servers.prerequisites import btrfs_warning, packages_to_install
 from orca.cli.servers.release_archive import Release
-from orca.cli.servers.remote import trial
+from orca.cli.servers.remote import programs, trial
 from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk, service_regression
+from orca.cli.systemd.needrestart import exemption_path, exemption_text
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN, SYSTEM_UNIT_DROP_IN
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.core_api_view import StatusReply
@@ -46,6 +47,8 @@ def upgrade_cluster(
 
     def stage(host: Connection) -> int:
         console.note(f"{host.label}: installing Orca {release.name}")
+        unit = states[host.label].unit
+        host.call(programs.write_setting, str(exemption_path(unit)), exemption_text(unit))
         return host.call(trial.stage, *release)
 
     oldest_schema = min(on_each(outdated, stage).values())

@@ -10,6 +10,7 @@ from typing import Final
 from orca.atomic_files import replace_file
 from orca.cli.arguments.node_options import node_arguments
 from orca.cli.systemd.installed_units import installed_units
+from orca.cli.systemd.needrestart import exemption_path, exemption_text
 from orca.cli.systemd.systemctl import Systemd
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN
 from orca.cli.systemd.unit_plan import UnitPlan
@@ -47,6 +48,8 @@ def install_unit(
     before = systemd.show(name)
     _check_name_is_free(systemd, plan, before, is_forced=is_forced)
     _check_directory_is_free(Path(plan.unit.data_dir), before["MainPID"])
+    if not systemd.is_user:
+        _write(exemption_path(path.name), exemption_text(path.name).encode())
     old_text = path.read_bytes() if path.exists() else None
     is_changed = old_text != plan.text.encode()
     if not is_changed and prepare is None and before["ActiveState"] == "active":
@@ -144,6 +147,8 @@ def _remove(systemd: Systemd, name: str) -> None:
         systemd.run("reset-failed", f"{name}.service")
     try:
         systemd.path(name).unlink(missing_ok=True)
+        if not systemd.is_user:
+            exemption_path(f"{name}.service").unlink(missing_ok=True)
         if not (systemd.is_user or installed_units(systemd)):
             _slice_drop_in(systemd).unlink(missing_ok=True)
     except OSError as error:

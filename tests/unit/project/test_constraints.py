@@ -16,7 +16,8 @@ from node.api.dashboard.assets import LIBRARIES
 from orca.weights.runtime_packages import REQUIREMENTS
 from tests.lowest_versions import lowest
 from tests.support.constraints import AI as AI_PINS
-from tests.support.constraints import AI_BUILD, ALL, NODE, parse_pins, without
+from tests.support.constraints import AI_BUILD, ALL, NODE, WITH_WHEELS, parse_pins, without
+from tests.support.constraints import BUILD as BUILD_PINS
 from tests.support.paths import ROOT
 from tests.unit.project import tidy
 
@@ -37,7 +38,9 @@ def pins_of(path: Path) -> dict[str, tuple[str, int]]:
 
 
 @pytest.mark.parametrize(
-    ("path", "requirements"), [(ALL, [*BUILD, *RUN, *DEV]), (NODE, [*BUILD, *RUN])], ids=["checks", "node"]
+    ("path", "requirements"),
+    [(ALL, [*BUILD, *RUN, *DEV]), (NODE, RUN), (BUILD_PINS, BUILD)],
+    ids=["checks", "node", "build"],
 )
 def test_every_requirement_is_pinned_to_a_version_that_it_allows(path: Path, requirements: list[str]) -> None:
     pins = pins_of(path)
@@ -66,16 +69,25 @@ def test_model_pins_cover_only_packages_that_a_node_lacks() -> None:
     assert without("a==1 \\\n    --hash=0\n# x\nb==2 \\\n    --hash=1\n", ["a"]) == "b==2 \\\n    --hash=1\n"
 
 
-@pytest.mark.parametrize("path", [ALL, NODE, AI_PINS, AI_BUILD], ids=["checks", "node", "model", "model build"])
+@pytest.mark.parametrize("path", [ALL, NODE, BUILD_PINS, AI_PINS, AI_BUILD], ids=str)
 def test_every_pin_has_a_hash(path: Path) -> None:
     pins = pins_of(path)
     assert pins
     assert [name for name, (_, hashes) in pins.items() if hashes == 0] == []
 
 
-def test_node_and_the_checks_use_the_same_versions() -> None:
-    everything = pins_of(ALL)
-    assert {name: everything.get(name) for name in pins_of(NODE)} == pins_of(NODE)
+@pytest.mark.parametrize("path", [NODE, BUILD_PINS], ids=str)
+@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14", "3.15"])
+def test_node_the_build_and_the_checks_use_the_same_versions(path, python) -> None:
+    everything = parse_pins((ROOT / ALL).read_text(), python)
+    pins = parse_pins((ROOT / path).read_text(), python)
+    assert {name: everything.get(name) for name in pins} == pins
+
+
+def test_newest_python_gets_the_releases_that_have_wheels_for_it():
+    pins = parse_pins((ROOT / NODE).read_text(), "3.15")
+    for requirement in map(Requirement, WITH_WHEELS):
+        assert pins[requirement.name][0] in requirement.specifier
 
 
 def imported(module: tidy.Module) -> Iterator[str]:

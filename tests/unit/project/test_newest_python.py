@@ -30,7 +30,7 @@ def test_pin_without_a_wheel_takes_a_later_allowed_wheel_or_is_built(monkeypatch
     monkeypatch.setattr(newest_python, "install_wheels", install_wheels)
     monkeypatch.setattr(newest_python, "output_of", lambda *command: wheels[-1])
     allowed = {"example": SpecifierSet(">=1,<3")}
-    assert newest_python.install_dependencies(Path("python"), "example==2.0", allowed) == deviations
+    assert newest_python.install_dependencies(Path("python"), {"example": "2.0"}, allowed) == deviations
 
 
 @pytest.mark.parametrize(("arguments", "program"), [(["demo"], "demo"), ([], "pytest")])

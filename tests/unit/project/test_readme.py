@@ -53,6 +53,7 @@ def test_script_installs_pinned_packages_then_runs_its_command(tmp_path, name, r
 
     assert result.stdout.splitlines() == [
         "python3 -m venv .venv",
+        "pip install --no-deps --require-hashes -r .ci/constraints-build.txt",
         "pip install --no-deps --require-hashes -r .ci/constraints-node.txt",
         *(f"pip install --no-deps --require-hashes --no-build-isolation -r {lock}" for lock in requirements),
         "pip install --no-deps --no-build-isolation -e .",

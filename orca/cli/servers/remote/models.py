@@ -10,10 +10,20 @@ from pathlib import Path
 from typing import Final
 
 from orca.cli.servers.remote.daemon import running_daemon
-from orca.cli.servers.remote.programs import StepError, run
+from orca.cli.servers.remote.programs import StepError, run, run_with_progress
 
 CHUNK_BYTES: Final = 4 * 2**20
 _INCOMING: Final = ".incoming"
+_INSTALL_RUNTIME: Final = """
+import sys
+from orca.errors import OrcaError
+from orca.weights.runtime_packages import REQUIREMENTS, install_requirements
+try:
+    install_requirements([REQUIREMENTS["llama_cpp"]])
+except OrcaError as error:
+    sys.exit(f"error: {error.message}\\nhint: {error.hint}")
+"""
+"""Every release that can receive a model exports these names."""
 
 
 @dataclass(frozen=True)
@@ -22,19 +32,29 @@ class ModelHost:
 
     memory_bytes: int
     needs_compiler: bool
+    has_runtime: bool = False
 
 
 def describe() -> ModelHost:
     """Describe the host. Raises StepError."""
     if "--local" not in _orca_model("--help"):
         raise StepError("the node's release cannot receive a model", "run `orca upgrade` first")
-    is_ready = json.loads(_orca_model("--json"))["llama_cpp"] or all(map(shutil.which, ("c++", "cmake", "make")))
-    return ModelHost(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"), needs_compiler=not is_ready)
+    has_runtime = json.loads(_orca_model("--json"))["llama_cpp"]
+    has_compiler = all(map(shutil.which, ("c++", "cmake", "make")))
+    memory_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    return ModelHost(memory_bytes, needs_compiler=not (has_runtime or has_compiler), has_runtime=has_runtime)
+
+
+def install_runtime() -> None:
+    """Compile llama.cpp into the node's environment. Raises StepError."""
+    command = (running_daemon().python, "-c", _INSTALL_RUNTIME)
+    run_with_progress("install llama.cpp", *command, env=os.environ | _node_environment())
 
 
 def get(names: list[str]) -> str:
     """Run `orca model get`, and return the path of the model. Raises StepError."""
-    _orca_model("get", "--local", "--yes", "--quiet", "--", *names)
+    command = _model_command("get", "--local", "--yes", "--", *names)
+    run_with_progress("install the model", *command, env=os.environ | _node_environment())
     return str(json.loads(_orca_model("--json"))["models"][0]["file"])
 
 
@@ -95,9 +115,12 @@ def _directory() -> Path:
 
 
 def _orca_model(*arguments: str) -> str:
+    return run("install the model", *_model_command(*arguments), env=os.environ | _node_environment())
+
+
+def _model_command(*arguments: str) -> tuple[str | Path, ...]:
     daemon = running_daemon()
     if daemon.data_dir.stat().st_uid:
         raise StepError("the node does not run as root", "run `orca model get` there as its user")
     config = ("--config", str(file)) if (file := daemon.config_file()) else ()
-    command = (daemon.python, "-m", "orca", "model", *config, *arguments)
-    return run("install the model", *command, env=os.environ | _node_environment())
+    return (daemon.python, "-m", "orca", "model", *config, *arguments)

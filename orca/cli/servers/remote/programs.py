@@ -1,8 +1,10 @@
 """Run programs and write files on the host."""
 
+import json
 import os
 import subprocess
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -28,10 +30,28 @@ def run(what: str, *command: str | Path, stdin: str = "", env: Mapping[str, str]
     except (OSError, subprocess.TimeoutExpired) as error:
         raise StepError(f"cannot {what}: {error}") from error
     if done.returncode:
-        reason, _, hint = (done.stderr or done.stdout).partition("\nhint: ")
-        reason = last_lines(f"\n{reason}".rpartition("\nerror: ")[2]) or f"exit code {done.returncode}"
-        raise StepError(f"cannot {what}: {reason}", last_lines(hint))
+        raise _failure(what, done.stderr or done.stdout, done.returncode)
     return done.stdout
+
+
+def run_with_progress(what: str, *command: str | Path, env: Mapping[str, str]) -> None:
+    """Run a long command, and show the client each line of its stderr at once. Raises like `run`."""
+    lines = []
+    with subprocess.Popen(  # noqa: S603 - no shell
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, errors="replace", env=env
+    ) as process:
+        for line in process.stderr or ():
+            lines.append(line)
+            with suppress(OSError):  # a step runs to its end even if the client is gone
+                print(json.dumps({"progress": line.rstrip()}), flush=True)  # noqa: T201
+    if process.returncode:
+        raise _failure(what, "".join(lines), process.returncode)
+
+
+def _failure(what: str, output: str, code: int) -> StepError:
+    reason, _, hint = output.partition("\nhint: ")
+    reason = last_lines(f"\n{reason}".rpartition("\nerror: ")[2]) or f"exit code {code}"
+    return StepError(f"cannot {what}: {reason}", last_lines(hint))
 
 
 def systemctl(*arguments: str) -> str:
@@ -47,6 +67,11 @@ def unit_property(unit: str, name: str) -> str:
 def last_lines(output: str) -> str:
     """Return the end of a program's output as one line."""
     return "; ".join([line.strip() for line in output.splitlines() if line.strip()][-4:])
+
+
+def write_setting(path: str, text: str) -> None:
+    """Call `write_file` for the client, which can send a path only as a string."""
+    write_file(Path(path), text)
 
 
 def write_file(path: Path, text: str, mode: int = 0o644) -> None:

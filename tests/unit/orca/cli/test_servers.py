@@ -238,7 +238,7 @@ def test_release_is_named_by_its_content_and_has_no_private_files(tmp_path):
 def test_release_has_the_dashboard_and_pinned_dependencies():
     archive = zipfile.ZipFile(io.BytesIO(base64.b64decode(pack_release().archive)))
     static = {str(one.relative_to(ROOT)) for one in (ROOT / "node/api/dashboard/static").rglob("*.*")}
-    assert static <= set(archive.namelist())
+    assert static | {"node/api/dashboard/manual.zip"} <= set(archive.namelist())
     assert archive.read(REQUIREMENTS) == (ROOT / ".ci/constraints-node.txt").read_bytes()
 
 
