@@ -1,7 +1,8 @@
 """The web dashboard: a static client of the public API, served at `/ui`.
 
 *Files* (`assets.py`): `static/` holds plain ES modules, which need no build step. Vue and xterm.js are read from
-installed Python distributions. Nothing is loaded before the first request, and no file is kept in memory.
+installed Python distributions. Nothing is loaded before the first request, and no file is kept in memory. The
+manual (`manual.py`) is served below `/ui/manual`.
 
 *Sessions* (`sessions.py`): `orca web` asks for a one-time login code and puts it in the fragment of a URL. The page
 exchanges the code, or an API token, for a session with the same identity, role and projects. The session secret is a

@@ -7,6 +7,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from node.api.dashboard.manual import manual_policy, read_manual_file
 from orca.errors import NotAvailableError, NotFoundError
 from orca.http import Response
 from orca.model.alert import AlertRule
@@ -33,7 +34,11 @@ _MEDIA_TYPES: Final = {
     ".css": "text/css; charset=utf-8",
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
+    ".json": "application/json",
+    ".ico": "image/x-icon",
+    ".png": "image/png",
     ".svg": "image/svg+xml",
+    ".woff2": "font/woff2",
 }
 _BASE_POLICY: Final = (
     "default-src 'none'; script-src 'self'; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'"
@@ -47,8 +52,12 @@ _TERMINAL_POLICY: Final = f"{_BASE_POLICY}; style-src 'self' 'unsafe-inline'; fr
 
 def file_response(folder: str, name: str, cached_etag: str | None) -> Response:
     """Return the file, or 304 if it has `cached_etag`. Raises NotFoundError or NotAvailableError."""
-    content = _content(folder, name)
-    policy = _TERMINAL_POLICY if folder == "terminal" else _POLICY
+    if folder == "manual":
+        content = read_manual_file(name)
+        policy = manual_policy(content)
+    else:
+        content = _content(folder, name)
+        policy = _TERMINAL_POLICY if folder == "terminal" else _POLICY
     etag = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
     headers = (
         ("content-type", _MEDIA_TYPES[Path(name).suffix]),

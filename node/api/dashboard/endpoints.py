@@ -15,6 +15,13 @@ from orca.http import Request, Response
 from orca.model.session_view import LoginCodeReply, SessionReply
 
 _route: Final = partial(route, tag="dashboard")
+_file_route: Final = partial(
+    _route,
+    reply_media="text/plain",
+    errors=(NotFoundError, NotAvailableError),
+    variables={"folder": "the file's folder", "file": "the file's name"},
+    other_statuses={304: "The file matches `If-None-Match`"},
+)
 
 
 @dataclass(frozen=True)
@@ -31,18 +38,19 @@ class DashboardEndpoints:
     async def show_dashboard_index(self, call: Call[NoQuery, NoBody]) -> Response:
         return await _serve(call.request, "app", "index.html")
 
-    @_route(
-        "GET",
-        "/ui/{folder}/{file}",
-        PUBLIC,
-        summary="Get a file of the web dashboard",
-        reply_media="text/plain",
-        errors=(NotFoundError, NotAvailableError),
-        variables={"folder": "the file's folder", "file": "the file's name"},
-        other_statuses={304: "The file matches `If-None-Match`"},
+    @_file_route(
+        "GET", "/ui/{folder}/{file}", PUBLIC, summary="Get a file of the web dashboard or a page of the manual"
     )
     async def get_dashboard_file(self, call: Call[NoQuery, NoBody]) -> Response:
         return await _serve(call.request, call.path["folder"], call.path["file"])
+
+    @_file_route("GET", "/ui/manual/{folder}/{file}", PUBLIC, summary="Get a script or style sheet of the manual")
+    async def get_manual_file(self, call: Call[NoQuery, NoBody]) -> Response:
+        return await _serve(call.request, "manual", f"{call.path['folder']}/{call.path['file']}")
+
+    @_file_route("GET", "/ui/manual/css/{folder}/{file}", PUBLIC, summary="Get a font of the manual")
+    async def get_manual_font(self, call: Call[NoQuery, NoBody]) -> Response:
+        return await _serve(call.request, "manual", f"css/{call.path['folder']}/{call.path['file']}")
 
     @_route(
         "POST",

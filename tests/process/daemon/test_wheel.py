@@ -38,9 +38,9 @@ def install_wheel(directory, environment):
     """Build and install the wheel. The node's pinned dependencies are linked, to save the download."""
     source = directory / "source"
     source.mkdir()
-    for name in TOP_LEVEL - {"tests"}:
+    for name in TOP_LEVEL - {"tests"} | {".mkdocs"}:
         if (ROOT / name).is_dir():
-            shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("__pycache__"))
+            shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("__pycache__", "manual.zip"))
         else:
             shutil.copy(ROOT / name, source)
     (source / ".git").mkdir()
@@ -97,6 +97,8 @@ def test_installed_wheel_produces_a_valid_unit_and_runs_the_demo(tmp_path):
 
     assert f"({COMMIT[:12]})" in run(orca, "--version", cwd="/").stdout
     run(environment / "bin/python", "-c", "import orca.cli.servers.release_archive as m; m.pack_release()", cwd="/")
+    read_page = "from node.api.dashboard.manual import read_manual_file; print(read_manual_file('index.html'))"
+    assert "Orca manual" in run(environment / "bin/python", "-c", read_page, cwd="/").stdout
     check_model_runtime(orca, tmp_path)
 
     demo = run(orca, "demo", cwd=tmp_path).stdout

@@ -14,7 +14,7 @@ from simulations.bench.browser import running_browser
 from tests.process.node.alerts.summaries.endpoint import answering
 from tests.support.images import docker, ensure_image, remove_by_label
 from tests.support.local_cluster import Cluster, Peer
-from tests.support.waiting import until
+from tests.support.waiting import WaitTimeoutError, until
 from tests.system.dashboard.page import Page
 
 pytestmark = [pytest.mark.medium, pytest.mark.browser, pytest.mark.docker]
@@ -176,6 +176,32 @@ def test_login_link_works_once_and_signing_out_ends_the_session(bed, page):
     page.see(".notice", "expired or was already used")
 
 
+def check_manual(page, link, heading):
+    """The link opens that section in a new tab, in which the search works under the node's security policy."""
+    driver = page.driver
+    dashboard = driver.current_window_handle
+    assert page.problems() == []
+    page.click(link)
+    (manual,) = page.wait(lambda: set(driver.window_handles) - {dashboard}, "the manual opens")
+    driver.switch_to.window(manual)
+
+    # Chromium aborts requests when a container starts, and unlike the dashboard, the manual does not load them again.
+    def load_until(selector, text):
+        def is_shown():
+            with contextlib.suppress(WaitTimeoutError):
+                return until(lambda: text in "".join(page.texts(selector)), f"{selector} has loaded", 15)
+            return driver.refresh()
+
+        page.wait(is_shown, f"{selector} shows {text}")
+
+    load_until("h2:target", heading)
+    page.type("input[name=q]", "needrestart\n")
+    load_until("#mkdocs-search-results", "What is installed")
+    assert [problem for problem in page.problems() if "Content Security Policy" in problem] == []
+    driver.close()
+    driver.switch_to.window(dashboard)
+
+
 def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     sign_in(page, bed.token("dana", "deployer"))
     page.click("Deploy", within="aside")
@@ -194,7 +220,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".page-header", "Degraded")
     page.click("Overview", within="aside")
     page.see(".tile", "Replicas", "2/3", "1 failing")
-    page.see(".alert-list li", "troubleshooting.md#a-replica-crashes-or-is-unhealthy")
+    check_manual(page, "Troubleshooting: a replica crashes or is unhealthy", "A replica crashes or is unhealthy")
     page.click("Crash loop: shop")
     page.see(".card", "Impact", "shop")
     page.see(".headline", "shop")

@@ -129,6 +129,17 @@ async def test_no_other_file_is_served(address, path):
     assert (await ask(address, "GET", f"/ui/{path}")).status == 404
 
 
+@pytest.mark.parametrize("path", ["troubleshooting.html", "search/search_index.json", "css/fonts/lato-bold.woff2"])
+async def test_manual_is_served_without_a_session(address, path):
+    answer = await ask(address, "GET", f"/ui/manual/{path}")
+
+    assert (answer.status, len(answer.body) > 1000) == (200, True)
+    scripts = answer.headers["content-security-policy"].partition("script-src")[2].partition(";")[0]
+    assert scripts.startswith(" 'self'")
+    assert "unsafe" not in scripts
+    assert (await ask(address, "GET", f"/ui/manual/..%2F{path}")).status == 404
+
+
 def test_missing_library_is_named(monkeypatch):
     monkeypatch.setitem(assets.LIBRARIES, "vue.js", assets.Library("absent-dist", "absent.package", "vue.js"))
     with pytest.raises(NotAvailableError, match="absent-dist"):

@@ -56,6 +56,8 @@ def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> 
         "GET /v1/openapi.json",
         "GET /ui",
         "GET /ui/",
+        "GET /ui/manual/css/{folder}/{file}",
+        "GET /ui/manual/{folder}/{file}",
         "GET /ui/{folder}/{file}",
     }
     own_session = {"POST /v1/login-codes", "POST /v1/session", "DELETE /v1/session"}

@@ -109,6 +109,7 @@ def test_expected_routes_are_served() -> None:
         "GET /v1/nodes/{node}", "POST /v1/nodes/{node}/label", "POST /v1/nodes/{node}/cordon",
         "POST /v1/nodes/{node}/drain", "POST /v1/nodes/{node}/undrain", "GET /v1/services/{project}/{name}/why",
         "DELETE /v1/nodes/{node}", "POST /v1/leave", "POST /v1/deploy-tickets",
+        "GET /ui/manual/{folder}/{file}", "GET /ui/manual/css/{folder}/{file}",
         "GET /ui", "GET /ui/", "GET /ui/{folder}/{file}", "POST /v1/login-codes", "GET /v1/volumes",
         "GET /v1/session", "POST /v1/session", "DELETE /v1/session",
         "GET /v1/ca", "POST /v1/ca/rotate", "GET /v1/ready",

@@ -6,7 +6,7 @@ import { SEVERITY_TONES } from "../app/health.js";
 import { alertLink } from "../app/router.js";
 import { el } from "../app/vue.js";
 import { MANUAL_SECTIONS } from "../lib/manual.js";
-import { badge, muted, tag, time, withCode } from "./basics.js";
+import { badge, muted, tag, time, withCode, withManualLinks } from "./basics.js";
 
 const RULE_TITLES = { "copy-failed": "Replica failed", "slow-answers": "Slow responses", "certificate-ends": "Certificate expiring", "part-failed": "Component failed", own: "Custom rule" };
 
@@ -41,7 +41,7 @@ export function alertList(alerts) {
       { key: `${alert.id}:${alert.since_ms}`, class: alertTone(alert) },
       el("div.row", el("a.name", { href: alertLink(alert.id, alert.state === "resolved" && alert.since_ms) }, alertTitle(alert)), alertBadges(alert), el("span.push", muted(time(alert.since_ms)))),
       alertSummary(alert),
-      alert.state === "firing" && MANUAL_SECTIONS[alert.rule] && el("p", muted("Manual: ", el("span.mono", MANUAL_SECTIONS[alert.rule]))),
+      alert.state === "firing" && MANUAL_SECTIONS[alert.rule] && el("p", muted("Manual: ", withManualLinks(MANUAL_SECTIONS[alert.rule]))),
     );
   return el("ul.alert-list", alerts.map(item));
 }

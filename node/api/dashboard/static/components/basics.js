@@ -18,8 +18,18 @@ export const notice = (tone, ...content) => el("div.notice", { class: tone }, co
 const Time = component(["at"], (props) => () => el("time", { title: dateTime(props.at) }, relativeTime(props.at)));
 export const time = (atMs) => (atMs ? h(Time, { at: atMs }) : none());
 
+const MANUAL_REFERENCE = /orca\/docs\/([a-z-]+\.md(?:#[a-z0-9-]+)?)/;
+
+function manualLink(reference) {
+  const label = reference.replace(".md", "").replace("#", ": ").replaceAll("-", " ");
+  return el("a", { href: `/ui/manual/${reference.replace(".md", ".html")}`, target: "_blank" }, capitalize(label));
+}
+
+/** Show text with each reference to the manual as a link to this node's own copy of the page. */
+export const withManualLinks = (text) => text.split(MANUAL_REFERENCE).map((part, index) => (index % 2 ? manualLink(part) : part));
+
 /** Show text in which the node marks commands with backticks. */
-export const withCode = (text) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? el("code", part) : part));
+export const withCode = (text) => text.split(/`([^`]+)`/).flatMap((part, index) => (index % 2 ? el("code", part) : withManualLinks(part)));
 
 export function pageHeader({ title, parent, status, subtitle, actions }) {
   return el(

@@ -15,6 +15,7 @@ const PATHS = {
   alert: "M12 4l9 16H3zM12 10v4M12 17h.01",
   event: "M3 12h4l3-8 4 16 3-8h4",
   deploy: "M12 16V4M7 9l5-5 5 5M4 15v5h16v-5",
+  manual: "M12 6c-2-2-6-2-9-1v14c3-1 7-1 9 1 2-2 6-2 9-1V5c-3-1-7-1-9 1v14",
   theme: "M20 14A8 8 0 1 1 10 4a7 7 0 0 0 10 10z",
   keyboard: "M3 6h18v12H3zM7 10h.01M12 10h.01M17 10h.01M8 14h8",
   menu: "M4 6h16M4 12h16M4 18h16",

@@ -77,6 +77,7 @@ export const Shell = component([], () => {
             iconButton("menu", "Menu", toggleMenu, { class: "menu-button", "aria-expanded": isMenuOpen.value }),
             connectedNode(),
             h(ConnectionStatus),
+            el("a.icon-button", { href: "/ui/manual/index.html", target: "_blank", title: "Manual", "aria-label": "Manual" }, icon("manual")),
             iconButton("keyboard", "Keyboard shortcuts", () => showShortcuts(SECTIONS), { class: "wide" }),
             iconButton("theme", "Switch theme", toggleTheme),
           ),

@@ -69,7 +69,7 @@ function repositoryCards(repository, stored) {
       card("Repository", el("div.card-body", settings)),
       card("Verifications", table(VERIFICATION_COLUMNS, repository.verifications, empty("Not verified yet"), { pageSize: 10 })),
     ),
-    card("Stored backups", loaded(stored, ({ backups }) => table(STORED_COLUMNS, backups, empty("No backups yet"))), el("span.muted", withCode("To restore, use `orca backup restore`"))),
+    card("Stored backups", loaded(stored, ({ backups }) => table(STORED_COLUMNS, backups, empty("No backups yet"))), el("span.muted", withCode("To restore, use `orca restore`"))),
   ];
 }
 
