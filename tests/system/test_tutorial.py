@@ -1,17 +1,23 @@
-"""The tutorial's own commands, from a laptop against fresh servers, and then the installer's faults there."""
+"""The tutorial's own commands, from a laptop against fresh servers, and then upgrades and the installer's faults."""
 
 import contextlib
 import os
 import pty
+import re
 import select
+import shlex
 import shutil
 import ssl
 import subprocess
 from datetime import UTC, datetime
+from functools import partial
+from types import SimpleNamespace
 
 import psutil
 import pytest
 
+from tests.support.apps.failover import wait_for_protection
+from tests.support.apps.images import push_app_image
 from tests.support.commands import Finished
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.host import HOME, INSTALLATION, WAIT_S
@@ -21,6 +27,7 @@ from tests.support.hosts.servers import PASSWORD, USER, fresh_servers
 from tests.support.hosts.writer import Writer
 from tests.support.http_client import request
 from tests.support.images import ensure_image
+from tests.support.knot import ZONE, needs_knot, running_knot
 from tests.support.pebble import running_pebble
 from tests.support.s3_server import CREDENTIALS, needs_s3, running_s3
 from tests.system.guestbook import APP, CACHE, DB, WEB
@@ -32,11 +39,15 @@ pytestmark = [
     pytest.mark.medium,
     pytest.mark.pebble,
     needs_s3,
+    needs_knot,
     pytest.mark.skipif(bool(why_no_systemd_host()), reason=why_no_systemd_host()),
     pytest.mark.skipif(not (shutil.which("sshd") and shutil.which("sudo")), reason="needs sshd and sudo"),
 ]
 
-DOMAIN = "guestbook.example.com"
+DOMAIN = f"guestbook.{ZONE}"
+COMMENTS_DOMAIN = f"comments.{ZONE}"
+COMMENTS = f"{HOME}/comments"
+ISSO = "isso:0.14"
 REPOSITORY = "s3:s3.us-east-1.amazonaws.com/acme/orca"
 RELEASED = "44ad23f"
 ANSWERS = {"[y/N] ": "y", f"password for {USER}@n1: ": PASSWORD, f"password for {USER}@n3: ": PASSWORD}
@@ -62,22 +73,32 @@ def cluster(machines):
 
 @pytest.fixture(scope="module")
 def laptop(machines):
-    return machines[0]
+    made = machines[0]
+    install = blocks(section((DOCS / "getting-started.md").read_text(), "Install"), "sh")[0]
+    in_terminal(made, install, INSTALLATION).good()
+    return made
 
 
 @pytest.fixture(scope="module")
-def pebble(cluster, laptop, tmp_path_factory):
+def knot(cluster, tmp_path_factory):
+    network = partial(entered, f"/run/netns/{cluster.client.name}")
+    with running_knot(tmp_path_factory.mktemp("dns"), host=cluster.client.address, network=network) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def pebble(cluster, laptop, knot, tmp_path_factory):
     with contextlib.ExitStack() as stack:
         with entered(f"/run/netns/{cluster.client.name}"):
             folder = tmp_path_factory.mktemp("pebble")
             server = stack.enter_context(
-                running_pebble(folder, http_port=80, tls_port=443, bad_nonces=0, name="ca.example.com")
+                running_pebble(
+                    folder, http_port=80, tls_port=443, bad_nonces=0, name="ca.example.com", dns_server=knot.server
+                )
             )
-            server.dns("add-a", host=DOMAIN, addresses=[host.address for host in cluster.hosts])
             laptop.path("/etc/site-roots.pem").write_text(server.issued_by())
         laptop.path("/etc/pebble.pem").write_text(server.roots)
         laptop.env["CURL_CA_BUNDLE"] = "/etc/site-roots.pem"
-        laptop.edit("/etc/hosts", " n2\n", f" n2 {DOMAIN}\n")
         yield server
 
 
@@ -93,6 +114,7 @@ def bucket(cluster, laptop):
 def second_build(laptop):
     """Give the laptop another build than the one that the servers run."""
     laptop.edit(f"{INSTALLATION}/node/agent/main.py", STARTING, STARTING + FAULTS)
+    in_terminal(laptop, "uv tool install --reinstall .", INSTALLATION).good()
 
 
 def https(cluster, laptop, host, path, method="GET"):
@@ -112,9 +134,35 @@ class HttpsWriter(Writer):
         return https(self._cluster, self._laptop, host, path, "PUT")
 
 
-def tutorial(heading):
-    (block,) = blocks(section((DOCS / "tutorial.md").read_text(), heading), "sh")
-    return block
+def tutorial(heading, language="sh"):
+    """Return the blocks of a section, with a domain in the test's zone."""
+    text = (DOCS / "tutorial.md").read_text().replace("comments.example.com", COMMENTS_DOMAIN)
+    return blocks(section(text, heading), language)
+
+
+def follow(laptop, script):
+    """Run commands in the tutorial's directory, and return their output, which pytest's `-s` shows."""
+    shown = in_terminal(laptop, script, COMMENTS).good().out
+    print(script, shown)  # noqa: T201 - the tutorial quotes it
+    return shown
+
+
+def read_comments(laptop):
+    _, curl = tutorial("Add a domain")
+    return laptop.run("sh", "-c", curl).out
+
+
+def wait_for_dns(cluster, laptop, knot):
+    """Wait until the domain has the addresses of the live servers, and let the laptop resolve it to those."""
+    addresses = {host.address for host in cluster.live}
+    wait_for(lambda: knot.values(COMMENTS_DOMAIN) == addresses, "the domain points at the live servers")
+    lines = [line for line in laptop.path("/etc/hosts").read_text().splitlines() if COMMENTS_DOMAIN not in line]
+    lines += [f"{address} {COMMENTS_DOMAIN}" for address in addresses]
+    laptop.path("/etc/hosts").write_text("\n".join(lines) + "\n")
+
+
+def protected_owner(cluster):
+    return wait_for_protection(SimpleNamespace(cluster=cluster, name="comments"))
 
 
 def in_terminal(laptop, script, directory=f"{HOME}/guestbook", kill_when=lambda: False):
@@ -160,7 +208,8 @@ def site_packages(host):
 
 def remove_node(host):
     """Leave only the installed releases, which saves the time to install them again."""
-    script = "orca system uninstall; rm -rf /var/lib/orca /etc/orca; ip link delete orca0 || true"
+    script = "orca system uninstall; umount /var/lib/orca/pool/mnt || true; "
+    script += "rm -rf /var/lib/orca /etc/orca; ip link delete orca0 || true"
     host.run("sh", "-ec", f"systemctl stop orca; systemctl kill orca || true; {script}").good()
 
 
@@ -177,51 +226,121 @@ def test_init_names_blocked_ports_and_starts_nothing(cluster, laptop):
     assert not [host for host in cluster.hosts if host.data.exists() or host.path("/opt/orca-releases").exists()]
 
 
-def test_four_commands_take_the_guestbook_to_production(cluster, laptop, pebble):
+def test_init_creates_a_cluster_whose_nodes_serve_the_manual(cluster, laptop):
     n1 = cluster.hosts[0]
     bystander = n1.docker("run", "-d", ensure_image(host=n1.docker_url), "sleep", "9999").strip()
-    commands = tutorial("Go to production")
-    assert len(commands.splitlines()) <= 4
-    test_ca = f"--agree --directory https://ca.example.com:{pebble.port}/dir --roots /etc/pebble.pem"
+    laptop.path(COMMENTS).mkdir()
 
-    in_terminal(laptop, tutorial("The Compose file") + commands.replace("--agree", test_ca), INSTALLATION).good()
+    follow(laptop, *tutorial("Create the cluster"))
 
     assert bystander in n1.docker("ps", "-q", "--no-trunc")
     assert n1.ask("/v1/quorum")["voters_alive"] == 3
+    assert 'id="lose-a-server"' in n1.run("curl", "-fsS", "http://127.0.0.1:6880/ui/manual/tutorial.html").good().out
+    assert n1.path("/etc/needrestart/conf.d/orca.service.conf").exists()
+
+
+def test_one_line_protects_the_app(cluster, laptop):
+    push_app_image(cluster.registry, ISSO, Volumes={"/db": {}, "/config": {}})  # as in the official image
+    (compose_file,) = tutorial("Deploy the app", "yaml")
+    laptop.path(f"{COMMENTS}/compose.yaml").write_text(re.sub("image: .*", f"image: {ISSO}", compose_file))
+    laptop.path(f"{COMMENTS}/isso.cfg").write_text(*tutorial("Deploy the app", "ini"))
+
+    follow(laptop, *tutorial("Deploy the app"))
+
+    assert "First!" in follow(laptop, *tutorial("Write a comment"))
+    protected_owner(cluster)
+    assert cluster.hosts[0].ask("/v1/services")["failover"][0]["protection"]["level"] == "protected"
+
+
+def test_domain_gets_its_records_and_a_certificate(cluster, laptop, knot, pebble):
+    commands, _ = tutorial("Add a domain")
+    test_zone = f"{shlex.join(knot.add_command)} --allow-private <<<{knot.secret}"
+    test_ca = f"--agree --directory https://ca.example.com:{pebble.port}/dir --roots /etc/pebble.pem"
+    commands = commands.replace("address zone add example.com --provider cloudflare", test_zone)
+    laptop.edit(f"{COMMENTS}/compose.yaml", '    ports: ["8080:8080"]\n', *tutorial("Add a domain", "text"))
+
+    follow(laptop, commands.replace("--agree", test_ca) + "orca deploy")
+
+    wait_for_dns(cluster, laptop, knot)
+    assert "First!" in wait_for(lambda: read_comments(laptop), "HTTPS works")
+
+
+def test_comments_and_their_address_survive_the_owner(cluster, laptop, knot):
+    owner = protected_owner(cluster)
+    (post,) = tutorial("Write a comment")
+    follow(laptop, post.replace("http://n2.example.com:8080", f"https://{COMMENTS_DOMAIN}").replace("First!", "Last!"))
+
+    owner.cut_power()
+
+    wait_for_dns(cluster, laptop, knot)
+    wait_for(lambda: read_comments(laptop), "a standby has taken over")
+    shown = follow(laptop, *tutorial("Lose a server"))
+    assert "First!" in shown
+    assert "Last!" in shown
+
+    owner.boot()
+    owner.wait_engine()
+    assert protected_owner(cluster) is not owner
+
+
+def test_restore_brings_deleted_comments_back(laptop):
+    mistake, restore = tutorial("Undo a mistake")
+    before = follow(laptop, f"{mistake}echo $before").split()[-1]
+    assert "First!" not in read_comments(laptop)
+
+    follow(laptop, f"before={before}\n{restore}")
+
+    restored = wait_for(lambda: read_comments(laptop), "the app responds")
+    assert "First!" in restored
+    assert "Last!" in restored
+
+
+def test_backup_is_verified_and_the_app_is_removed(cluster, laptop, bucket):
+    (commands,) = tutorial("Back up off-site")
+    repository = f"{bucket}-tutorial --verify-every 0"  # a scheduled verification would repeat the tutorial's
+
+    assert "comments/isso: restored and healthy" in follow(laptop, commands.replace(REPOSITORY, repository))
+
+    follow(laptop, *tutorial("Remove the app"))
+    wait_for(lambda: not cluster.replicas(), "the containers are gone")
 
 
 def test_guestbook_has_https_a_secret_and_a_migration(cluster, laptop):
+    laptop.run("cp", "-r", f"{INSTALLATION}/orca/examples/guestbook", HOME).good()
+    settings = f"DOMAIN={DOMAIN}\nREPLICATE=true\nPOSTGRES_PASSWORD={os.urandom(16).hex()}\n"
+    laptop.path(f"{HOME}/guestbook/.env").write_text(settings)
+
+    in_terminal(laptop, "orca deploy").good()
+
     wait_for(lambda: all(https(cluster, laptop, one, "/").status == 200 for one in cluster.hosts), "HTTPS works")
-
-    shown = in_terminal(laptop, tutorial("Check the result")).good().out
-
-    assert '"guests":["ada"]' in shown
+    assert https(cluster, laptop, cluster.hosts[1], "/guests/ada", "PUT").status < 300
     database = cluster.database(DB)
     assert database.sql("SELECT count(signed_at) FROM guests") == ["1"]
     password = database.host.docker("exec", database.container["Id"], "cat", "/run/secrets/db-password").strip()
     assert f"POSTGRES_PASSWORD={password}\n" in laptop.path(f"{HOME}/guestbook/.env").read_text()
 
 
-def test_backup_is_verified_and_restores_the_database(cluster, laptop, bucket):
+@pytest.mark.long
+def test_backup_is_verified_and_restores_the_database(cluster, laptop):
     n1 = cluster.hosts[0]
-    repository = f"{bucket}-guestbook --verify-every 0"  # a scheduled verification would repeat the tutorial's
 
-    shown = in_terminal(laptop, tutorial("Back up and verify").replace(REPOSITORY, repository)).good().out
+    shown = in_terminal(laptop, f"orca backup now; orca backup verify {DB}").good().out
 
     assert f"{DB}: restored and healthy" in shown
     assert "Postgres passed pg_amcheck" in shown
     before_mistake = datetime.now(UTC).isoformat()
     assert https(cluster, laptop, n1, "/guests/mallory", "PUT").status < 300
 
-    in_terminal(laptop, tutorial("Restore").replace("10 minutes ago", before_mistake)).good()
+    in_terminal(laptop, f"orca restore guestbook --at {before_mistake}").good()
 
     wait_for(lambda: '"guests":["ada"]' in https(cluster, laptop, n1, "/").text, "the site has the earlier rows")
 
 
 def test_ci_deploys_without_a_context(cluster, laptop):
     laptop.edit(f"{HOME}/guestbook/nginx.conf", 'X-Site "guestbook"', 'X-Site "from-ci"')
+    (deploy,) = blocks(section((DOCS / "production.md").read_text(), "Deploy from CI"), "sh")
 
-    laptop.run("env", "XDG_CONFIG_HOME=/tmp/ci", "sh", "-ec", f"cd ~/guestbook; {tutorial('Deploy from CI')}").good()
+    laptop.run("env", "XDG_CONFIG_HOME=/tmp/ci", "sh", "-ec", f"cd ~/guestbook; {deploy}").good()
 
     assert {one.get(80, "/healthz").headers["x-site"] for one in cluster.ready_replicas(WEB)} == {"from-ci"}
 
@@ -232,7 +351,7 @@ def test_model_is_shared_with_every_node(cluster, laptop):
     laptop.path("/tmp/tiny.gguf").write_bytes(content)
     for host in cluster.hosts:
         (site_packages(host) / "llama_cpp.py").touch()  # the hosts' index does not have it
-    laptop.orca("model", "get", "/tmp/tiny.gguf", "--yes").good()
+    assert "copy tiny.gguf (4.8 MiB)" in laptop.orca("model", "get", "/tmp/tiny.gguf", "--yes").good().err
     for host in cluster.hosts:
         assert host.path("/var/cache/orca/models/tiny.gguf").read_bytes() == content
         (site_packages(host) / "llama_cpp.py").unlink()
@@ -265,7 +384,7 @@ def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, lapto
         return any(os.path.exists(f"/proc/{host.init}/root/run/orca-setup/trial") for host in cluster.hosts)  # noqa: PTH110
 
     with HttpsWriter(cluster, laptop) as writer, writer.without_errors():
-        assert in_terminal(laptop, tutorial("Upgrade Orca"), kill_when=is_on_trial).code
+        assert in_terminal(laptop, "orca upgrade", kill_when=is_on_trial).code
         shown = in_terminal(laptop, "orca upgrade").good().out
         writer.check()
 
@@ -314,7 +433,7 @@ def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
 
 
 def test_teardown_removes_the_project(cluster, laptop):
-    done = in_terminal(laptop, tutorial("Tear it down"))
+    done = in_terminal(laptop, "orca down guestbook --volumes")
 
     assert done.code == 1, "the host that is off still has a copy of the database"
     assert "n1 has yet to delete" in done.out, done.out
@@ -325,7 +444,7 @@ def test_teardown_removes_the_project(cluster, laptop):
 @pytest.mark.long
 def test_interrupted_init_continues_in_another_order(cluster, laptop):
     _, n2, n3 = cluster.hosts
-    n2.run("sh", "-ec", "systemctl stop orca; rm -r /var/lib/orca").good()
+    n2.run("sh", "-ec", "systemctl stop orca; umount /var/lib/orca/pool/mnt; rm -r /var/lib/orca").good()
     assert n2.run("systemctl", "start", "orca").code, "a node that lost its data created a cluster"
     remove_node(n2)
     assert "root@n3 already belongs to a cluster" in failure(laptop, "init", "root@n2", "root@n3", "--yes")
@@ -417,6 +536,7 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
         assert host.run("restic", "version").code == 0
 
     assert running_python(host) == new
+    assert host.path("/etc/needrestart/conf.d/orca.service.conf").exists()
     assert "docker.service" in host.run("systemctl", "show", "-P", "After", "orca").out.split()
     assert host.run("systemctl", "show", "-P", "OOMScoreAdjust", "orca").out.strip() == "-900"
     for unit in ("orca", "system.slice"):

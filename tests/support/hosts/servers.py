@@ -10,12 +10,16 @@ import uuid
 from pathlib import Path
 
 import psutil
+from uv import find_uv_bin
 
+from tests.support.constraints import BUILD, NODE
 from tests.support.hosts.cluster import Cluster, powered_off_cluster, wait_for
 from tests.support.hosts.engines import current_docker
-from tests.support.hosts.host import SHARED, Host
+from tests.support.hosts.host import HOME, INSTALLATION, SHARED, Host
 from tests.support.hosts.releases import working_tree
 from tests.support.images import engine_answers, ensure_image
+from tests.support.other_systems import simulate
+from tests.support.paths import ROOT
 from tests.support.wheels import node_wheels, pip_conf
 from tests.system.systemd_host import DENIED, HIDDEN_TARGETS, UNITS, cgroup_root
 
@@ -29,7 +33,10 @@ DEVICES = {
     "urandom": (1, 9),
     "tty": (5, 0),
     "net/tun": (10, 200),
+    "loop-control": (10, 237),
 }
+LOOP_DEVICES = 64
+"""A pool needs one, and the kernel numbers them for all hosts of all tests."""
 FILES = {
     "/etc/passwd": "root:x:0:0::/root:/bin/bash\nsshd:x:100:100::/run/sshd:/bin/false\n"
     f"{USER}:x:1500:100::/tmp:/bin/sh\ndeploy:x:1501:100::/tmp:/bin/sh\n",
@@ -49,9 +56,9 @@ DOCKER_UNIT = "[Service]\nType=notify\nTimeoutStartSec=0\nDelegate=yes\nKillMode
 
 
 @functools.cache
-def server_wheels():
+def server_wheels(lock=NODE):
     script = "import sysconfig; print(sysconfig.get_python_version())"
-    return node_wheels(subprocess.check_output(["/usr/bin/python3", "-c", script], text=True).strip())
+    return node_wheels(subprocess.check_output(["/usr/bin/python3", "-c", script], text=True).strip(), ROOT / lock)
 
 
 class Server(Host):
@@ -151,11 +158,13 @@ class Server(Host):
             bind("bind,ro", server_wheels(), "/srv/wheels"),
             bind("bind", self.directory),
             *(("mknod", "-m", "666", root / "dev" / name, "c", *numbers) for name, numbers in DEVICES.items()),
+            *(("mknod", root / f"dev/loop{number}", "b", 7, number) for number in range(LOOP_DEVICES)),
             mount("proc", "rw", "/proc"),
             bind("bind", root / "proc/sys/net", "/proc/sys/net"),
             bind("rbind", root / "proc/sys", "/proc/sys"),
             ("mount", "-o", "remount,bind,ro", root / "proc/sys"),
             mount("sysfs", "ro", "/sys"),
+            bind("bind", "/sys/devices/virtual/block"),  # a node changes the settings of its loop device
             mount("cgroup2", "rw", "/sys/fs/cgroup"),
             ("cd", root),
             ("pivot_root", ".", "old-root"),
@@ -209,10 +218,29 @@ class Server(Host):
 
 
 class Laptop(Host):
-    """Has Orca and an SSH key, but no node and no engine."""
+    """Has an SSH key, uv and a clone of Orca. Its `orca` is the one that uv installs, and takes the host for a Mac."""
 
     def environ(self):
-        return {name: value for name, value in super().environ().items() if name != "ORCA_NODE"}
+        inherited = {name: value for name, value in super().environ().items() if name != "ORCA_NODE"}
+        own = {"PATH": f"{HOME}/.local/bin:/usr/sbin:/usr/bin", "PYTHONPATH": "/opt/macos"}
+        return inherited | own
+
+    def orca(self, *words, stdin=""):
+        return self.run("orca", *words, stdin=stdin)
+
+    def install(self, release):
+        super().install(release)
+        clone = self.path(INSTALLATION)
+        (clone / "node/api/dashboard/manual.zip").unlink(missing_ok=True)
+        subprocess.run(["cp", "-a", "pyproject.toml", "README.md", ".mkdocs", clone], cwd=release, check=True)
+        simulate("macos", self.path("/opt/macos"))
+
+        for lock in (NODE, BUILD):
+            shutil.copytree(server_wheels(lock), self.path("/srv/wheels"), dirs_exist_ok=True)
+        self.path("/etc/uv").mkdir()
+        self.path("/etc/uv/uv.toml").write_text('no-index = true\nfind-links = ["/srv/wheels"]\n')
+        self.path(f"{HOME}/.local/bin").mkdir(parents=True)
+        self.path(f"{HOME}/.local/bin/uv").symlink_to(find_uv_bin())
 
 
 @contextlib.contextmanager
