@@ -115,7 +115,8 @@ async def _rm(session: Session, names: tuple[str, ...], is_confirmed: bool, **va
 async def _move_volume(session: Session, name: str, **values: Any) -> int:
     """Move a volume and its replicas to another node.
 
-    The data is copied while the service runs. It is stopped only for the last changes.
+    The data is copied while the service runs. The service is then down while the last changes are copied and both
+    nodes compare all contents.
     """
     from orca.errors import InvalidRequestError
 

@@ -17,7 +17,7 @@ certs_command = CommandGroup(
     default="ls",
     more=(
         'A service requests a certificate with tls = "acme" in [service.ingress]. Certificates are ordered and '
-        "renewed automatically and served by every node. Until one is issued, the cluster CA provides a temporary "
+        "renewed automatically and served by every node. Until one is issued, the ingress CA provides a temporary "
         "certificate. No CA is contacted before you run `orca certs use --agree`."
     ),
 )
@@ -123,7 +123,7 @@ def _show(reply: "CertificatesReply", console: "Console") -> None:
         due = "" if one.next_at_ms is None else f"in {format_span(max(0, one.next_at_ms - now_ms))}"
         return [
             clean(one.domain),
-            clean(one.issuer) or "cluster CA",
+            clean(one.issuer) or "ingress CA",
             until,
             "now" if one.is_ordered else due,
             str(one.failures or ""),
