@@ -11,9 +11,10 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
+from orca.model.image_pin import pin_of, with_pin
 from orca.model.node import NodeFacts
 from orca.model.published_ports import WEB_PORTS, can_relay, describe_ports, is_held_if_relayed
-from orca.model.redis_server import can_get_append_only_file
+from orca.model.redis_server import DATA_DIRECTORY, can_get_append_only_file, official_program
 from orca.model.spec import RuntimeKind, ServiceSpec
 
 
@@ -51,10 +52,18 @@ def with_append_only_setting(state: ClusterState, spec: ServiceSpec, source: Pro
 
     The server keeps the file without failover, after `orca down` and in a preview. Its dump may lack the latest writes.
     """
-    if state.schema < SchemaGate.HELD_OUTPUT or not can_get_append_only_file(spec):
+    if state.schema < SchemaGate.HELD_OUTPUT or not official_program(spec):
         return spec
     projects = (spec.project,) if source is None else (spec.project, source)
     has_file = any(_has_append_only_file(state, service_id(project, spec.name)) for project in projects)
+
+    # Behind a mirror or a rate limit, an image's volumes may be unknown until it runs, which is too late for the first
+    # writes. If the image turns out to have none, the setting stays, so that the next deploy keeps the container.
+    pin = pin_of(spec)
+    if pin.origin is None or has_file:
+        pin = replace(pin, volumes=pin.volumes or (DATA_DIRECTORY,))
+    if not can_get_append_only_file(with_pin(spec, pin)):
+        return spec
     return replace(spec, has_append_only_file=spec.fails_over or has_file)
 
 

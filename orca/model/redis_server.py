@@ -10,6 +10,8 @@ from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.storage import local_volumes
 
 SERVER_PROGRAMS: Final = frozenset({"redis-server", "valkey-server"})
+DATA_DIRECTORY: Final = "/data"
+"""Where the official images keep their data. Most of them declare it as a volume."""
 STORAGE_SETTINGS: Final = frozenset(
     {"include", "dir", "dbfilename", "save", "appendonly", "appendfsync", "appendfilename", "appenddirname"}
 )

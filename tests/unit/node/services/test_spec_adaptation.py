@@ -12,8 +12,10 @@ from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.rollbacks import roll_back_service
 from consensus.state.restore_records import ServiceGoal
 from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_relayed_ports
+from orca.model.image_pin import ImagePin, with_pin
 from orca.model.node import HeldPort
 from orca.model.redis_server import replies_from_memory
+from orca.model.spec import ImageOrigin
 from orca.specs.reader_types import FileAccess
 from orca.specs.service_validation import find_limit_faults
 from orca.specs.text_loader import read_text
@@ -170,3 +172,16 @@ def test_redis_keeps_its_file_without_failover_in_a_preview_and_after_a_removal(
 
     adapted.remove("shop/app")
     assert with_append_only_setting(adapted.state, plain, None).has_append_only_file
+
+
+def test_redis_gets_the_file_before_the_volumes_of_its_image_are_known():
+    world = FailoverWorld.running(schema=5)
+    unresolved = spec_of(image="redis:7", volumes=[])
+    without_volume = with_pin(unresolved, ImagePin(digest=f"sha256:{'a' * 64}", origin=ImageOrigin(fingerprint="a")))
+    assert not with_append_only_setting(world.state, without_volume, None).has_append_only_file
+
+    deployed = with_append_only_setting(world.state, unresolved, None)
+    assert deployed.has_append_only_file
+
+    world.put(deployed)
+    assert with_append_only_setting(world.state, without_volume, None).has_append_only_file
