@@ -11,6 +11,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.forecast import Forecast
+from consensus.scheduler.placement.architecture import unrunnable_update
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
     BeginMaintenance,
@@ -382,9 +383,10 @@ class ServiceOperations:
     def _review_data(
         self, request: DeployRequest, storage: StoragePlan, deployer: Deployer
     ) -> tuple[str, tuple[str, ...]]:
-        """Return why the deploy would endanger existing data, if it would, and warnings on storage and domains."""
+        """Return why the deploy would endanger existing data or services, and warnings on storage and domains."""
         planned = self._storage.preview(storage)
         conflict, sharing = request_to_command.review_writers(self._replica.state, planned, request)
+        conflict = conflict or unrunnable_update(self._replica.state, self._observed.nodes, request.specs)
         sharing += overlap_warnings(self._replica.state, request.specs, deployer.projects)
         renamed = () if request.copy is not None else rename_warnings(planned, request.specs, deployer.projects)
         return conflict, (*storage.warnings, *sharing, *renamed)

@@ -1,10 +1,15 @@
 """Decide whether a node's CPU can run a service."""
 
-from consensus.scheduler.placement.node_snapshot import NodeSnapshot
+from collections.abc import Iterable, Mapping
+
+from consensus.scheduler.placement.node_snapshot import NodeSnapshot, snapshot_nodes
+from consensus.state.cluster import ClusterState
 from orca.model.architectures import can_run, image_architecture
+from orca.model.ids import NodeId, display_name
 from orca.model.image_pin import pin_of
+from orca.model.node import NodeFacts
 from orca.model.placement_constraint import Operator, parse_constraint
-from orca.model.spec import ContainerImage, ServiceSpec
+from orca.model.spec import ContainerImage, ServiceSpec, template_hash
 
 
 def architecture_mismatch(spec: ServiceSpec, site: NodeSnapshot) -> str:
@@ -22,6 +27,22 @@ def architecture_mismatch(spec: ServiceSpec, site: NodeSnapshot) -> str:
 
     own = image_architecture(machine)
     return "" if _asks_for_emulation(spec, own) else f"is {own}, but {reason}"
+
+
+def unrunnable_update(state: ClusterState, nodes: Mapping[NodeId, NodeFacts], specs: Iterable[ServiceSpec]) -> str:
+    """Return why one of `specs` would replace a service's replicas with ones that none of `nodes` can run.
+
+    A service with data stops before its replacement is placed, so such an update would leave it down.
+    """
+    sites = snapshot_nodes(nodes, state.nodes)
+    for spec in specs:
+        record = state.services.get(spec.id)
+        if record is None or not sites or not all(architecture_mismatch(spec, site) for site in sites):
+            continue
+        if template_hash(spec) != template_hash(record.spec):
+            example = f"{sites[0].facts.name} {architecture_mismatch(spec, sites[0])}"
+            return f"no live node can run {display_name(spec.id)}: {example}. Use an image and a platform that suit one"
+    return ""
 
 
 def _image_architectures(spec: ServiceSpec, site: NodeSnapshot) -> tuple[str, ...]:
