@@ -44,7 +44,10 @@ def _warnings(forecast: Forecast, plan: ServicePlan, here: NodeId | None) -> Ite
     spec, name, nodes = state.services[plan.service].spec, display_name(plan.service), _nodes(forecast, plan.service)
     if not nodes or len(state.nodes) < 2:
         return
-    where, tie = ", ".join(sorted(nodes)), host_tie(spec)
+    where = ", ".join(sorted(nodes))
+    # A relayed port responds on every node, wherever its replica runs.
+    own_ports = tuple(port for port in spec.ports if not spec.is_relayed(port))
+    tie = host_tie(replace(spec, ports=own_ports))
     if tie is not None and plan.action is ChangeAction.CREATE and here in fleet.by_id:
         site = fleet.by_id[here]
         if site.facts.name not in nodes:

@@ -35,7 +35,7 @@ async def wait_for_protection(
                 if reply.observation.state_revision >= committed:
                     views = tuple(view for view in reply.failover if view.project in projects)
                     starting = [name for view in views for name in starting_services(view, reply.services)]
-                    if not starting and all(view.state not in _PASSING for view in views):
+                    if not starting and not any(map(_is_under_way, views)):
                         break
             for view in views:
                 if view.change and (view.project, view.change) not in told:
@@ -47,6 +47,13 @@ async def wait_for_protection(
     for text in _warnings(views, starting):
         report(SpecWarning(text=text))
     return views
+
+
+def _is_under_way(view: FailoverView) -> bool:
+    if view.state is FailoverState.UNPROTECTED and view.volumes:
+        # A new standby rejects the first copy until it has created its pool, which the owner reports as a failure.
+        return any(one.is_alive and not one.has_data and not one.fault for one in view.standbys)
+    return view.state in _PASSING
 
 
 def _warnings(views: Iterable[FailoverView], starting: Collection[str]) -> Iterator[str]:

@@ -119,7 +119,7 @@ def _failover_effects(plan: "FailoverPlan") -> Iterator[tuple[str, str]]:
         limit = f"the pool grows as it fills, so an app sees about {free} free and cannot reserve more at once"
         yield f"{limit}; for more, set `failover.free_bytes_min` on {nodes}", "cyan"
     if plan.is_on and not (plan.entering or plan.members or plan.concerns):
-        yield "it has no volumes to protect", "dim"
+        yield "it has no volumes to protect, unless an image that is yet to be built or pulled declares some", "dim"
     if plan.protection is not None:
         yield f"{plan.project} would be {plan.protection.label}", "yellow" if plan.protection.gaps else "green"
     yield from ((f"! {text}", "yellow") for text in plan.concerns)

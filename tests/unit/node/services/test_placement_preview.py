@@ -80,6 +80,13 @@ def test_port_of_the_ingress_is_reported(nodes, part):
     assert "8080/tcp is taken by Orca's ingress" in plan_and_deploy(cluster, make_spec(ports=PORT))[part]
 
 
+@pytest.mark.parametrize("relayed_ports", [(), (8080,)])
+def test_port_on_another_node_is_warned_about_unless_every_node_serves_it(relayed_ports):
+    cluster = ThreeNodes.running(make_spec("other", resources=BIG, placement=PlacementSpec(node="c")))
+    _, warning = plan_and_deploy(cluster, make_spec(ports=PORT, resources=BIG, relayed_ports=relayed_ports))
+    assert ("publishes port 8080" in warning) == (not relayed_ports)
+
+
 def test_user_of_the_docker_socket_is_warned_about():
     _, warning = plan_and_deploy(ThreeNodes.running(), make_spec(mounts=(bind("/var/run/docker.sock"),)))
     assert "only the containers on its own node (c)" in warning

@@ -19,6 +19,7 @@ from orca.commands.progress import SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.ps import replicas_of
 from orca.model.failover import FailoverSpec, HoldDelay
+from orca.model.failover_view import FailoverState
 from orca.model.plan_view import FailoverPlan, PlanReply, PoolRoom
 from orca.model.volume_view import VolumesReply
 from tests.support.consensus.scheduler.failover_world import ALONE, FailoverWorld, PlanningClient, app
@@ -148,6 +149,23 @@ async def test_deploy_waits_for_protection_when_only_the_setting_changed(autojum
         [],
         True,
     )
+
+
+async def test_deploy_waits_for_standbys_that_are_still_creating_their_pools(autojump_clock):
+    world = FailoverWorld.running(schema=5)
+    protected = world.services()
+    (view,) = protected.failover
+    standbys = tuple(replace(one, has_data=False, problem="it has no copy of the project") for one in view.standbys)
+    early_view = replace(view, state=FailoverState.UNPROTECTED, standbys=standbys, problem="it cannot fail over")
+    replies = [replace(protected, failover=(early_view,)), protected]
+
+    async def services():
+        return replies.pop(0)
+
+    line, warnings = await deployed(world, SimpleNamespace(services=services))
+
+    assert line.startswith("shop is protected")
+    assert warnings == []
 
 
 async def test_deploy_does_not_claim_protection_that_is_late_or_impossible(autojump_clock):
