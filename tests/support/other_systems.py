@@ -46,6 +46,7 @@ def _become_macos():
             if re.fullmatch(pattern, name):
                 delattr(module, name)
     sys.modules["shutil"]._copyxattr = lambda *arguments, **keywords: None
+    importlib.import_module("tempfile")._O_TMPFILE_WORKS = False
     sys.modules.update(dict.fromkeys(("node", "lmdb")))
     sys.platform = "darwin"
     sys.addaudithook(_hide_linux_directories)

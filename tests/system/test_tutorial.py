@@ -299,7 +299,10 @@ def test_backup_is_verified_and_the_app_is_removed(cluster, laptop, bucket):
     (commands,) = tutorial("Back up off-site")
     repository = f"{bucket}-tutorial --verify-every 0"  # a scheduled verification would repeat the tutorial's
 
-    assert "comments/isso: restored and healthy" in follow(laptop, commands.replace(REPOSITORY, repository))
+    shown = follow(laptop, commands.replace(REPOSITORY, repository))
+
+    assert "comments/isso: files intact" in shown
+    assert "SQLite comments.db passed integrity_check" in shown
 
     follow(laptop, *tutorial("Remove the app"))
     wait_for(lambda: not cluster.replicas(), "the containers are gone")

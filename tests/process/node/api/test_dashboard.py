@@ -137,7 +137,7 @@ async def test_manual_is_served_without_a_session(address, path):
     scripts = answer.headers["content-security-policy"].partition("script-src")[2].partition(";")[0]
     assert scripts.startswith(" 'self'")
     assert "unsafe" not in scripts
-    assert (await ask(address, "GET", f"/ui/manual/..%2F{path}")).status == 404
+    assert (await ask(address, "GET", "/ui/manual/..%2Fmanual.py")).status == 404
 
 
 def test_missing_library_is_named(monkeypatch):
