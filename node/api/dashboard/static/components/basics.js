@@ -21,8 +21,9 @@ export const time = (atMs) => (atMs ? h(Time, { at: atMs }) : none());
 const MANUAL_REFERENCE = /orca\/docs\/([a-z-]+\.md(?:#[a-z0-9-]+)?)/;
 
 function manualLink(reference) {
-  const label = reference.replace(".md", "").replace("#", ": ").replaceAll("-", " ");
-  return el("a", { href: `/ui/manual/${reference.replace(".md", ".html")}`, target: "_blank" }, capitalize(label));
+  const [page, section] = reference.replace(".md", "").replaceAll("-", " ").split("#");
+  const label = section ? `${capitalize(page)}: ${section}` : capitalize(page);
+  return el("a", { href: `/ui/manual/${reference.replace(".md", ".html")}`, target: "_blank" }, label);
 }
 
 /** Show text with each reference to the manual as a link to this node's own copy of the page. */
