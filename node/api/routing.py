@@ -60,6 +60,10 @@ class NoQuery(msgspec.Struct, frozen=True, kw_only=True):
     """The query type of a route without query parameters."""
 
 
+class IgnoredQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """The query of a static file. It is meant for the browser, as a font's version and a search term are."""
+
+
 class NoBody(msgspec.Struct, frozen=True, kw_only=True):
     """The body type of a route without a body."""
 
@@ -219,6 +223,9 @@ def decode_query(request: Request, kind: type[Q]) -> Q:
 
     Raises InvalidRequestError for an unknown, missing, duplicate or invalid parameter.
     """
+    if kind is IgnoredQuery:
+        return kind()
+
     fields = _parameters_of(kind)
     values: dict[str, str | list[str]] = {}
     for name, value in request.query:

@@ -9,7 +9,7 @@ import trio
 from node.api.caller import Caller
 from node.api.dashboard.sessions import CODE_TTL_S, Sessions
 from node.api.permissions import PUBLIC, VIEWER, Permission, Scope
-from node.api.routing import Call, NoBody, NoQuery, route
+from node.api.routing import Call, IgnoredQuery, NoBody, NoQuery, route
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.http import Request, Response
 from orca.model.session_view import LoginCodeReply, SessionReply
@@ -41,15 +41,15 @@ class DashboardEndpoints:
     @_file_route(
         "GET", "/ui/{folder}/{file}", PUBLIC, summary="Get a file of the web dashboard or a page of the manual"
     )
-    async def get_dashboard_file(self, call: Call[NoQuery, NoBody]) -> Response:
+    async def get_dashboard_file(self, call: Call[IgnoredQuery, NoBody]) -> Response:
         return await _serve(call.request, call.path["folder"], call.path["file"])
 
     @_file_route("GET", "/ui/manual/{folder}/{file}", PUBLIC, summary="Get a script or style sheet of the manual")
-    async def get_manual_file(self, call: Call[NoQuery, NoBody]) -> Response:
+    async def get_manual_file(self, call: Call[IgnoredQuery, NoBody]) -> Response:
         return await _serve(call.request, "manual", f"{call.path['folder']}/{call.path['file']}")
 
     @_file_route("GET", "/ui/manual/css/{folder}/{file}", PUBLIC, summary="Get a font of the manual")
-    async def get_manual_font(self, call: Call[NoQuery, NoBody]) -> Response:
+    async def get_manual_font(self, call: Call[IgnoredQuery, NoBody]) -> Response:
         return await _serve(call.request, "manual", f"css/{call.path['folder']}/{call.path['file']}")
 
     @_route(

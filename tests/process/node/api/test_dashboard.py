@@ -129,7 +129,7 @@ async def test_no_other_file_is_served(address, path):
     assert (await ask(address, "GET", f"/ui/{path}")).status == 404
 
 
-@pytest.mark.parametrize("path", ["troubleshooting.html", "search/search_index.json", "css/fonts/lato-bold.woff2"])
+@pytest.mark.parametrize("path", ["search.html?q=pool", "search/search_index.json", "css/fonts/lato-bold.woff2?cccb"])
 async def test_manual_is_served_without_a_session(address, path):
     answer = await ask(address, "GET", f"/ui/manual/{path}")
 
