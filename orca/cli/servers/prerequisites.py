@@ -25,8 +25,8 @@ _PACKAGES: Final = {
     "wireguard": ("wireguard-go",),
 }
 _DESCRIPTIONS: Final = {
-    "python": "Python 3.11 to 3.15 with venv (3.15 also needs its headers and a C compiler, because lmdb has no "
-    "wheel for it)",
+    "python": "Python 3.11 to 3.15 with venv (3.15 also needs its headers, a C compiler and patch, because lmdb "
+    "has no wheel for it)",
     "docker": "Docker",
     "ip": "iproute2",
     "wg": "wireguard-tools",

@@ -20,7 +20,7 @@ is_released = sys.version_info.releaselevel == "final"  # the 3.11 of Ubuntu 22.
 has_venv = importlib.util.find_spec("ensurepip") and importlib.util.find_spec("venv")
 has_wheels = sys.version_info < (3, 15)
 has_headers = os.path.exists(sysconfig.get_path("include") + "/Python.h")
-can_compile = sys.version_info < (3, 16) and has_headers and shutil.which("cc")
+can_compile = sys.version_info < (3, 16) and has_headers and shutil.which("cc") and shutil.which("patch")
 if is_released and has_venv and (has_wheels or can_compile):
     print("ready")
 '
