@@ -8,13 +8,24 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.failover.ownership import RETRY_MS, Evidence
+from consensus.failover.ownership import RETRY_MS, Evidence, is_pausing
 from consensus.state.failover_records import FailoverGroup, VolumeChange
 from orca.model.failover import ChangeReport
 from orca.model.units import WallMs
 
 COPY_RETRY_MS: Final = 30_000
 """The pause after a failure that stopped no replica."""
+_FAILURE_PREFIX: Final = "cannot move the volumes"
+"""Only these words tell a stored failure of a change from that of a switchover, so they must stay."""
+
+
+def may_begin_change(group: FailoverGroup, now_ms: WallMs) -> bool:
+    """Return whether no change is under way or has just failed.
+
+    The pause after a failed switchover does not count. It would delay a deploy's new or removed volumes for minutes.
+    """
+    has_just_failed = is_pausing(group, now_ms) and group.failure.startswith(_FAILURE_PREFIX)
+    return group.change is None and not has_just_failed
 
 
 def advance_change(group: FailoverGroup, change: VolumeChange, evidence: Evidence) -> FailoverGroup:
@@ -41,6 +52,6 @@ def _give_up(group: FailoverGroup, change: VolumeChange, report: ChangeReport, n
     pause_ms = RETRY_MS if change.is_switching else COPY_RETRY_MS
     return group.revised(
         change=None,
-        failure=f"cannot move the volumes {direction} the pool: {report.failure}",
+        failure=f"{_FAILURE_PREFIX} {direction} the pool: {report.failure}",
         retry_at_ms=WallMs(now_ms + pause_ms),
     )

@@ -17,7 +17,7 @@ from consensus.failover.ownership import (
     working_owner,
 )
 from consensus.failover.reports import following_standbys, reports_of
-from consensus.failover.volume_changes import advance_change
+from consensus.failover.volume_changes import advance_change, may_begin_change
 from consensus.scheduler.context import SchedulingContext, earliest
 from consensus.scheduler.failover.capacity import shortages
 from consensus.scheduler.failover.hostnames import new_hostnames
@@ -159,7 +159,7 @@ def _step(
         return advanced
     if group.phase is not FailoverPhase.SERVING or working_owner(group, evidence) is None:
         return group
-    if group.change is None and not is_pausing(group, situation.now_ms):
+    if may_begin_change(group, situation.now_ms):
         can_confirm = group.is_asynchronous or bool(following_standbys(group, evidence.reports))
         if (begun := _begin_change(situation, project, group, ids, may_add=can_confirm)) != group:
             return begun

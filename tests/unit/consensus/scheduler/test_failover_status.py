@@ -85,7 +85,7 @@ def test_owner_without_a_pool_says_why():
     assert (view.state, view.problem) == (FailoverState.UNPROTECTED, "it has no pool (a: btrfs-progs is missing)")
 
 
-def test_switchover_that_was_called_off_is_a_concern_only_during_the_pause():
+def world_with_a_called_off_switchover():
     world = FailoverWorld.running()
     world.faults["a"] = {"has_stepped_down": False}
     world.order(SwitchProject, project="shop", node="n-c")
@@ -93,8 +93,27 @@ def test_switchover_that_was_called_off_is_a_concern_only_during_the_pause():
     world.at_ms += STEP_DOWN_MS
     world.run(0)
     assert "the switchover was called off" in world.view().concerns[0]
+    return world
+
+
+def test_switchover_that_was_called_off_is_a_concern_only_during_the_pause():
+    world = world_with_a_called_off_switchover()
     world.at_ms += RETRY_MS
     assert world.view().concerns == ()
+
+
+def test_switchover_that_was_called_off_does_not_delay_a_new_volume():
+    world = world_with_a_called_off_switchover()
+    world.put(app(), app("other", volume="uploads"))
+    world.run(10)
+    assert world.view().volumes == ("shop/data", "shop/uploads")
+
+
+def test_switchover_that_was_called_off_does_not_delay_turning_failover_off():
+    world = world_with_a_called_off_switchover()
+    world.put(app(failover=None))
+    world.run(10)
+    assert failover_views(world.situation()) == ()
 
 
 def test_failed_change_is_shown():
