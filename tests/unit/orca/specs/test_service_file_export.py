@@ -24,6 +24,7 @@ VALUES = {
     "ContainerImage.stop_signal": "SIGINT",
     "ContainerImage.extra_hosts": ("db:10.0.0.5",),
     "IngressSpec.proxy_protocol": 2,
+    "PlacementSpec.architecture": "arm64",
     "ScaleSpec.cpu_percent": 70,
     "FailoverSpec.standbys": 3,
     "RouteSpec.methods": ("GET",),
