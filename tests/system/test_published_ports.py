@@ -96,6 +96,10 @@ def test_rollback_to_before_the_line_keeps_the_protection(cluster, office, write
         cluster.orca("rollback", service, "--to", "1")
     assert failover_view(office)["protection"] == {"level": "protected", "gaps": []}
 
+    # The shop has no health check, so its rollback can end before it listens.
+    write_through(cluster.hosts, writers)
+    assert_nothing_lost(writers)
+
 
 def test_servers_see_the_address_of_the_client_also_after_a_firewall_reload(cluster, office):
     assert seen_addresses(cluster) == {cluster.client.address}
