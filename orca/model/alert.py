@@ -7,8 +7,17 @@ import msgspec
 
 from orca.model.core_api_view import NodeSilence, Observation
 from orca.model.event import Severity
-from orca.model.ids import ChannelName, NodeId, ProjectName, RequestId, ServiceId, SilenceId, split_service_id
-from orca.model.incident_evidence import CitedSentence
+from orca.model.ids import (
+    ChannelName,
+    NodeId,
+    ProjectName,
+    RequestId,
+    ServiceId,
+    SilenceId,
+    SpecRevision,
+    split_service_id,
+)
+from orca.model.incident_evidence import CitedSentence, ReportItem
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.units import WallMs
 
@@ -202,8 +211,9 @@ class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An account of an incident, written by `model` from the incident report. It may be wrong.
 
-    `text` has the `sentences` and their evidence on one line. `is_cause_unknown` means that the model could not tell
-    the cause. `note` says how much was omitted, or why there is no text.
+    `text` has the `sentences` and their evidence on one line. `lines` are log lines that the model selected, verbatim.
+    `has_nothing_to_add` means that the model finished and found nothing beyond the headline. `note` says how much was
+    omitted, or why there is no text. Only older nodes set `is_cause_unknown`, if their model could not tell the cause.
     """
 
     model: str
@@ -211,6 +221,22 @@ class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     note: str = ""
     sentences: tuple[CitedSentence, ...] = ()
     is_cause_unknown: bool = False
+    lines: tuple[ReportItem, ...] = ()
+    has_nothing_to_add: bool = False
+
+
+class AlertImpact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What an incident does to users now. `text` says it in complete sentences.
+
+    `failed_share` (0 to 1) is the share of recent requests that failed, over all nodes, or null without requests.
+    `failing_paths` has the paths that failed most often. Clients chose them, so they are untrusted text.
+    `serving_revision` is the old revision that still serves after a deploy failed.
+    """
+
+    text: str
+    failed_share: float | None = None
+    failing_paths: tuple[str, ...] = ()
+    serving_revision: SpecRevision | None = None
 
 
 class AlertDeed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -258,6 +284,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     A firing alert has a `summary` and `evidence`. The incident started in `root_service` or, if a host, its engine,
     its disk or its network failed, in the node named `root_node`. `affected` are the services that fail because of it,
     and `timeline` is oldest first. `is_recovering` means that the cause has ended and only its symptoms remain.
+    `impact` is null if the alert is resolved or no effect on users is known.
 
     `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
     """
@@ -293,6 +320,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     root_node: str = ""
     timeline: tuple[TimelineEntry, ...] = ()
     is_recovering: bool = False
+    impact: AlertImpact | None = None
 
     @property
     def services(self) -> tuple[ServiceId, ...]:
