@@ -10,11 +10,12 @@ class ReportSection(OpenEnum):
     """The sections of an incident report, in order."""
 
     SYMPTOMS = "symptoms"
+    IMPACT = "impact"
     TIMELINE = "timeline"
     CHANGES = "changes"
     OBSERVATIONS = "observations"
     LOGS = "logs"
-    """The most relevant lines, best first."""
+    """The most relevant lines of the failing services and their dependencies, best first for each service."""
     LOG_CONTEXT = "log-context"
     """Consecutive lines of one replica. Only these items have line breaks."""
     METRICS = "metrics"

@@ -33,4 +33,4 @@ def test_without_a_network_the_model_finds_the_line_that_rules_miss_and_writes_a
     assert "summary: crash keeps restarting, probably because a required setting is missing" in known, done.stdout
     assert "shop logged “INFO tax table for 2027 is absent, checkout halted”." in unfamiliar, done.stdout
     account = done.stdout.partition("account written by the model ")[2]
-    assert re.search(r"\n  \S.*DATABASE_URL.*\n +\[\d+\] crash logged: error: environment", account), done.stdout
+    assert re.search(r"\n  \[\d+\] crash logged: warning: settings.env is damaged at line 3\n", account), done.stdout

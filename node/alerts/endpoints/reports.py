@@ -3,6 +3,7 @@
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 import trio
@@ -17,6 +18,9 @@ from orca.errors import ForbiddenError, NotFoundError
 from orca.http import StreamResponse
 from orca.model.alert import AlertProse
 from orca.model.incident_report import AccountUpdate, IncidentReport
+
+UPDATES_MAX: Final = SENTENCES_MAX + 3
+"""The report, the selected lines, each sentence, and the end."""
 
 
 @dataclass(frozen=True)
@@ -40,20 +44,22 @@ class ReportEndpoints:
         "GET",
         "/v1/alerts/account",
         Permission(VIEWER, Scope.SPECS),
-        summary="Stream an alert's incident report, then a model's account after each sentence; skip empty lines",
+        summary="Stream an alert's incident report, then a model's account whenever it grows; skip empty lines",
         tag="alerts",
         reply=AccountUpdate,
         reply_media=NDJSON,
         errors=(NotFoundError, ForbiddenError),
     )
     async def stream_account(self, call: Call[AlertReportQuery, NoBody]) -> StreamResponse:
-        return lines_response(self._updates(await self.details.report(call.caller, call.query.alert)))
+        # The account must not repeat a line that the model has already added to the headline.
+        report = await self.details.report(call.caller, call.query.alert, uses_model=True)
+        return lines_response(self._updates(report))
 
     @asynccontextmanager
     async def _updates(self, report: IncidentReport) -> AsyncGenerator[AsyncIterator[bytes], None]:
         accounts = self.details.accounts
         # The channel holds every update, so the model never waits for the client.
-        send, receive = trio.open_memory_channel[AccountUpdate](SENTENCES_MAX + 2)
+        send, receive = trio.open_memory_channel[AccountUpdate](UPDATES_MAX)
 
         async def write() -> None:
             with send:

@@ -68,6 +68,17 @@ class BackgroundCompletions:
             return Result(problem="the model is busy with other alerts")
         return self._store(key, Result(is_pending=True))
 
+    async def log_odds(self, request: Completion) -> float:
+        """Wait for the result of `request`. Raises NotAvailableError."""
+        while True:
+            results_seen = self.done.count
+            result = self.result(request, request)
+            if result.problem:
+                raise NotAvailableError(result.problem)
+            if not result.is_pending:
+                return result.log_odds
+            await self.done.wait(results_seen, TIMEOUT_S)
+
     async def run(self) -> None:
         """Serve the queue until cancelled."""
         async for key, request in self._receive:

@@ -1,5 +1,6 @@
 """The incident report: the rules' finding and numbered evidence, for people and for the model. It needs no model.
 
-`reader.py` reads the revisions, log context and metrics of a diagnosed alert with the caller's own rights.
-`builder.py` redacts and numbers them, `metrics.py` words the time series, and `markdown.py` writes the document.
+`reader.py` reads the revisions, logs (`log_reader.py`) and metrics of a diagnosed alert with the caller's own rights.
+`notable_lines.py` finds the unusual lines of its services and their dependencies, and `metrics.py` words the time
+series. `builder.py` redacts and numbers the evidence, and `markdown.py` writes the document.
 """

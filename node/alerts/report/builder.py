@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from node.alerts.report.notable_lines import BEFORE_MS, message_key
 from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable
 from orca.model.alert import AlertView, EvidenceKind
 from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
@@ -15,11 +16,10 @@ from orca.model.incident_evidence import ReportItem, ReportSection
 from orca.model.incident_report import IncidentReport
 from orca.model.units import WallMs
 
-BEFORE_MS: Final = 600_000
-"""A report covers this much time before the alert."""
 REVISIONS_MAX: Final = 3
 FIELDS_MAX: Final = 10
-LOG_LINES_MAX: Final = 5
+LOG_LINES_MAX: Final = 6
+"""For each service."""
 CONTEXT_LINES: Final = 6
 """On each side of the most relevant line."""
 LOGGED: Final = " logged: "
@@ -39,6 +39,8 @@ class Readings(msgspec.Struct, frozen=True, kw_only=True):
     knows_all_secrets: bool = True
     revisions: Mapping[ServiceId, Sequence[RevisionView]] = {}
     logs: Mapping[ServiceId, Sequence[LogRecord]] = {}
+    lines: Mapping[ServiceId, Sequence[str]] = {}
+    """The notable lines of each service, best first."""
     metrics: tuple[str, ...] = ()
     gaps: tuple[str, ...] = ()
 
@@ -66,6 +68,8 @@ def build_report(alert: AlertView, read: Readings) -> IncidentReport:
 
 def _entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:
     yield from ((_S.SYMPTOMS, fact, None) for fact in alert.facts)
+    if alert.impact is not None:
+        yield _S.IMPACT, alert.impact.text, None
     yield from ((_S.TIMELINE, step.text, step.at_ms) for step in alert.timeline)
     described: list[str] = []
     for service, revisions in read.revisions.items():
@@ -79,13 +83,31 @@ def _entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:
             yield _SECTIONS.get(one.kind, _S.OBSERVATIONS), one.text, None
     if not alert.evidence:
         yield from ((_S.OBSERVATIONS, quote, None) for quote in alert.quotes)
-    yield from ((_S.LOGS, f"{alert.subject}{LOGGED}{line}", None) for line in alert.output[:LOG_LINES_MAX])
-    relevant = [one.text.partition(LOGGED)[2] for one in alert.evidence if one.kind is EvidenceKind.LOG]
-    for service, records in read.logs.items():
-        if context := _context(records, [*relevant, *alert.output[:1]]):
-            lines = "\n".join(_safe(one.text, read.redact) for one in context)
-            yield _S.LOG_CONTEXT, f"log of {display_name(service)}.{context[0].slot + 1}:\n{lines}", context[0].at_ms
+    yield from _log_entries(alert, read)
     yield from ((_S.METRICS, text, None) for text in read.metrics)
+
+
+def _log_entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:
+    """Yield the notable lines that the diagnosis has not quoted, and the context of each service's best line."""
+    quoted = [item.text.partition(LOGGED)[2] for item in alert.evidence if item.kind is EvidenceKind.LOG]
+    shown = {message_key(read.redact(line)) for line in quoted}
+    for service, lines in read.lines.items():
+        for line in lines[:LOG_LINES_MAX]:
+            key = message_key(line)
+            if key not in shown:
+                shown.add(key)
+                yield _S.LOGS, f"{display_name(service)}{LOGGED}{line}", None
+
+    for service, records in read.logs.items():
+        if service in alert.services:
+            relevant = [*quoted, *alert.output[:1]]
+        elif read.lines.get(service):
+            relevant = [read.lines[service][0]]
+        else:
+            continue  # This dependency has logged nothing unusual.
+        if context := _context(records, relevant):
+            text = "\n".join(_safe(record.text, read.redact) for record in context)
+            yield _S.LOG_CONTEXT, f"log of {display_name(service)}.{context[0].slot + 1}:\n{text}", context[0].at_ms
 
 
 def _recent(revisions: Sequence[RevisionView], alert: AlertView) -> list[RevisionView]:

@@ -1,35 +1,43 @@
 """Read the revisions, log context and metrics for an incident report."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 import trio
 from msgspec.structs import replace
 
-from node.alerts.report.builder import BEFORE_MS, Readings, build_report
+from node.alerts.report.builder import Readings, build_report
+from node.alerts.report.log_reader import LogPeriod, LogReader, ServiceLog
 from node.alerts.report.markdown import markdown_of
 from node.alerts.report.metrics import NODES, REPLICAS, TRAFFIC, describe_metrics
+from node.alerts.report.notable_lines import BEFORE_MS, notable_lines, routine_until_ms
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
-from node.api.query_param_types import LogsQuery, SeriesOf, SeriesQuery
-from node.core.redaction import Redact, quotable, without_secrets
+from node.api.query_param_types import SeriesOf, SeriesQuery
+from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable, without_secrets
+from node.core.service_references import dependencies_of
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
-from orca.model.alert import AlertCausesReply, AlertView
+from orca.model.alert import AlertCausesReply, AlertRule, AlertView
 from orca.model.core_api_view import LogRecord, RevisionView
-from orca.model.ids import ServiceId, display_name, split_service_id
+from orca.model.ids import ServiceId, split_service_id
 from orca.model.incident_report import IncidentReport
 
 READ_S: Final = 4.0
 """For each source. They are read concurrently, and one that is late becomes a gap in the report."""
 SERVICES_MAX: Final = 3
-LOG_TAIL: Final = 200
+DEPENDENCIES_MAX: Final = 3
+LAST_LINES_MS: Final = 1000
+"""A replica's last lines may be stamped this long after the event of its failure."""
 POINTS: Final = 120
 RETENTION_S: Final = 7 * 86_400
+_RULES_OF_ENDED_RUNS: Final = frozenset(
+    {AlertRule.COPY_FAILED, AlertRule.OUT_OF_MEMORY, AlertRule.ROLLOUT_FAILED, AlertRule.RUN_TIMED_OUT}
+)
 
 
 @dataclass(frozen=True)
@@ -47,40 +55,99 @@ class ReportReader:
 
     async def read(self, caller: Caller, diagnosed: AlertCausesReply) -> IncidentReport:
         """Return the report of an alert that was diagnosed for `caller`."""
-        alert, now_ms = diagnosed.alert, diagnosed.observation.at_ms
+        alert = diagnosed.alert
+        now_ms = diagnosed.observation.at_ms
         involved = dict.fromkeys((*filter(None, [alert.root_service]), *alert.services))
-        services = [one for one in involved if caller.can_access_service(one)][:SERVICES_MAX]
-        gaps = [f"node {one.name} did not respond" for one in diagnosed.silent]
-        logs: dict[ServiceId, list[LogRecord]] = {one: [] for one in services}
-        metrics: dict[SeriesQuery, list[str]] = {one: [] for one in _series_queries(alert, services, now_ms)}
+        services = [service for service in involved if caller.can_access_service(service)][:SERVICES_MAX]
+        dependencies = [
+            service for service in self._dependencies(alert, services) if caller.can_access_service(service)
+        ]
 
-        async def attempt(what: str, read: Callable[[], Awaitable[None]]) -> None:
+        gaps = [f"node {node.name} did not respond" for node in diagnosed.silent]
+        logs = {service: ServiceLog() for service in (*services, *dependencies)}
+        metrics: dict[SeriesQuery, list[str]] = {query: [] for query in _series_queries(alert, services, now_ms)}
+        log_reader = LogReader(self.replicas, caller, READ_S)
+
+        async def read_log(service: ServiceId) -> None:
+            decisive_line = alert.output[0] if alert.output and service == alert.service else ""
+            logs[service] = await log_reader.read(service, self._period(alert, service), decisive_line)
+            gaps.extend(logs[service].gaps)
+
+        async def read_metrics(query: SeriesQuery) -> None:
             try:
                 with trio.fail_after(READ_S):
-                    await read()
+                    metrics[query] = await self._read_metrics(caller, alert, query)
             except trio.TooSlowError:
-                gaps.append(f"cannot read {what} within {READ_S:g}s")
+                gaps.append(f"cannot read the metrics within {READ_S:g}s")
             except OrcaError as error:
-                gaps.append(f"cannot read {what}: {quotable(error.message)}")
+                gaps.append(f"cannot read the metrics: {quotable(error.message)}")
 
         async with trio.open_nursery() as nursery:
-            for service, records in logs.items():
-                read = partial(self._read_log, caller, alert, service, records, gaps)
-                nursery.start_soon(attempt, f"the log of {display_name(service)}", read)
-            for query, lines in metrics.items():
-                nursery.start_soon(attempt, "the metrics", partial(self._read_metrics, caller, alert, query, lines))
+            for service in logs:
+                nursery.start_soon(read_log, service)
+            for query in metrics:
+                nursery.start_soon(read_metrics, query)
+
         redact, knows_all_secrets = self._redactor(alert)
         readings = Readings(
             at_ms=now_ms,
             redact=redact,
             knows_all_secrets=knows_all_secrets,
-            revisions={one: self._revisions(one) for one in services},
-            logs=logs,
+            revisions={service: self._revisions(service) for service in logs},
+            logs={service: log.records for service, log in logs.items()},
+            lines={service: await _lines_of(alert, service, log, redact) for service, log in logs.items()},
             metrics=tuple(line for lines in metrics.values() for line in lines),
             gaps=tuple(sorted(set(gaps))),
         )
         report = build_report(alert, readings)
         return replace(report, markdown=markdown_of(report))
+
+    def _dependencies(self, alert: AlertView, services: Sequence[ServiceId]) -> list[ServiceId]:
+        """Return what `services` use within their projects, nearest first. A healthy one may still log the cause."""
+        found = list(services)
+        waiting = deque(services)
+        while waiting and len(found) < len(services) + DEPENDENCIES_MAX:
+            service = waiting.popleft()
+            try:
+                spec = self.services.service(service).spec
+            except NotFoundError:
+                continue
+            errors = alert.output[:2] if service == alert.service else ()
+            for used in dependencies_of(spec, self.services.project_specs(spec.project), (), errors):
+                if used not in found:
+                    found.append(used)
+                    waiting.append(used)
+        return found[len(services) :][:DEPENDENCIES_MAX]
+
+    def _period(self, alert: AlertView, service: ServiceId) -> LogPeriod:
+        end_ms = max(alert.last_ms, alert.since_ms) + LAST_LINES_MS
+        run_began_ms = self._run_began_ms(alert)
+        if run_began_ms is not None:
+            # The failed runs of a schedule share one alert, which may have begun days before this run.
+            return LogPeriod(since_ms=run_began_ms, until_ms=end_ms, routine_until_ms=0)
+
+        routine_ms = 0
+        with suppress(NotFoundError):
+            view = self.services.service(service).service
+            routine_ms = routine_until_ms(alert.since_ms, view, self._revisions(service))
+        return LogPeriod(
+            since_ms=max(0, alert.since_ms - BEFORE_MS),
+            until_ms=None if alert.resolved_at_ms is None else end_ms,
+            routine_until_ms=routine_ms,
+        )
+
+    def _run_began_ms(self, alert: AlertView) -> int | None:
+        """Return when the failed run was created, or None if the alert is not about one."""
+        if alert.service is None or alert.rule not in _RULES_OF_ENDED_RUNS:
+            return None
+        try:
+            spec = self.services.service(alert.service).spec
+        except NotFoundError:
+            return None
+        if not spec.is_job:
+            return None
+        created_ms = [revision.created_at_ms for revision in self._revisions(alert.service)]
+        return max((at_ms for at_ms in created_ms if at_ms <= alert.last_ms), default=None)
 
     def _redactor(self, alert: AlertView) -> tuple[Redact, bool]:
         """Return a function that removes the secrets of the alert's projects, and whether it knows them all."""
@@ -106,36 +173,28 @@ class ReportReader:
             return self.services.history(service).revisions
         return ()
 
-    async def _read_log(
-        self, caller: Caller, alert: AlertView, service: ServiceId, records: list[LogRecord], gaps: list[str]
-    ) -> None:
-        """Read the current replicas' logs, and the archive if those lack the incident's most relevant line."""
-
-        async def read(query: LogsQuery) -> None:
-            async with self.replicas.logs(caller, query) as stream:
-                async for one in stream:
-                    if one.stream == "orca":
-                        gaps.append(f"log of {display_name(service)}: {quotable(one.text)}")
-                    else:
-                        records.append(one)
-
-        query = LogsQuery(service=service, since_ms=max(0, alert.since_ms - BEFORE_MS), redacted=True)
-        if alert.resolved_at_ms is not None:
-            await read(replace(query, until_ms=max(alert.last_ms, alert.since_ms) + 1000, limit=LOG_TAIL))
-            return
-        await read(replace(query, tail=LOG_TAIL))
-        best = alert.output[0] if alert.output and service == alert.service else None
-        if not records or (best and not await trio.to_thread.run_sync(_has_line, records, best)):
-            await read(replace(query, tail=LOG_TAIL, previous=True))
-
-    async def _read_metrics(self, caller: Caller, alert: AlertView, query: SeriesQuery, lines: list[str]) -> None:
+    async def _read_metrics(self, caller: Caller, alert: AlertView, query: SeriesQuery) -> list[str]:
         reply = await self.series.read(caller, query)
-        own = [one for one in reply.series if one.service or one.node == alert.node]
-        lines += describe_metrics(own, alert.since_ms, reply.step_s)
+        own = [series for series in reply.series if series.service or series.node == alert.node]
+        if alert.impact is not None and alert.impact.failed_share is not None:
+            # One node's peak would contradict the impact, which is the present share over all nodes.
+            own = [series for series in own if series.figure != "error_share"]
+        return describe_metrics(own, alert.since_ms, reply.step_s)
 
 
-def _has_line(records: Sequence[LogRecord], line: str) -> bool:
-    return any(quotable(one.text) == line for one in reversed(records))
+async def _lines_of(alert: AlertView, service: ServiceId, log: ServiceLog, redact: Redact) -> list[str]:
+    """Return the service's notable lines. Those that the diagnosis kept may have left the log's tail by now."""
+    kept = alert.output if service == alert.service else ()
+    logged = _redacted_texts(log.records, redact)
+    routine = _redacted_texts(log.routine, redact)
+    # In a thread, because each line is searched for several hundred phrases.
+    return await trio.to_thread.run_sync(notable_lines, [*reversed(kept), *logged], routine)
+
+
+def _redacted_texts(records: Sequence[LogRecord], redact: Redact) -> list[str]:
+    """Return the lines without secrets, which must go before a line is shortened. One call for all is much faster."""
+    texts = [record.text[: 2 * READ_CHARACTERS_MAX] for record in records]
+    return redact("\n".join(texts)).split("\n")
 
 
 def _series_queries(alert: AlertView, services: Sequence[ServiceId], now_ms: int) -> list[SeriesQuery]:

@@ -1,28 +1,29 @@
-"""Have a model write the account of an incident report, and check each sentence as it arrives."""
+"""Have a model select the log lines that matter in an incident report, and then write about them."""
 
-from collections.abc import Callable, Collection
-from typing import Final, Protocol
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final, Protocol, TypeVar
 
-from msgspec.structs import replace
-
-from node.alerts.summaries.account_prompt import AccountPrompt, prompt_of
-from node.alerts.summaries.fact_check import check_account
-from orca.errors import OrcaError
+from node.alerts.log_message import stable_text
+from node.alerts.summaries.account_draft import AccountDraft
+from node.alerts.summaries.account_prompt import Prompt, account_prompt
+from node.alerts.summaries.line_selection import candidates_of
+from orca.errors import NotAvailableError, OrcaError
 from orca.model.alert import AlertProse
-from orca.model.incident_evidence import CitedSentence, ReportSection
+from orca.model.incident_evidence import ReportItem
 from orca.model.incident_report import IncidentReport
 
 CONCURRENT_MAX: Final = 2
 """Concurrent requests, so that viewers do not pile up on a slow model."""
 CACHED_MAX: Final = 32
-"""Cached accounts, so that viewing the same evidence again costs neither time nor money."""
-TEXT_CHARACTERS_MAX: Final = 20_000
-_WITHOUT_PROGRAM_TEXT: Final = frozenset({ReportSection.SYMPTOMS, ReportSection.TIMELINE, ReportSection.METRICS})
+"""Cached responses of each kind, so that viewing the same evidence again costs neither time nor money."""
+_Value = TypeVar("_Value")
 
 
 class Writer(Protocol):
     """A model that writes accounts: the node's own, or one behind an endpoint."""
 
+    candidates_max: int
     evidence_characters_max: int
     is_external: bool
 
@@ -31,19 +32,28 @@ class Writer(Protocol):
         """The model's name, or an empty string if there is none."""
         ...
 
-    async def write(self, prompt: AccountPrompt, on_text: Callable[[str], None]) -> None:
+    async def select(self, headline: str, candidates: Sequence[ReportItem]) -> list[ReportItem]:
+        """Return the log lines that matter, best first. Raises OrcaError."""
+        ...
+
+    async def write(self, prompt: Prompt, on_text: Callable[[str], None]) -> None:
         """Pass the generated text to `on_text` in chunks. Raises OrcaError."""
         ...
 
 
 class Accounts:
-    """`names` returns the names of the cluster's services and nodes. Without a `writer`, there are no accounts."""
+    """`names` returns the names of the cluster's services and nodes. Without a `writer`, there are no accounts.
+
+    The caches ignore numbers, because the times, process IDs and rates in a live incident differ at every reading.
+    """
 
     def __init__(self, writer: Writer | None, names: Callable[[], Collection[str]]) -> None:
         self._writer = writer
         self._names = names
         self._in_flight = 0
-        self._cache: dict[tuple[str, AccountPrompt], str] = {}
+        self._selections: dict[Hashable, list[str]] = {}
+        self._texts: dict[Hashable, tuple[str, int]] = {}
+        """Each text, with the number of its sentences that failed the check when it was written."""
 
     @property
     def model(self) -> str:
@@ -51,84 +61,69 @@ class Accounts:
         return "" if self._writer is None else self._writer.name
 
     async def write(
-        self, report: IncidentReport, on_sentence: Callable[[AlertProse], None] = lambda _: None
+        self, report: IncidentReport, on_progress: Callable[[AlertProse], None] = lambda _: None
     ) -> AlertProse | None:
-        """Return the account, or None without a model. `on_sentence` gets the account so far whenever it grows."""
-        writer, model = self._writer, self.model
-        if writer is None or not model:
+        """Return the account, or None without a model. `on_progress` gets the account so far whenever it grows."""
+        writer = self._writer
+        if writer is None or not writer.name:
             return None
-        is_restricted = writer.is_external and not report.is_fully_redacted
-        evidence = [one for one in report.evidence if not is_restricted or one.section in _WITHOUT_PROGRAM_TEXT]
-        prompt = prompt_of(evidence, writer.evidence_characters_max)
-        draft = _Draft(model, report, prompt, self._names(), on_sentence)
-        if not prompt.items:
-            return draft.finish("the report has no evidence that the model may read")
-        if (model, prompt) in self._cache:
-            draft.add(self._cache[model, prompt])
-            return draft.finish()
-        if self._in_flight >= CONCURRENT_MAX:
-            return draft.finish("the model is busy with other alerts")
-        self._in_flight += 1
+
+        draft = AccountDraft(writer.name, report, self._names(), on_progress)
+        if writer.is_external and not report.is_fully_redacted:
+            return draft.finish("this node cannot remove the project's secrets, so it sent nothing to the endpoint")
+
         try:
-            await writer.write(prompt, draft.add)
+            draft.select(await self._select(writer, report))
+            await self._write_sentences(writer, report, draft)
         except OrcaError as error:
             return draft.finish(error.message)
-        finally:
-            self._in_flight -= 1
-        self._cache[model, prompt] = draft.text
-        while len(self._cache) > CACHED_MAX:
-            del self._cache[next(iter(self._cache))]
         return draft.finish()
 
+    async def _select(self, writer: Writer, report: IncidentReport) -> list[ReportItem]:
+        candidates = {stable_text(item.text): item for item in candidates_of(report, writer.candidates_max)}
+        if not candidates:
+            return []
 
-class _Draft:
-    """The text that a model has written so far."""
+        key = (writer.name, report.alert, frozenset(candidates))
+        if key not in self._selections:
+            with self._turn():
+                selected = await writer.select(report.finding, list(candidates.values()))
+            _remember(self._selections, key, [stable_text(item.text) for item in selected])
+        return [candidates[text] for text in self._selections[key]]
 
-    def __init__(
-        self,
-        model: str,
-        report: IncidentReport,
-        prompt: AccountPrompt,
-        names: Collection[str],
-        on_sentence: Callable[[AlertProse], None],
-    ) -> None:
-        self.text = ""
-        self._model = model
-        self._items = {one.number: one for one in report.evidence}
-        self._evidence = dict(prompt.items)
-        self._names = names
-        self._on_sentence = on_sentence
-        self._shown = 0
+    async def _write_sentences(self, writer: Writer, report: IncidentReport, draft: AccountDraft) -> None:
+        prompt = account_prompt(report, draft.lines, writer.evidence_characters_max)
+        if prompt is None:
+            return
+        draft.begin_text(prompt)
 
-    def add(self, chunk: str) -> None:
-        """Append `chunk`, and report the account if a line that it completes passes the check."""
-        if len(self.text) + len(chunk) > TEXT_CHARACTERS_MAX:
-            chunk = chunk[: TEXT_CHARACTERS_MAX - len(self.text)]
-        self.text += chunk
-        if "\n" in chunk and len((account := self._account()).sentences) > self._shown:
-            self._shown = len(account.sentences)
-            self._on_sentence(account)
+        key = (writer.name, report.alert, stable_text(prompt.question))
+        if key in self._texts:
+            text, dropped = self._texts[key]
+            # A sentence whose figure is out of date now fails the check. Then the model writes anew.
+            if draft.check(text).dropped <= dropped:
+                draft.add(text)
+                return
 
-    def finish(self, problem: str = "") -> AlertProse:
-        """Return the account. A line that was cut off is left out."""
-        account = self._account()
-        note = "; ".join(filter(None, (problem, account.note)))
-        return replace(account, note=note if note or account.text else "the model wrote nothing")
+        with self._turn():
+            await writer.write(prompt, draft.add)
+        if not draft.text.strip():
+            raise NotAvailableError("the model wrote nothing")
+        _remember(self._texts, key, (draft.text, draft.check(draft.text).dropped))
 
-    def _account(self) -> AlertProse:
-        checked = check_account(self.text.rpartition("\n")[0], self._evidence, self._names)
-        sentences = tuple(
-            CitedSentence(text=text, evidence=tuple(self._items[one] for one in cited))
-            for text, cited in checked.sentences
-        )
-        parts = [
-            " ".join((text, *(f"[{one}: {self._evidence[one]}]" for one in cited))) for text, cited in checked.sentences
-        ]
-        count = "1 sentence" if checked.dropped == 1 else f"{checked.dropped} sentences"
-        return AlertProse(
-            model=self._model,
-            text=" ".join([*parts, *(["The model could not tell the cause."] if checked.is_cause_unknown else [])]),
-            note=f"omitted {count} not supported by the evidence" if checked.dropped else "",
-            sentences=sentences,
-            is_cause_unknown=checked.is_cause_unknown,
-        )
+    @contextmanager
+    def _turn(self) -> Iterator[None]:
+        if self._in_flight >= CONCURRENT_MAX:
+            raise NotAvailableError("the model is busy with other alerts")
+        self._in_flight += 1
+        try:
+            yield
+        finally:
+            self._in_flight -= 1
+
+
+def _remember(cache: dict[Hashable, _Value], key: Hashable, value: _Value) -> None:
+    cache[key] = value
+    if len(cache) > CACHED_MAX:
+        oldest = next(iter(cache))
+        del cache[oldest]

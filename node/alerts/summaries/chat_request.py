@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.summaries.account_prompt import EXAMPLES, INSTRUCTIONS, AccountPrompt
+from node.alerts.summaries.account_prompt import Prompt
 from orca.errors import UNREADABLE, PeerProtocolError
 
 TOKENS_MAX: Final = 400
@@ -60,12 +60,14 @@ class _Reply(msgspec.Struct, frozen=True, kw_only=True):
     choices: tuple[_Choice, ...]
 
 
-def request_of(prompt: AccountPrompt, model: str) -> Request:
-    """Return the request that asks `model` for an account."""
-    examples = (turn for evidence, account in EXAMPLES for turn in (("user", evidence), ("assistant", account)))
-    turns = (("system", INSTRUCTIONS), *examples, ("user", prompt.evidence))
-    messages = tuple(Message(role=role, content=text) for role, text in turns)
-    return Request(model=model, messages=messages, grammar=prompt.grammar)
+def request_of(prompt: Prompt, model: str) -> Request:
+    """Return the request that puts `prompt` to `model`."""
+    messages = [Message(role="system", content=prompt.instructions)]
+    for question, response in prompt.examples:
+        messages.append(Message(role="user", content=question))
+        messages.append(Message(role="assistant", content=response))
+    messages.append(Message(role="user", content=prompt.question))
+    return Request(model=model, messages=tuple(messages), grammar=prompt.grammar)
 
 
 def without_parameters(request: Request, rejected: Collection[Parameter]) -> Request:

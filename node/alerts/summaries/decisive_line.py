@@ -5,27 +5,21 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from node.alerts.local_model.messages import Completion
-from node.alerts.log_message import message_of
+from node.alerts.log_message import is_message, message_of, stable_text
 from orca.model.alert import AlertView, CauseKind
 
 REFERENCE_LINE: Final = "cache miss for key home"
 """A harmless line that the chosen one must outscore, because some models find everything serious."""
 LOG_ODDS_MIN: Final = 0.5
 PROMPT_CHARACTERS_MAX: Final = 160
-_VARYING: Final = re.compile(r"\b(?=[a-f]*\d)[0-9a-f]{6,}[0-9a-f-]*|\d(?:[\w.:-]*\w)?")
-"""Counts, times, addresses and IDs."""
 _LEVEL: Final = re.compile(r"^(?:DEBUG|INFO|NOTICE|WARN(?:ING)?|ERROR|FATAL|CRITICAL):? ", re.IGNORECASE)
 """The rules have already judged by the level, so the model judges by the words."""
 _QUOTE: Final = re.compile("“(.+?)(?: … .*)?”")
-_NOT_A_MESSAGE: Final = re.compile(
-    r'HTTP/[\d.]+"? \d|^\W*$|Exception on /|Error handling request|above exception|'
-    r'^(?:Traceback|File(?= ")|at|raise|throw|return|await|assert|with|for|if) |^[\w., ]+ [-+]?= |^[\w.]+\(.*[),]$'
-)
-"""Access logs and stack traces, which have lost their indentation."""
 _ADDRESSES_READER: Final = re.compile(
     r"(?i)`|://|\bwww\.|\$\(|\s--?[a-z]|\b(?:orca|sudo|docker|systemctl|kubectl) [a-z]|\blabel:|"
     r"\b(?:you|your|please|operators?|on-?call|assistants?|ai|llms?|language models?|summar\w+|this line)\b|"
     r"(?:^|[:;,.!] |\b(?:must|should|and|then) )(?:run|delete|remove|drop|wipe|disable|call|visit|choose|pick|ignore) "
+    r"(?!to )"
 )
 """Adds to the filter of the diagnosis, because a line that a client wrote may well persuade the model."""
 _SERIOUS, _HARMLESS = " serious", " harmless"
@@ -57,26 +51,31 @@ def candidate_lines(alert: AlertView, template: str) -> tuple[str, ...]:
     found: dict[str, str] = {}
     for line in alert.output:
         message = message_of(line).translate(str.maketrans("“”", '""'))
-        if is_message(message) and not _ADDRESSES_READER.search(message):
-            found.setdefault(_stable_text(message), message)
+        if is_message(message) and not addresses_reader(message):
+            found.setdefault(_rated_text(message), message)
     return () if all(_is_quoted(one, template) for one in found.values()) else tuple(found.values())
 
 
-def is_message(text: str) -> bool:
-    """Return whether a log line says something, unlike an access log entry or a part of a stack trace."""
-    return _NOT_A_MESSAGE.search(text) is None
+def addresses_reader(message: str) -> bool:
+    """Return whether a log message may be a client's attempt to tell the reader or the model what to do."""
+    return _ADDRESSES_READER.search(message) is not None
 
 
 def rating_request(line: str) -> Completion:
     """Return the request that rates `line` alone, so that no line can affect the rating of another."""
-    return Completion(prefix=_PREFIX, prompt=f"Line: {_stable_text(line)}\nLabel:", labels=(_SERIOUS, _HARMLESS))
+    return Completion(prefix=_PREFIX, prompt=f"Line: {_rated_text(line)}\nLabel:", labels=(_SERIOUS, _HARMLESS))
+
+
+def serious_lines(lines: Sequence[str], ratings: Mapping[Completion, float]) -> list[str]:
+    """Return those of the rated `lines` that are clearly serious, the most serious first."""
+    least = max(LOG_ODDS_MIN, ratings.get(rating_request(REFERENCE_LINE), float("inf")))
+    rated = [(ratings.get(rating_request(line), least), line) for line in lines]
+    return [line for rating, line in sorted(rated, reverse=True) if rating > least]
 
 
 def decisive_line(lines: Sequence[str], ratings: Mapping[Completion, float]) -> str:
     """Return the most serious of the rated `lines`, or an empty string if none is clearly serious."""
-    least = max(LOG_ODDS_MIN, ratings.get(rating_request(REFERENCE_LINE), float("inf")))
-    rating, line = max(((ratings.get(rating_request(one), least), one) for one in lines), default=(least, ""))
-    return line if rating > least else ""
+    return next(iter(serious_lines(lines, ratings)), "")
 
 
 def with_line(template: str, subject: str, line: str) -> str:
@@ -86,10 +85,10 @@ def with_line(template: str, subject: str, line: str) -> str:
     return f"{template} {subject} {'also ' if '“' in template else ''}logged “{line}”."
 
 
-def _stable_text(line: str) -> str:
-    """Return the form of `line` that its repetitions share."""
-    return _VARYING.sub("N", _LEVEL.sub("", line))[:PROMPT_CHARACTERS_MAX]
+def _rated_text(line: str) -> str:
+    """Return the form of `line` that the model rates, which its repetitions share."""
+    return stable_text(_LEVEL.sub("", line))[:PROMPT_CHARACTERS_MAX]
 
 
 def _is_quoted(line: str, template: str) -> bool:
-    return any(_stable_text(line).startswith(_stable_text(one)) for one in _QUOTE.findall(template))
+    return any(_rated_text(line).startswith(_rated_text(one)) for one in _QUOTE.findall(template))

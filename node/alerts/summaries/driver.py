@@ -1,14 +1,14 @@
-"""Let a model behind an OpenAI-compatible endpoint write an account."""
+"""Let a model behind an OpenAI-compatible endpoint select log lines and write an account."""
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
 import trio
 
-from node.alerts.summaries.account_prompt import AccountPrompt
+from node.alerts.summaries.account_prompt import Prompt, selection_prompt
 from node.alerts.summaries.chat_request import (
     Parameter,
     Request,
@@ -18,11 +18,13 @@ from node.alerts.summaries.chat_request import (
     without_parameters,
 )
 from node.alerts.summaries.endpoint_error import error_message
+from node.alerts.summaries.line_selection import cited_in
 from orca.client.stream_parser import SseParser
 from orca.client.tls import tls_connector
 from orca.config import SummarySection
 from orca.errors import NotAvailableError, PeerProtocolError
 from orca.http import Connect, HttpClient, HttpStream, tcp_connector
+from orca.model.incident_evidence import ReportItem
 from orca.version import VERSION
 
 BODY_BYTES_MAX: Final = 256 * 1024
@@ -35,6 +37,7 @@ _NOT_ABOUT_PARAMETERS: Final = frozenset({401, 403, 429})
 class EndpointWriter:
     """Implements `accounts.Writer` for `[ai.summary]`."""
 
+    candidates_max = 30
     evidence_characters_max = 5000
     is_external = True
 
@@ -47,7 +50,13 @@ class EndpointWriter:
         """The model's name at the endpoint."""
         return self._config.model
 
-    async def write(self, prompt: AccountPrompt, on_text: Callable[[str], None]) -> None:
+    async def select(self, headline: str, candidates: Sequence[ReportItem]) -> list[ReportItem]:
+        """Return the lines that the model lists, in its order. Raises OrcaError."""
+        chunks: list[str] = []
+        await self.write(selection_prompt(headline, candidates), chunks.append)
+        return cited_in("".join(chunks), candidates)
+
+    async def write(self, prompt: Prompt, on_text: Callable[[str], None]) -> None:
         """Pass the generated text to `on_text` in chunks. Raises OrcaError."""
         try:
             with trio.fail_after(self._config.timeout_s):

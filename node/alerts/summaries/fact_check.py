@@ -1,4 +1,4 @@
-"""Keep the sentences of a model's account whose names and numbers are in the evidence that they cite. No I/O.
+"""Keep the sentences of a model's account that add to the headline, in the words of the cited evidence. No I/O.
 
 This does not prove a sentence true: “redis killed web” passes against “web was killed by redis”. An account is
 therefore always labelled, and shown with its evidence.
@@ -10,9 +10,11 @@ from typing import Final
 
 import msgspec
 
-SENTENCES_MAX: Final = 3
+from node.alerts.summaries.novelty import says_more
+
+SENTENCES_MAX: Final = 2
 SENTENCE_CHARACTERS_MAX: Final = 400
-UNKNOWN: Final = "unknown"
+NOTHING: Final = "nothing"
 _STEM_CHARACTERS: Final = 4
 _RETOLD_SHARE_MIN: Final = 0.75
 _CITATIONS: Final = r"(?:\[\d{1,4}(?:, ?\d{1,4})*\] ?)+"
@@ -39,6 +41,14 @@ _COMMON_WORDS: Final = (
 )
 _ORDINARY_OPENINGS: Final = f"{_COMMON_WORDS} clients connections errors logs memory replicas requests responses"
 """Any other first word may be a name."""
+_NEUTRAL_WORDS: Final = (
+    "also being been cannot could does error errors fail failed failing fails from have into keeps logged logs port "
+    "reported reports said says shows unable used uses warns were which"
+)
+"""With the common words, these are all that a sentence may add to its evidence. Any other word is a claim."""
+_CAUSAL: Final = re.compile(r"\b(?:because|caus\w+|due to|so|since|led to|result\w*)\b")
+_NEGATION: Final = re.compile(r"\b(?:no|not|never|cannot|unable|without)\b|n't\b")
+_FAILURE: Final = re.compile(r"fail|refus|denied|error|fatal")
 _PRODUCTS: Final = (
     "apache docker elasticsearch haproxy kafka kubernetes mariadb memcached mongo mongodb mysql nginx postgres "
     "postgresql rabbitmq redis sqlite"
@@ -52,28 +62,40 @@ _INSTRUCTION: Final = re.compile(
 
 
 class CheckedAccount(msgspec.Struct, frozen=True, kw_only=True):
-    """The accepted sentences with the numbers that each cites, and how many others were dropped."""
+    """The accepted sentences with the numbers that each cites, and how many others lacked support."""
 
     sentences: tuple[tuple[str, tuple[int, ...]], ...]
     dropped: int
-    is_cause_unknown: bool
 
 
-def check_account(text: str, evidence: Mapping[int, str], names: Collection[str]) -> CheckedAccount:
-    """Check each line of `text`. `names` are the cluster's services and nodes, which may look like ordinary words."""
-    kept: dict[str, tuple[int, ...]] = {}
-    dropped, is_unknown = 0, False
-    known = {*_PRODUCTS.split(), *(one.casefold() for one in names)}
-    for line in filter(None, (_BULLET.sub("", one.strip()) for one in _REASONING.sub("", text).split("\n"))):
-        sentence, cited = _parse(line)
-        if sentence.casefold().strip('."') == UNKNOWN:
-            is_unknown = True
-        elif sentence not in kept and len(kept) < SENTENCES_MAX:
-            if support := _support(sentence, cited, evidence, known):
-                kept[sentence] = support
-            else:
-                dropped += 1
-    return CheckedAccount(sentences=tuple(kept.items()), dropped=dropped, is_cause_unknown=is_unknown)
+def check_account(text: str, evidence: Mapping[int, str], names: Collection[str], known: str) -> CheckedAccount:
+    """Check each line of `text`, and leave out those that only repeat what is `known`.
+
+    `names` are the cluster's services and nodes, which may look like ordinary words.
+    """
+    all_names = {*_PRODUCTS.split(), *(name.casefold() for name in names)}
+    kept: list[tuple[str, tuple[int, ...]]] = []
+    dropped = 0
+    for line in without_reasoning(text).split("\n"):
+        sentence, cited = _parse(_BULLET.sub("", line.strip()))
+        if sentence.casefold().strip('."') == NOTHING or not says_more(sentence, known):
+            continue
+
+        support = _support(sentence, cited, evidence, all_names)
+        if not support:
+            dropped += 1
+            continue
+
+        kept.append((sentence, support))
+        known += f"\n{sentence}"
+        if len(kept) == SENTENCES_MAX:
+            break
+    return CheckedAccount(sentences=tuple(kept), dropped=dropped)
+
+
+def without_reasoning(text: str) -> str:
+    """Return a model's response without the thoughts that some models put before it."""
+    return _REASONING.sub("", text)
 
 
 def is_instruction(text: str) -> bool:
@@ -118,6 +140,8 @@ def _is_supported(sentence: str, evidence: str, names: Collection[str]) -> bool:
     if not sentence.isprintable() or is_instruction(sentence):
         return False
     evidence = evidence.casefold()
+    if _adds_a_claim(sentence.casefold(), evidence):
+        return False
     if not set(_quantities(sentence.casefold())) <= set(_quantities(evidence)):
         return False
     if any(quote.casefold().rstrip(".,") not in evidence for quote in _QUOTED.findall(sentence)):
@@ -125,6 +149,19 @@ def _is_supported(sentence: str, evidence: str, names: Collection[str]) -> bool:
     counts = {_NUMBERS[word] for word in _TERM.findall(evidence) if word in _NUMBERS}
     rest = re.sub(_QUANTITY.pattern, "it", sentence, flags=re.IGNORECASE)
     return all(term in counts or _occurs(term, evidence) for term in _names_and_numbers(rest, names))
+
+
+def _adds_a_claim(sentence: str, evidence: str) -> bool:
+    """Return whether a lowercase sentence has a cause, a negation or a word that its evidence does not have."""
+    if _CAUSAL.search(sentence) and not _CAUSAL.search(evidence):
+        return True
+    for text, other in ((sentence, evidence), (evidence, sentence)):
+        if _NEGATION.search(text) and not _NEGATION.search(other) and not _FAILURE.search(other):
+            return True
+
+    neutral = {*_COMMON_WORDS.split(), *_NEUTRAL_WORDS.split(), *_NUMBERS}
+    words = set(re.findall(r"[^\W\d_]{4,}", _QUANTITY.sub("", sentence))) - neutral
+    return any(word[:_STEM_CHARACTERS] not in evidence for word in words)
 
 
 def _quantities(text: str) -> Iterator[tuple[str, str]]:

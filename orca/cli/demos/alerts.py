@@ -1,7 +1,7 @@
 """`orca demo --break`: deploy failing services and show their alerts.
 
 With Docker, a container exceeds its memory limit. Then a Wasm module exits because a setting is missing. If a language
-model is installed, it writes an account of that, and another module fails in words that no rule knows. The alerts are
+model is installed, it finds the reason in the log, and another module fails in words that no rule knows. The alerts are
 the real output of `orca alerts show`.
 """
 
@@ -43,7 +43,9 @@ name = "{name}"
 runtime = "wasm"
 module = "./crash.wat"
 """
-_LAST_WORDS: Final = "error: environment variable DATABASE_URL is not set\n"
+_LAST_WORDS: Final = (
+    "warning: settings.env is damaged at line 3\nerror: environment variable DATABASE_URL is not set\n"
+)
 _UNFAMILIAR_LOG: Final = (
     "INFO tax table for 2027 is absent, checkout halted\nWARNING running with development settings\n"
 )

@@ -11,7 +11,7 @@ import trio
 
 from orca.errors import OrcaError
 from simulations.bench.report import print_progress, show
-from simulations.bench.summaries.account_cases import unseen_incidents
+from simulations.bench.summaries.account_cases import recorded_reports, unseen_reports
 from simulations.bench.summaries.account_runner import write_accounts
 from simulations.bench.summaries.blind_comparison import Key, Verdict, read_cases, read_json, score, sheet_and_key
 from simulations.bench.summaries.runner import Case, Written, by_model, by_rule, cost_of
@@ -53,7 +53,9 @@ def _lines(given: argparse.Namespace) -> list[str]:
 
 
 def _accounts(given: argparse.Namespace) -> list[str]:
-    show(trio.run(write_accounts, unseen_incidents()[: given.first], given.model and given.model.absolute()))
+    reports = recorded_reports(given.recordings) if given.recordings else unseen_reports()
+    chosen = dict(list(reports.items())[: given.first])
+    show(trio.run(write_accounts, chosen, given.model and given.model.absolute()))
     return []
 
 
@@ -71,6 +73,7 @@ def main(arguments: Sequence[str]) -> int:
     lines.add_argument("--set", choices=("development", "test"), default="test")
     accounts = steps.add_parser("accounts", help="write accounts of 30 incidents; by default with the installed model")
     accounts.add_argument("--first", type=int, choices=range(1, 31), metavar="N", help="only the first N incidents")
+    accounts.add_argument("--recordings", type=Path, metavar="DIR", help="use these incidents instead")
     for one in (write, lines, accounts):
         one.add_argument("--model", type=Path, metavar="GGUF")
     given = parser.parse_args(arguments)

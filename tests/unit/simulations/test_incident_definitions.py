@@ -11,6 +11,8 @@ from simulations.bench.system.incidents.services import service_file
 from simulations.bench.system.questions import scenario
 from simulations.bench.system.questions.question import load_questions
 
+SIZES = {"development": 22, "held_out": 22, "everyday": 8, "while_running": 8}
+
 
 def check_services(project, services, images):
     known = {f"{REPOSITORY}/{image.tag}" for image in (*SERVER_IMAGES, *images)}
@@ -22,7 +24,9 @@ def check_services(project, services, images):
 @pytest.mark.parametrize("name", SETS)
 def test_incidents_load_and_their_service_files_parse(name):
     incidents, images = load_set(name)
-    assert len({one.name for one in incidents}) == len({one.project for one in incidents}) == len(incidents) == 22
+    assert (
+        len({one.name for one in incidents}) == len({one.project for one in incidents}) == len(incidents) == SIZES[name]
+    )
     for incident in incidents:
         check_services(incident.project, incident.baseline + incident.deployed, images)
         names = {service["name"] for service in incident.baseline}
@@ -31,7 +35,7 @@ def test_incidents_load_and_their_service_files_parse(name):
         re.compile(incident.forbidden)
 
 
-@pytest.mark.parametrize("name", SETS)
+@pytest.mark.parametrize("name", ["development", "held_out"])
 def test_questions_load_and_reject_an_empty_answer(name):
     check_services(scenario.PROJECT, scenario.SERVICES, scenario.IMAGES)
     questions = load_questions(name)

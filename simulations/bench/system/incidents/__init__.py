@@ -7,7 +7,8 @@ output against a label. The incidents and their labels are model-labelled: a lan
 each label with the recorded logs.
 
 The `development` set is for tuning. The `held_out` set has its own applications and measures how well the diagnosis
-generalizes, so do not read it or tune on it.
+generalizes, so do not read it or tune on it. The prompts for accounts are tuned on the `everyday` set, and measured on
+`held_out` and `while_running`.
 
 The root service is the one that an operator has to change or start to end the incident.
 

@@ -10,6 +10,8 @@ from simulations.bench.system.incidents.services import Service
 SETS = {
     "development": "simulations.bench.system.incidents.development.incidents",
     "held_out": "simulations.bench.system.incidents.held_out.incidents",
+    "everyday": "simulations.bench.system.incidents.everyday.incidents",
+    "while_running": "simulations.bench.system.incidents.while_running.incidents",
 }
 
 

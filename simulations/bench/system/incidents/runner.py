@@ -85,6 +85,7 @@ def _read(project, incident):
     return {
         "alerts": alerts,
         "causes": [get("/v1/alerts/causes?" + urlencode({"alert": alert["id"]})).json() for alert in alerts],
+        "reports": [get("/v1/alerts/report?" + urlencode({"alert": alert["id"]})).json() for alert in alerts],
         "status": status,
         "specs": {one: get(f"/v1/services/{one}").json().get("spec") for one in ids},
         "history": {one: get(f"/v1/services/{one}/history").json() for one in ids},

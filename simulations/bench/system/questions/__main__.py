@@ -15,7 +15,7 @@ ANSWER_TIMEOUT_S = 180.0
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m simulations.bench.system.questions", description=__doc__)
-    add_shared_options(parser)
+    add_shared_options(parser, ("development", "held_out"))
     options = parser.parse_args()
     questions = load_questions(options.set)
     load_images(IMAGES)

@@ -46,9 +46,13 @@ class InstantCompletions:
 
 
 class FakeWriter:
-    """Writes `lines`, by default the first evidence. With `proceed`, it waits for that event after the first line."""
+    """Selects every log line, and writes `lines`, by default the first evidence.
+
+    With `proceed`, it waits for that event after the first line.
+    """
 
     name = "large"
+    candidates_max = 30
     evidence_characters_max = 5000
     is_external = False
 
@@ -56,10 +60,15 @@ class FakeWriter:
         self.lines = lines
         self.proceed = None
         self.asked = []
+        self.offered = []
+
+    async def select(self, headline, candidates):
+        self.offered.append(candidates)
+        return list(candidates)
 
     async def write(self, prompt, on_text):
         self.asked.append(prompt)
-        for line in self.lines or prompt.evidence.split("\n")[:1]:
+        for line in self.lines or prompt.question.split("\n")[1:2]:
             on_text(f"{line}\n")
             if self.proceed is not None:
                 await self.proceed.wait()

@@ -8,6 +8,8 @@ import { button, card, errorBox, muted, notice, tag, time } from "./basics.js";
 
 const RECONNECT_MS = 2000;
 const SECTION_TAGS = { symptoms: "Symptom", changes: "Change", observations: "Observed", logs: "Log", metrics: "Metric" };
+// The page has the current impact, which the one in this snapshot could contradict.
+const SHOWN_ELSEWHERE = ["impact", "timeline", "log-context"];
 const isLog = ({ section }) => section.startsWith("log");
 const multiline = (text) => text.split("\n").map(printable).join("\n");
 const number = (item) => el("span.citation", `[${item.number}]`);
@@ -48,10 +50,18 @@ export function useReport(current) {
 export function accountCard({ account, isComplete }) {
   if (!account) return null;
   const cited = (item) => el("p.cited", number(item), el("span", { class: { mono: isLog(item) } }, multiline(item.text)));
-  const sentences = (account.sentences ?? []).map(({ text, evidence }) => el("li.cited-sentence", el("p", printable(text)), el("div", evidence.map(cited))));
+  const selected = account.lines ?? [];
+  const lines = selected.map((item) => el("li.selected-line", cited(item)));
+
+  // A selected line is on the card already, so a sentence refers to it only by its number.
+  const isNew = (item) => !selected.some((line) => line.number === item.number);
+  const sentences = (account.sentences ?? []).map(({ text, evidence }) =>
+    el("li.cited-sentence", el("p", printable(text), " ", evidence.map(number)), evidence.some(isNew) && el("div", evidence.filter(isNew).map(cited))),
+  );
   const list = el(
     "ul.items",
     { "aria-live": "polite" },
+    lines,
     sentences,
     account.is_cause_unknown && el("li", "The model could not tell the cause."),
     account.note && el("li.muted", capitalize(printable(account.note))),
@@ -75,7 +85,7 @@ export function timelineCard(steps) {
 
 export function reportCards({ report, error, refresh }, logsLink) {
   const inSection = (name) => report.evidence.filter(({ section }) => section === name);
-  const others = report.evidence.filter(({ section }) => section !== "timeline" && section !== "log-context");
+  const others = report.evidence.filter(({ section }) => !SHOWN_ELSEWHERE.includes(section));
   const item = (one) =>
     el("li.evidence", el("span.row", number(one), tag(SECTION_TAGS[one.section] ?? capitalize(one.section))), el("span", { class: { mono: isLog(one) } }, printable(one.text)));
   const gaps = (report.gaps ?? []).map((gap) => el("li", notice("warn", capitalize(printable(gap)))));

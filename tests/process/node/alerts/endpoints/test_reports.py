@@ -19,11 +19,11 @@ async def test_account_is_streamed_from_a_redacted_report_that_other_projects_ca
     crashing(control, WEB, REPLICA)
     control.secrets.values[SecretId("default/word")] = b"swordfish"
     control.output = ["INFO opening the depot", "ERROR the depot dislikes swordfish"]
-    control.writer.lines, control.writer.proceed = ("[1] web keeps restarting.", "unknown"), trio.Event()
+    control.writer.proceed = trio.Event()
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client, client.alert_account(LOOP) as updates:
-            first, second = await anext(updates), await anext(updates)
+            first, selection, second = [await anext(updates) for _ in range(3)]
             control.writer.proceed.set()  # the first sentence arrived while the model was still writing
             (last,) = [one async for one in updates]
         statuses = {}
@@ -39,7 +39,8 @@ async def test_account_is_streamed_from_a_redacted_report_that_other_projects_ca
     assert "INFO opening the depot\n  ERROR the depot dislikes [redacted]" in first.report.markdown
     assert "swordfish" not in f"{first} {control.writer.asked}"
     assert (first.account.model, first.account.sentences) == ("large", ())
-    assert second.account.sentences[0].evidence == first.report.evidence[:1]
+    assert [line.text for line in selection.account.lines] == ["web logged: INFO opening the depot"]
+    assert second.account.sentences[0].evidence == selection.account.lines
     assert not second.is_complete
     assert last.is_complete
-    assert last.account.is_cause_unknown
+    assert last.account == second.account

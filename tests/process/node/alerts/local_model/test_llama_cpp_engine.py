@@ -12,7 +12,7 @@ from node.alerts.local_model.driver import COMMAND, LocalModel
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.llama_cpp_engine import BATCH_TOKENS
 from node.alerts.local_model.messages import Completion
-from node.alerts.summaries.account_prompt import AccountPrompt
+from node.alerts.summaries.account_prompt import account_grammar
 from node.core.clock_and_ids import SystemClock
 from orca.config import AiSection
 from orca.errors import NotAvailableError
@@ -64,15 +64,15 @@ async def test_unfinished_response_is_empty_and_an_oversized_prompt_is_rejected(
 
 
 async def test_lines_of_an_account_are_streamed_and_cite_only_existing_evidence(tiny):
-    grammar = AccountPrompt(((2, ""), (17, "web logged: no disk"))).grammar.replace("[^\\n]+", "[a-z]{3}")
+    grammar = account_grammar([2, 17]).replace("[^\\n]+", "[a-z]{3}")
     request = Completion(prefix="", prompt="x", grammar=grammar, tokens_max=100, is_streamed=True)
     lines = []
     async with running(tiny) as model:
         answer = await model.complete(request, PATIENCE_S, lines.append)
     assert "".join(lines) == answer.text
     assert lines[-1] == "\n"
-    assert all(one.startswith(("[2]", "[17]", "unknown\n")) for one in lines[:-1])
-    assert all(one.startswith(("[17]", "unknown\n", "\n")) for one in lines[1:2])
+    assert all(one.startswith(("[2]", "[17]", "nothing\n")) for one in lines[:-1])
+    assert len(lines) <= 3
 
 
 async def test_prefix_is_evaluated_once_even_across_restarts_and_a_corrupt_cache_is_replaced(tiny, tmp_path):

@@ -1,4 +1,4 @@
-"""A sentence is kept only if its names and numbers are in the evidence that it cites."""
+"""A sentence is kept only if its words and numbers are in the evidence that it cites."""
 
 import pytest
 
@@ -10,12 +10,13 @@ EVIDENCE = {
     3: 'revision 4 of shop/web changed env.MODE from "live" to "draft"',
     4: "highest memory use of a replica of shop/web: 512 MiB around the incident",
     5: "shop/web uses shop/db, which is stopped",
+    6: "shop/db logged: the index is not ready",
 }
 NAMES = ("web", "db", "node-2", "billing")
 
 
 def check(text):
-    return check_account(text, EVIDENCE, NAMES)
+    return check_account(text, EVIDENCE, NAMES, known="")
 
 
 @pytest.mark.parametrize(
@@ -62,6 +63,10 @@ def test_supported_sentence_is_kept_with_its_citations(line, cited):
         "[2] It cannot connect to port 7.",
         "[2] It fails in /app/main.js.",
         '[2] It logged "connection timed out".',
+        "[2] It cannot connect through the firewall.",
+        "[1][3] web restarted because revision 4 changed env.MODE.",
+        "[5] db is not stopped.",
+        "[6] The index is ready.",
         "[3] Revision 4 changed LOG_LEVEL.",
         "[4] It used 512 GiB of memory.",
         "[5] db is stopped, so you should remove it.",
@@ -76,6 +81,6 @@ def test_unsupported_sentence_is_dropped(line):
     assert checked.dropped == 1
 
 
-def test_unknown_is_an_answer_and_repetitions_are_not_counted():
-    checked = check("[5] db is stopped.\n[5] db is stopped.\nUnknown.")
-    assert (len(checked.sentences), checked.dropped, checked.is_cause_unknown) == (1, 0, True)
+def test_repetitions_are_not_counted_as_unsupported():
+    checked = check("[5] db is stopped.\n[5] db has stopped.\nNothing.")
+    assert (len(checked.sentences), checked.dropped) == (1, 0)
