@@ -45,9 +45,9 @@ class AlertDetails:
         account = await self.accounts.write(await self.reports.read(caller, reply))
         return msgspec.structs.replace(reply, alert=msgspec.structs.replace(reply.alert, prose=account))
 
-    async def report(self, caller: Caller, name: str) -> IncidentReport:
+    async def report(self, caller: Caller, name: str, *, uses_model: bool = False) -> IncidentReport:
         """Return the alert's incident report. Raises NotFoundError and ForbiddenError."""
-        return await self.reports.read(caller, await self._read(caller, name, uses_model=False))
+        return await self.reports.read(caller, await self._read(caller, name, uses_model=uses_model))
 
     async def _read(self, caller: Caller, name: str, *, uses_model: bool = True) -> AlertCausesReply:
         service = service_of(name)

@@ -87,6 +87,7 @@ class AutoRemediator:
 
     async def _apply(self, remedy: Remedy) -> None:
         changes, service, author = self._changes, remedy.service, self._caller.author
+        assert remedy.action is not RemedyAction.START, "only an operator may undo a stop"
         match remedy.action:
             case RemedyAction.ROLLBACK:
                 await changes.rollback(service, RollbackRequest(revision=remedy.revision), by=author)

@@ -25,3 +25,4 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     exit_codes: tuple[tuple[int, int], ...] = ()
     new_revision: SpecRevision | None = None
     words: str = ""
+    failed_runs: int = 0

@@ -95,8 +95,8 @@ class NodeAdapter:
                 break
         if self.sends_accounts:
             found = (await self.details.causes(INTERNAL_VIEWER, AlertCausesQuery(alert=alert, prose=True))).alert
-            if found.prose is not None and not found.prose.sentences:
-                found = msgspec.structs.replace(found, prose=None)  # "unknown" is not worth a message
+            if found.prose is not None and not found.prose.text:
+                found = msgspec.structs.replace(found, prose=None)  # having nothing to add is not worth a message
         return self._sendable([found])[0]
 
     def _sendable(self, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
@@ -120,7 +120,8 @@ def _redacted(alert: AlertView, secrets: tuple[str, ...] | None) -> AlertView:
     """Remove `secrets` from the parts of `alert` that quote logs; remove those parts if the secrets are unknown."""
     replace = msgspec.structs.replace
     if secrets is None or alert.summary is None:
-        return replace(alert, output=(), evidence=(), summary=None, prose=None)
+        impact = None if alert.impact is not None and alert.impact.failing_paths else alert.impact
+        return replace(alert, output=(), evidence=(), summary=None, prose=None, impact=impact)
     return replace(
         alert,
         output=tuple(without_secrets(one, secrets) for one in alert.output),

@@ -14,7 +14,7 @@ from node.alerts.diagnosis.driver import Diagnoser, Situation
 from node.alerts.diagnosis.history import with_kept_diagnosis
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
-from node.alerts.remedies import remedies_of
+from node.alerts.remedies import remedies_of, why_no_remedy
 from node.alerts.rule_engine import evaluate, service_of
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -31,10 +31,12 @@ from orca.model.alert import (
 )
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind, NodeEvent
-from orca.model.ids import NodeId, ServiceId, split_service_id
-from orca.model.remedy import RemediesReply
+from orca.model.ids import NodeId, ServiceId, SpecRevision, split_service_id
+from orca.model.remedy import RemediesReply, Remedy
+from orca.model.spec import ServiceSpec
 
 KEPT_READ_S: Final = 2.0
+EARLIER_PAGES_MAX: Final = 4
 
 
 @dataclass(frozen=True)
@@ -77,6 +79,16 @@ class AlertQueries:
             return pages[None]
         others = (*pages[None].standing, *pages[None].events)
         return msgspec.structs.replace(pages[service], standing=(*pages[service].standing, *others))
+
+    async def extend_history(self, caller: Caller, page: EventsReply, since_ms: int) -> EventsReply:
+        """Add earlier events to a `history` until it reaches back to `since_ms`, as far as a few more pages do."""
+        for _ in range(EARLIER_PAGES_MAX):
+            if not page.earlier or (page.events and page.events[0].at_ms <= since_ms):
+                break
+            query = EventsQuery(everywhere=True, limit=EVENTS_LIMIT_MAX, earlier=page.earlier)
+            older = await self.events.page_of_all(caller, query)
+            page = msgspec.structs.replace(page, events=(*older.events, *page.events), earlier=older.earlier)
+        return page
 
     async def evaluate(
         self, caller: Caller, page: EventsReply, *, has_output: bool = False, uses_model: bool = True
@@ -135,21 +147,25 @@ class AlertQueries:
             caller.check_project(split_service_id(service)[0])
         page = await self.history(caller)
         alert = find_alert((await self.evaluate(caller, page)).alerts, named)
-        if alert.service is None:
-            return RemediesReply(observation=page.observation, alert=named)
-        reply = self.services.service(alert.service)
-        kept = {
-            view.revision
-            for view in self.services.history(alert.service).revisions
-            if is_safe_rollback(reply.spec, self.services.spec_at(alert.service, view.revision) or reply.spec)
-        }
-        completed = {
-            one.revision
-            for one in page.events
-            if one.kind is EventKind.ROLLOUT_COMPLETED and one.service == alert.service and one.revision in kept
-        }
-        found = remedies_of(alert, reply.service, reply.spec, [one for one in completed if one is not None])
-        return RemediesReply(observation=page.observation, alert=named, remedies=found)
+
+        found: tuple[Remedy, ...] = ()
+        if (root := alert.root_service or alert.service) is not None:
+            with suppress(NotFoundError):  # the cause may be that it was removed
+                reply = self.services.service(root)
+                found = remedies_of(alert, reply.service, reply.spec, self._rollback_targets(reply.spec, page.events))
+        reason = "" if found else why_no_remedy(alert)
+        return RemediesReply(observation=page.observation, alert=named, remedies=found, reason=reason)
+
+    def _rollback_targets(self, spec: ServiceSpec, events: Sequence[NodeEvent]) -> list[SpecRevision]:
+        """Return the retained revisions that were fully rolled out, and to which the service can safely return."""
+        if not self.diagnoser.can_roll_back_alone(spec.id):
+            return []
+        own = (event for event in events if event.service == spec.id)
+        completed = {event.revision for event in own if event.kind is EventKind.ROLLOUT_COMPLETED}
+        kept = [view.revision for view in self.services.history(spec.id).revisions if view.revision in completed]
+        return [
+            revision for revision in kept if is_safe_rollback(spec, self.services.spec_at(spec.id, revision) or spec)
+        ]
 
 
 def find_alert(alerts: Sequence[AlertView], name: str) -> AlertView:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
+from node.alerts.impact.assessment import harm_of
 from orca.config import AutoRemediateSection
 from orca.model.alert import AlertState, AlertView
 from orca.model.event import Severity
@@ -41,9 +42,13 @@ def candidates(
         and now_ms - one.since_ms >= config.after_s * 1000
         and display_name(one.service) not in touched
     ]
-    return tuple(sorted(found, key=lambda one: (one.severity is not Severity.ERROR, one.since_ms, one.id)))
+    return tuple(sorted(found, key=_urgency))
+
+
+def _urgency(alert: AlertView) -> tuple[float, bool, int, str]:
+    return -harm_of(alert), alert.severity is not Severity.ERROR, alert.since_ms, alert.id
 
 
 def allowed(remedies: Iterable[Remedy], config: AutoRemediateSection) -> Remedy | None:
-    """Return the most promising remedy that the configuration enables."""
-    return next((one for one in remedies if one.action in config.actions), None)
+    """Return the most promising remedy that the configuration enables, and that needs no operator."""
+    return next((remedy for remedy in remedies if remedy.action in config.actions and not remedy.needs_operator), None)

@@ -1,23 +1,26 @@
-"""Suggest safe remedies for an alert. No I/O.
+"""Suggest the safe remedies that follow from an alert's diagnosed cause. No I/O.
 
 A *safe* remedy is a reversible change that a user could make. It goes through the normal rollout, which stops no
-working replica before its replacement is healthy.
+working replica before its replacement is healthy. It changes the service in which the incident started:
 
-- Roll back to the last completed revision, if the alert started with or soon after a newer one, and that
-  leaves the service its data and the protection of it.
+- Start it, if it is a stopped dependency.
+- Roll back to the last completed revision, if the diagnosis blames a newer one, and that leaves the service its data
+  and the protection of it.
 - Double the memory limit, if replicas reach it.
-- Add 50% more replicas, if they are overloaded and no other cause is known.
-- Replace the replicas, if they are running but not responding.
+- Add 50% more replicas, if they reach their CPU limit or fill their request queue.
+- Replace the replicas, if they hang or have used up their files or processes.
 
-Other alerts, including all that concern no service, only get the commands of their possible causes.
+A symptom alone, such as errors or slow responses, justifies none of these.
 """
 
 from collections.abc import Collection
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.monitoring.alert_rules import RULES
-from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
-from orca.model.core_api_view import ServiceView
+from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, EvidenceKind
+from orca.model.core_api_view import RolloutState, ServiceView
 from orca.model.ids import SpecRevision, display_name
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
@@ -28,40 +31,97 @@ LATELY_MS: Final = 600_000
 """An alert that starts within this time after a deploy may be caused by it."""
 MEMORY_BYTES_MAX: Final = 2**36
 REPLICAS_MAX: Final = 100
-_RULES: Final = {action: {one.rule for one in RULES if action in one.remedies} for action in RemedyAction}
-_OVERLOAD: Final = frozenset({CauseKind.OTHER, CauseKind.CPU_LIMIT, CauseKind.TIMEOUT})
-"""Causes that more replicas may relieve. They make others worse, such as a database's connection limit."""
+_RULES: Final = {action: {spec.rule for spec in RULES if action in spec.remedies} for action in RemedyAction}
 _RESTARTING_RULES: Final = frozenset({AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY, AlertRule.START_FAILED})
+_LEAKS: Final = frozenset({CauseKind.OPEN_FILES_LIMIT, CauseKind.PROCESS_LIMIT})
+_OUTSIDE_REPLICAS: Final = {
+    CauseKind.AUTHENTICATION: "A restart does not help, because new replicas would send the same credentials.",
+    CauseKind.CORRUPT_DATA: "A restart does not help, because new replicas would read the same data.",
+    CauseKind.DISK_FULL: "A restart frees no space, and only you know which files can go.",
+    CauseKind.LOCKED: "More replicas do not help, because they would wait for the same lock.",
+    CauseKind.REPLICATION: "Its replicas work, and new ones would wait for the same standbys.",
+}
+"""The causes that outlast any replica, each with the reason why it has no remedy."""
 
 
 def remedies_of(
     alert: AlertView, service: ServiceView, spec: ServiceSpec, completed: Collection[SpecRevision]
 ) -> tuple[Remedy, ...]:
-    """Return the applicable remedies, most promising first. `completed` lists retained, fully rolled out revisions."""
-    if alert.state is not AlertState.FIRING or service.is_stopped:
+    """Return the remedies, most promising first. `service` is the alert's root service, or else its own.
+
+    `completed` lists the fully rolled out revisions to which that service can safely return on its own.
+    """
+    if alert.state is not AlertState.FIRING or alert.is_recovering or alert.root_node:
         return ()
-    if alert.root_service not in {None, service.id} or alert.root_node:
-        return ()  # changing this service cannot fix its dependency or a host
-    if alert.causes and alert.causes[0].kind is CauseKind.REPLICATION:
-        return ()  # its replicas work, and new ones would wait for the same standbys
-    found = [_rollback(alert, service, completed), _raise_memory(alert, service, spec), _scale(alert, service, spec)]
-    if _has_rule(alert, _RULES[RemedyAction.RESTART]) and alert.rule not in _RESTARTING_RULES and not service.is_job:
-        text = f"replace all replicas of {display_name(service.id)}"
-        because = "they are running but not responding correctly"
-        found.append(Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because))
-    return tuple(one for one in found if one is not None)
+    # A restore stops the services whose data it replaces, and starts them again itself.
+    if service.restore or _kind(alert) is CauseKind.REPLICATION:
+        return ()
+
+    if alert.service not in {None, service.id}:
+        remedy = _remedy_of_root(alert, service, completed)
+        # Someone stopped or deployed that service on purpose, and it has no alert of its own.
+        return () if remedy is None else (replace(remedy, needs_operator=True),)
+    if service.is_stopped:
+        return ()
+
+    found = (
+        _rollback(alert, service, completed),
+        _raise_memory(alert, service, spec),
+        _scale(alert, service, spec),
+        _restart(alert, service),
+    )
+    return tuple(remedy for remedy in found if remedy is not None)
+
+
+def why_no_remedy(alert: AlertView) -> str:
+    """Explain why an alert has no remedy, and what to do instead."""
+    if alert.state is not AlertState.FIRING or alert.is_recovering:
+        return "The cause has ended."
+
+    if alert.root_node or alert.service is None:
+        reason = "No change to a service can fix this."
+    elif _kind(alert) is CauseKind.OTHER:
+        reason = "Nothing shows that a restart or more replicas would help."
+    else:
+        reason = _OUTSIDE_REPLICAS.get(_kind(alert), "A restart or more replicas would not remove the cause.")
+    return f"{reason} {alert.next_step}".rstrip()
+
+
+def _kind(alert: AlertView) -> CauseKind:
+    return alert.causes[0].kind if alert.causes else CauseKind.OTHER
+
+
+def _is_unexplained(alert: AlertView) -> bool:
+    """Return whether neither a known cause nor a log line points away from the plain meaning of the symptom."""
+    return _kind(alert) is CauseKind.OTHER and all(item.kind is not EvidenceKind.LOG for item in alert.evidence)
 
 
 def _has_rule(alert: AlertView, rules: Collection[AlertRule]) -> bool:
     """Return whether the alert, or one of its service that was merged into it, comes from one of `rules`."""
-    return any(one is alert.rule or f"{one.value}:{alert.service}" in alert.stands_for for one in rules)
+    return any(rule is alert.rule or f"{rule.value}:{alert.service}" in alert.stands_for for rule in rules)
+
+
+def _remedy_of_root(alert: AlertView, root: ServiceView, completed: Collection[SpecRevision]) -> Remedy | None:
+    if root.is_job or root.schedule is not None:
+        return None  # only another run can show whether a change helped
+    if _kind(alert) is not CauseKind.DEPENDENCY_DOWN:
+        return _rollback(alert, root, completed)
+
+    name = display_name(root.id)
+    because = f"it is stopped, and {alert.subject} needs it"
+    if root.is_stopped:
+        return Remedy(action=RemedyAction.START, service=root.id, text=f"start {name}", because=because)
+    if not root.replicas and not root.sleeps:
+        text = f"scale {name} from 0 to 1 replica"
+        return Remedy(action=RemedyAction.SCALE, service=root.id, text=text, because=because, replicas=1)
+    return None
 
 
 def _rollback(alert: AlertView, service: ServiceView, completed: Collection[SpecRevision]) -> Remedy | None:
-    before = max((one for one in completed if one < service.revision), default=None)
-    began_ms = service.rollout.started_at_ms
-    is_new = 0 <= alert.since_ms - began_ms <= LATELY_MS or _has_rule(alert, {AlertRule.ROLLOUT_FAILED})
-    if before is None or not is_new or alert.rule not in _RULES[RemedyAction.ROLLBACK] or service.rollout.is_way_back:
+    before = max((revision for revision in completed if revision < service.revision), default=None)
+    if before is None or alert.rule not in _RULES[RemedyAction.ROLLBACK] or service.rollout.is_way_back:
+        return None
+    if not _is_deploy_at_fault(alert, service):
         return None
     return Remedy(
         action=RemedyAction.ROLLBACK,
@@ -72,31 +132,45 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
     )
 
 
+def _is_deploy_at_fault(alert: AlertView, service: ServiceView) -> bool:
+    if _kind(alert) in _OUTSIDE_REPLICAS:
+        # A recent deploy may be a coincidence, unless the old revision works beside the one that fails.
+        impact = alert.impact
+        return impact is not None and impact.serving_revision is not None and not impact.failed_share
+    if _has_rule(alert, {AlertRule.ROLLOUT_FAILED}) and alert.service == service.id:
+        return True
+    if not 0 <= alert.since_ms - service.rollout.started_at_ms <= LATELY_MS:
+        return False
+    if _kind(alert) is CauseKind.OTHER or service.rollout.state is not RolloutState.COMPLETED:
+        return True
+    # The diagnosis knows what a rollback would not undo, such as a secret that was changed separately.
+    return alert.causes[0].command.startswith("orca rollback ")
+
+
 def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
     limit = spec.resources.memory_bytes
     if limit is None or alert.rule not in _RULES[RemedyAction.RAISE_MEMORY] or limit * 2 > MEMORY_BYTES_MAX:
         return None
-    name, more = display_name(service.id), Bytes(limit * 2)
+    more = Bytes(limit * 2)
     return Remedy(
         action=RemedyAction.RAISE_MEMORY,
         service=service.id,
-        text=f"raise the memory limit of {name} from {format_bytes(limit)} to {format_bytes(more)}",
+        text=f"raise the memory limit of {display_name(service.id)} from {format_bytes(limit)} to {format_bytes(more)}",
         because="replicas are reaching their limit; also update the service file, or the next deploy will revert it",
         memory_bytes=more,
     )
 
 
 def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
+    is_throttled = _kind(alert) is CauseKind.CPU_LIMIT and _has_rule(alert, _RULES[RemedyAction.SCALE])
+    is_queueing = _is_unexplained(alert) and _has_rule(alert, {AlertRule.QUEUE_FULL})
+    if not (is_throttled or is_queueing):
+        return None
+
     is_fixed = spec.is_global or spec.singleton is not None or service.is_job or bool(spec.mounts or spec.scale)
-    is_fixed |= bool(service.image_volumes)
-    if (
-        not _has_rule(alert, _RULES[RemedyAction.SCALE])
-        or is_fixed
-        or spec.deploy.strategy is not DeployStrategy.ROLLING
-    ):
+    if is_fixed or service.image_volumes or spec.deploy.strategy is not DeployStrategy.ROLLING:
         return None
-    if any(one.kind not in _OVERLOAD for one in alert.causes[:1]):
-        return None
+
     more = service.replicas + max(1, service.replicas // 2)
     if service.ready < service.replicas or more > REPLICAS_MAX:
         return None  # the replicas already desired are not all ready
@@ -107,3 +181,17 @@ def _scale(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy 
         because="all desired replicas are ready but overloaded",
         replicas=more,
     )
+
+
+def _restart(alert: AlertView, service: ServiceView) -> Remedy | None:
+    if not _has_rule(alert, _RULES[RemedyAction.RESTART]) or alert.rule in _RESTARTING_RULES or service.is_job:
+        return None
+
+    if _kind(alert) in _LEAKS:
+        because = "new replicas start below the limit that these have reached; if they leak, they will reach it again"
+    elif _is_unexplained(alert) and alert.rule is AlertRule.UNHEALTHY:
+        because = "they are running but not responding correctly"
+    else:
+        return None
+    text = f"replace all replicas of {display_name(service.id)}"
+    return Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because)

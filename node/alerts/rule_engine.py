@@ -113,6 +113,13 @@ class _Case:
     def is_firing(self) -> bool:
         return self.since_ms is not None and self.resolved_at_ms is None
 
+    @property
+    def described(self) -> list[NodeEvent]:
+        """The events that the alert's text is about. For a scheduled service, they are those of one run."""
+        if not self.spec.spans_runs:
+            return self.last
+        return [event for event in self.last if event.service == self.service] or self.last
+
     def raised(self, event: NodeEvent) -> None:
         """Count an event that raises the rule."""
         if self.resolved_at_ms is not None:
@@ -382,7 +389,7 @@ def _view(
 ) -> AlertView:
     assert case.since_ms is not None, "only cases that fired are shown"
     finding = _finding(case, book, names)
-    quotes = tuple(dict.fromkeys(quotable(one.message) for one in reversed(case.last)))[:QUOTES_MAX]
+    quotes = tuple(dict.fromkeys(quotable(one.message) for one in reversed(case.described)))[:QUOTES_MAX]
     changes = () if case.service is None else book.changes.get(case.service, ())
     runs = [
         EarlierRun(
@@ -401,7 +408,7 @@ def _view(
         state=AlertState.FIRING if case.is_firing else AlertState.RESOLVED,
         subject=finding.name,
         since_ms=case.since_ms,
-        last_ms=case.last[-1].at_ms,
+        last_ms=case.described[-1].at_ms,
         facts=facts_of(finding),
         quotes=quotes,
         causes=possible_causes(finding),
@@ -416,7 +423,8 @@ def _view(
 
 
 def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Finding:
-    first, last = case.last[0], case.last[-1]
+    events = case.described
+    first, last = events[0], events[-1]
     codes: dict[int, int] = {}
     deployed: NodeEvent | None = None
     if case.service is not None:
@@ -425,6 +433,7 @@ def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Fin
                 codes[one.exit_code] = codes.get(one.exit_code, 0) + 1
         deployed = book.deployed.get(case.service)
     is_new = deployed is not None and 0 <= first.at_ms - deployed.at_ms <= DEPLOYED_LATELY_S * 1000
+    is_new &= schedule_of(last) is None  # every run is deployed just before it starts
     node = case.node
     name = display_name(case.service) if case.service is not None else case.subject
     detail = case.subject.partition("#" if case.spec.rule is AlertRule.OWN else "/")[2]
@@ -433,11 +442,12 @@ def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Fin
         name=name if node is None else names.get(node, str(node)),
         runtime=detail if case.spec.rule is AlertRule.RUNTIME_DOWN else "",
         own_rule=detail if case.spec.rule is AlertRule.OWN else "",
-        count=len(case.last),
-        replicas=len({one.allocation for one in case.last}),
-        nodes=tuple(sorted({names.get(one.node, str(one.node)) for one in case.last})),
+        count=len(events),
+        failed_runs=len({event.service for event in case.last}) if case.spec.spans_runs else 0,
+        replicas=len({one.allocation for one in events}),
+        nodes=tuple(sorted({names.get(one.node, str(one.node)) for one in events})),
         span_s=(last.at_ms - first.at_ms) // 1000,
         exit_codes=tuple(sorted(codes.items())),
         new_revision=deployed.revision if deployed is not None and is_new else None,
-        words=" ".join(one.message.lower() for one in case.last[-QUOTES_MAX:]),
+        words=" ".join(one.message.lower() for one in events[-QUOTES_MAX:]),
     )

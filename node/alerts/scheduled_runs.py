@@ -7,9 +7,11 @@ their `subject`.
 import re
 from typing import Final
 
+from orca.model.alert import AlertView
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId
 from orca.model.job_derivation import CRON_ACTOR
+from orca.model.run_names import owner_of
 
 _SCHEDULED: Final = re.compile(r"-2\d{11}(?:\d\d-[0-9a-f]{6})?$")
 _MANUAL: Final = re.compile(r"-run-[0-9a-f]{6}$")
@@ -22,6 +24,13 @@ def schedule_of(event: NodeEvent) -> ServiceId | None:
         # Nothing says any more which command a removed run had.
         return ServiceId(_MANUAL.sub("", service)) if event.subject or event.kind is EventKind.SERVICE_REMOVED else None
     return ServiceId(_SCHEDULED.sub("", service)) if _SCHEDULED.search(service) else None
+
+
+def is_about_run(alert: AlertView) -> bool:
+    """Return whether the alert is that of a scheduled service. Its `service` is then the last run that failed."""
+    if alert.service is None or owner_of(alert.service) == alert.service:
+        return False
+    return alert.id.endswith(f":{owner_of(alert.service)}")
 
 
 def ends_failure(event: NodeEvent, failed_run: str, clears: frozenset[EventKind]) -> bool:

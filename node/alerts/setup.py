@@ -18,6 +18,7 @@ from node.alerts.endpoints.cluster_questions import AskEndpoints
 from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
 from node.alerts.endpoints.reports import ReportEndpoints
 from node.alerts.event_retention import RetainedEvents
+from node.alerts.impact.traffic_reader import TrafficReader
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.notifications.channel_management import ChannelService
@@ -33,6 +34,7 @@ from node.alerts.summaries.local_writer import LocalWriter
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
+from node.mesh.stream_purpose import Purpose
 from node.monitoring.event_feed import EventFeed
 from node.monitoring.setup import Monitoring
 from node.network.tunnel.controller import Tunnels
@@ -60,13 +62,14 @@ def alerts_feature(
     state = _cluster_reader(context, cluster, tunnels)
     read_files = ConfigFiles(cluster.blob_sharing, context.blobs).read
     collector = Collector(services, state, workloads.replicas, read_files, monitoring.series.read)
-    diagnoser = Diagnoser(services, collector, completions, DiagnosisHistory())
+    traffic = TrafficReader(context.mesh, monitoring.recent_requests, secrets.values.readable_by)
+    diagnoser = Diagnoser(services, collector, completions, DiagnosisHistory(), traffic)
     queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
     snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)
     queries.evaluated.subscribe(snapshot.update)
     series, replicas, routes = monitoring.series, workloads.replicas, context.routes
     reports = ReportReader(services, replicas, series, secrets.values.readable_by, secrets.credentials.mask_text)
-    details = AlertDetails(queries, reports, _accounts(config, model, cluster))
+    details = AlertDetails(queries, reports, _accounts(config, LocalWriter(model, completions), cluster))
     new_feed = partial(EventFeed, monitoring.events, RetainedEvents)
     adapter = NodeAdapter(
         new_feed,
@@ -94,6 +97,7 @@ def alerts_feature(
             CustomRuleEndpoints(admin),
             ChannelEndpoints(channels, secrets.control, proposer),
         ),
+        mesh_handlers={Purpose.TRAFFIC: traffic.serve},
         tasks={
             "notifications": notifier.run,
             "automatic remediation": remediation.run,
@@ -112,12 +116,12 @@ def alerts_feature(
     )
 
 
-def _accounts(config: AiSection, model: LocalModel, cluster: ClusterServices) -> Accounts:
+def _accounts(config: AiSection, local_writer: LocalWriter, cluster: ClusterServices) -> Accounts:
     def names() -> list[str]:
         state = cluster.replica.state
         return [*(one.spec.name for one in state.services.values()), *(one.name for one in state.nodes.values())]
 
-    writer = EndpointWriter(config.prose) if config.prose.url else LocalWriter(model)
+    writer = EndpointWriter(config.prose) if config.prose.url else local_writer
     return Accounts(writer if config.enabled else None, names)
 
 

@@ -45,26 +45,36 @@ class OpenAlerts:
 def with_alerts(
     services: tuple[ServiceView, ...], alerts: tuple[AlertView, ...], projects: Collection[ProjectName] = ()
 ) -> tuple[ServiceView, ...]:
-    """Give each running service the most severe alert that concerns it. `alerts` must have errors first.
+    """Give each running service the most severe alert that concerns it. `alerts` are in the order of impact.
 
     A reader who is limited to `projects` gets no text that names the services of others.
     """
     found: dict[ServiceId, AlertView] = {}
-    for alert in alerts:
+    for alert in sorted(alerts, key=lambda alert: alert.severity is not Severity.ERROR):
         for service in alert.services:
             if not alert.is_recovering or _own_id(alert, service):
                 found.setdefault(service, alert)
-    return tuple(
-        one if (own := found.get(one.id)) is None or one.is_stopped else _marked(one, own, projects) for one in services
-    )
+
+    # Only the alerts of these services are ranked, so that the ranks say nothing about other projects.
+    shown = {found[view.id].id for view in services if view.id in found}
+    ranked = [alert.id for alert in alerts if alert.id in shown]
+    ranks = {name: rank for rank, name in enumerate(ranked, 1)}
+
+    marked = []
+    for view in services:
+        own = found.get(view.id)
+        marked.append(view if own is None or view.is_stopped else _marked(view, own, ranks[own.id], projects))
+    return tuple(marked)
 
 
-def _marked(service: ServiceView, alert: AlertView, projects: Collection[ProjectName]) -> ServiceView:
-    name, text = alert.id, alert.headline
+def _marked(service: ServiceView, alert: AlertView, rank: int, projects: Collection[ProjectName]) -> ServiceView:
+    name, text = alert.id, alert.headline_with_impact
     if projects and not (alert.service and alert.is_within(projects)):
         where = f"on node {alert.root_node}" if alert.root_node else "that involves another project"
         name, text = _own_id(alert, service.id), f"It is part of an incident {where}."
-    return msgspec.structs.replace(service, degraded=alert.severity is Severity.ERROR, alert=name, diagnosis=text)
+    return msgspec.structs.replace(
+        service, degraded=alert.severity is Severity.ERROR, alert=name, diagnosis=text, alert_rank=rank
+    )
 
 
 def _own_id(alert: AlertView, service: ServiceId) -> str:

@@ -39,6 +39,16 @@ class TrafficReport(msgspec.Struct, frozen=True, kw_only=True):
     services: dict[ServiceId, ServiceReport] = {}
 
 
+class RecentRequests(msgspec.Struct, frozen=True, kw_only=True):
+    """One node's steps of all routes of a service, and its errors by time and path.
+
+    Times count from the moment of the report, so they are zero or negative.
+    """
+
+    steps: tuple[TrafficStep, ...] = ()
+    failing_paths: dict[int, dict[str, _Count]] = {}
+
+
 def encode_traffic(report: TrafficReport) -> bytes:
     """Encode as many services as fit in a fact. For the others, each node has only its own counts."""
     kept, size = {}, 0

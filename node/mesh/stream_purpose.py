@@ -36,6 +36,7 @@ class Purpose(enum.Enum):
     SNAPSHOT = "snapshot"
     CONFIRMATION = "confirmation"
     HISTORY = "history"
+    TRAFFIC = "traffic"
 
     @property
     def priority(self) -> Priority:

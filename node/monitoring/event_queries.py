@@ -46,11 +46,7 @@ class EventQueries:
         reply = await ask(after=after, before=query.before, limit=EVENTS_LIMIT_MAX)
         newest = reply.last_sequence
         while True:
-            seen = [
-                event
-                for event in reply.events
-                if event.service is not None and caller.can_access_service(event.service)
-            ]
+            seen = [event for event in reply.events if _is_visible(caller, event)]
             found = seen + found if after is None else found + seen
             is_whole = len(reply.events) < EVENTS_LIMIT_MAX
             if len(found) >= limit or is_whole:
@@ -71,8 +67,7 @@ class EventQueries:
         return tuple(
             one
             for one in (self.local.retained_events() if query.standing else ())
-            if query.service in {None, one.service}
-            and (not caller.projects or (one.service is not None and caller.can_access_service(one.service)))
+            if query.service in {None, one.service} and _is_visible(caller, one)
         )
 
     async def page_of_all(self, caller: Caller, query: EventsQuery) -> EventsReply:
@@ -115,12 +110,13 @@ class EventQueries:
         merged = merge_pages(pages.values(), cursor, query.limit)
         return EventsReply(
             observation=observation,
-            events=merged.events,
+            # An older node ignores the project filter of a token.
+            events=tuple(event for event in merged.events if _is_visible(caller, event)),
             last_sequence=pages[observation.observer].last_sequence,
             earlier=merged.earlier,
             later=merged.later,
             silent=tuple(sorted(silent, key=lambda one: one.name)),
-            standing=tuple(standing),
+            standing=tuple(event for event in standing if _is_visible(caller, event)),
         )
 
     @asynccontextmanager
@@ -135,6 +131,10 @@ class EventQueries:
             async with receive:
                 yield receive
             nursery.cancel_scope.cancel()
+
+
+def _is_visible(caller: Caller, event: NodeEvent) -> bool:
+    return not caller.projects or (event.service is not None and caller.can_access_service(event.service))
 
 
 def _node_page(node: NodeId, reply: EventsReply) -> NodePage:
@@ -192,7 +192,8 @@ class _Follower:
                     is_silent = False
                     async for event in events:
                         self._places[node] = event.sequence
-                        await self._send.send(event)
+                        if _is_visible(self._caller, event):
+                            await self._send.send(event)
             except OrcaError as error:
                 if not is_silent:
                     is_silent = True

@@ -63,7 +63,7 @@ class Monitored:
 
 
 class Monitoring:
-    """`events` and `series` query all nodes."""
+    """`events` and `series` query all nodes, and `recent_requests` only this one."""
 
     def __init__(self, context: NodeContext, cluster: ClusterServices, monitored: Monitored) -> None:
         self._context = context
@@ -96,6 +96,7 @@ class Monitoring:
             largest_volumes=monitored.largest_volumes,
         )
         cluster.peer_facts.on_traffic.subscribe(self._recorder.update_peer)
+        self.recent_requests = self._recorder.recent_requests
         self.series = SeriesQueries(
             identity.name, SeriesReader(self._recorder.recorder, store), cluster.peers, cluster.reader
         )

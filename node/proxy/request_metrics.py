@@ -3,16 +3,20 @@
 import operator
 from bisect import bisect_left
 from collections.abc import Collection, Mapping
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from node.core.traffic_report import LATENCY_BOUNDS_S
+from node.proxy.path_pattern import path_pattern
 from orca.model.ids import ServiceId
+
+_Key = TypeVar("_Key")
 
 BOUNDS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """The buckets of the Prometheus histogram, which are too wide for percentiles."""
 STALLED_S: Final = 2.5
+FAILING_PATHS_MAX: Final = 16
 _BUCKET_MIDDLES_S: Final = tuple(
     (low + high) / 2 for low, high in zip((0.0, *BOUNDS_S), (*BOUNDS_S, 2 * BOUNDS_S[-1]), strict=True)
 )
@@ -39,6 +43,8 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
     routes: dict[str, "ServiceTraffic"] = {}
     latencies: dict[int, int] = {}
     """Requests by slot of `LATENCY_BOUNDS_S`, including those whose client gave up. Only routes have them."""
+    failing_paths: dict[str, int] = {}
+    """Errors by `path_pattern`, for the paths that failed last. Routes do not have them."""
 
     def __post_init__(self) -> None:
         """Estimate `latencies` in the report of a worker from an older release, which has only buckets."""
@@ -60,9 +66,6 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
 
     def plus(self, other: "ServiceTraffic") -> "ServiceTraffic":
         """Return the sum as a new, independent object."""
-        latencies = self.latencies | other.latencies
-        for slot in self.latencies.keys() & other.latencies.keys():
-            latencies[slot] += self.latencies[slot]
         return ServiceTraffic(
             answers=list(map(operator.add, self.answers, other.answers)),
             buckets=list(map(operator.add, self.buckets, other.buckets)),
@@ -73,8 +76,16 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
                 name: self.routes.get(name, NO_TRAFFIC).plus(other.routes.get(name, NO_TRAFFIC))
                 for name in self.routes | other.routes
             },
-            latencies=latencies,
+            latencies=_summed(self.latencies, other.latencies),
+            failing_paths=_summed(self.failing_paths, other.failing_paths),
         )
+
+
+def _summed(counts: dict[_Key, int], others: dict[_Key, int]) -> dict[_Key, int]:
+    total = counts | others
+    for key in counts.keys() & others.keys():
+        total[key] += counts[key]
+    return total
 
 
 NO_TRAFFIC: Final = ServiceTraffic()
@@ -98,6 +109,15 @@ class RequestMetrics:
             one.seconds += seconds
         latencies, slot = both[1].latencies, bisect_left(LATENCY_BOUNDS_S, seconds)
         latencies[slot] = latencies.get(slot, 0) + 1
+
+    def add_failing_path(self, service: ServiceId, route: str, target: str) -> None:
+        """Note the `target` of a request that got a 5xx response."""
+        paths = self._of(service, route)[0].failing_paths
+        path = path_pattern(target)
+        paths[path] = paths.pop(path, 0) + 1
+        # Clients choose the paths, so the one that has not failed for longest makes room.
+        if len(paths) > FAILING_PATHS_MAX:
+            del paths[next(iter(paths))]
 
     def unanswered(self, service: ServiceId, route: str, seconds: float) -> None:
         """Note an attempt that ended after `seconds` without a response."""

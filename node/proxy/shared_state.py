@@ -370,10 +370,11 @@ class ProxyState:
             if emptied is not None:
                 emptied.set()
 
-    def record_response(self, route: Route, allocation: AllocationId, status: int, seconds: float) -> None:
-        """Count a final response from `allocation` whose head arrived after `seconds`."""
+    def record_response(self, route: Route, allocation: AllocationId, status: int, seconds: float, target: str) -> None:
+        """Count a final response for `target` from `allocation` whose head arrived after `seconds`."""
         if status >= 500:
             self._failed(allocation)
+            self.metrics.add_failing_path(route.service, route.name, target)
         elif allocation in self.outliers.failing:
             self.record_recovery(route.service, allocation)
         self.counters.responses[status // 100] += 1
@@ -386,17 +387,18 @@ class ProxyState:
             self._open_breakers.remove(service)
             self.breaker_changed(service, False)
 
-    def record_rejection(self, route: Route, status: int) -> None:
+    def record_rejection(self, route: Route, status: int, target: str) -> None:
         """Count a request on `route` that was immediately rejected with `status`."""
         self.counters.requests += 1
         self.counters.responses[status // 100] += 1
         if status >= 500:
-            self.record_proxy_error(route, 0.0)
+            self.record_proxy_error(route, 0.0, target)
 
-    def record_proxy_error(self, route: Route | None, seconds: float) -> None:
+    def record_proxy_error(self, route: Route | None, seconds: float, target: str) -> None:
         """Count an error response that the proxy generated after `seconds`, because the service gave none."""
         if route is not None:
             self.metrics.add(route.service, route.name, None, seconds)
+            self.metrics.add_failing_path(route.service, route.name, target)
 
     @property
     def relays(self) -> Relays:

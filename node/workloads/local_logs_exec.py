@@ -191,11 +191,17 @@ class LocalAllocations:
     async def _add_details(self, replica: Allocation, found: dict[AllocationId, StatsView]) -> None:
         with trio.move_on_after(STATS_DEADLINE_S), suppress(OrcaError):
             runtime = self._runtime_of(replica)
+            targets = tuple(
+                mount.target for mount in self._replica.state.spec_of(replica).mounts if not mount.read_only
+            )
             if isinstance(runtime, DockerRuntime) and replica.id in found:
                 listeners, image = await runtime.listeners(replica.id), await runtime.running_image(replica.id)
                 found[replica.id] = msgspec.structs.replace(
                     found[replica.id], listeners=listeners, image_platform="" if image is None else image.platform
                 )
+                if targets:
+                    mounts = await runtime.mount_space(replica.id, targets)
+                    found[replica.id] = msgspec.structs.replace(found[replica.id], mounts=mounts)
 
     async def measure(self, replicas: Sequence[Allocation]) -> tuple[StatsView, ...]:
         """Return the resource usage of the given local allocations."""

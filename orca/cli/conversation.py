@@ -2,11 +2,14 @@
 
 import json
 import mmap
+from collections.abc import Sequence
 from typing import Final
 
 QUESTIONS_MAX: Final = 8
-_BYTES: Final = 65_536
-"""Holds `QUESTIONS_MAX` questions of 500 characters, the most that a node accepts, even if all are escaped."""
+_CHARACTERS_MAX: Final = 500
+"""The longest question that a node accepts."""
+_BYTES: Final = 131_072
+"""Holds `QUESTIONS_MAX` questions and their subjects, even if all characters are escaped."""
 
 
 class Conversation:
@@ -19,15 +22,21 @@ class Conversation:
     @property
     def questions(self) -> tuple[str, ...]:
         """The last questions, oldest first."""
-        return tuple(json.loads(self._memory[:]))
+        return tuple(question for question, _ in json.loads(self._memory[:]))
 
-    def add(self, question: str) -> None:
-        """Remember a question that a node has accepted."""
-        self._store([*self.questions, question][-QUESTIONS_MAX:])
+    def add(self, question: str, about: Sequence[str] = ()) -> None:
+        """Remember a question that a node has accepted, and the names that its answer was `about`."""
+        entries = [*json.loads(self._memory[:]), (question, " ".join(about)[:_CHARACTERS_MAX])]
+        if len(entries) > QUESTIONS_MAX:
+            del entries[0]
+            # The forgotten question may be the only one that named the subject.
+            oldest, subject = entries[0]
+            entries[0] = (subject or oldest, subject)
+        self._store(entries)
 
     def clear(self) -> None:
         """Forget all questions."""
         self._store([])
 
-    def _store(self, questions: list[str]) -> None:
-        self._memory[:] = json.dumps(questions).encode().ljust(_BYTES)
+    def _store(self, entries: list[tuple[str, str]]) -> None:
+        self._memory[:] = json.dumps(entries).encode().ljust(_BYTES)

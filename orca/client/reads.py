@@ -9,7 +9,7 @@ from orca.client.node_discovery import NodeAddress
 from orca.client.responses import RawResponse, decoded
 from orca.errors import InvalidRequestError, NotFoundError
 from orca.model.alert import AlertCausesReply, AlertsReply, DiagnosisReply, RulesReply, SilencesReply
-from orca.model.ask_view import AnswerReply
+from orca.model.ask_view import AlertDigest, AnswerReply
 from orca.model.certificate_view import CertificatesReply
 from orca.model.core_api_view import (
     AllocationsReply,
@@ -118,6 +118,11 @@ class NodeReads:
         """Return an alert's redacted incident report."""
         return await self._get(target_of("/v1/alerts/report", (("alert", alert),)), IncidentReport)
 
+    async def alert_digest(self, *, since_ms: int | None = None, until_ms: int | None = None) -> AlertDigest:
+        """Summarize a period, or without one the firing alerts."""
+        query: Query = (("since_ms", since_ms), ("until_ms", until_ms))
+        return await self._get(target_of("/v1/alerts/summary", query), AlertDigest)
+
     async def alert_rules(self) -> RulesReply:
         """Describe the built-in alert rules."""
         return await self._get("/v1/alerts/rules", RulesReply)
@@ -134,9 +139,16 @@ class NodeReads:
         """Diagnose a service, whether or not an alert is firing."""
         return await self._get(f"/v1/services/{service}/diagnosis", DiagnosisReply)
 
-    async def ask(self, question: str, earlier: tuple[str, ...] = ()) -> AnswerReply:
-        """Answer a plain-English question, which may follow up on the `earlier` ones."""
-        query: Query = (("question", question), *(("earlier", one) for one in earlier))
+    async def ask(self, question: str, earlier: tuple[str, ...] = (), *, utc_offset_s: int = 0) -> AnswerReply:
+        """Answer a plain-English question, which may follow up on the `earlier` ones.
+
+        Words such as "last night" are read on a clock that is `utc_offset_s` ahead of UTC.
+        """
+        query: Query = (
+            ("question", question),
+            ("utc_offset_s", utc_offset_s or None),
+            *(("earlier", one) for one in earlier),
+        )
         return await self._get(target_of("/v1/ask", query), AnswerReply)
 
     async def silences(self) -> SilencesReply:

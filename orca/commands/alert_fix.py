@@ -33,6 +33,8 @@ async def apply_remedy(client: NodeClient, alert: str, remedy: Remedy, report: R
         case RemedyAction.SCALE:
             assert remedy.replicas is not None, "a scale remedy has a replica count"
             changes = (await client.scale(remedy.service, remedy.replicas)).changes
+        case RemedyAction.START:
+            changes = (await client.start(remedy.service)).changes
         case RemedyAction.RESTART:
             return await restart_services(client, (remedy.service,), report)
         case RemedyAction.RAISE_MEMORY:

@@ -46,8 +46,9 @@ async def list_replicas(client: NodeReads, names: Sequence[str] = (), *, with_en
 
 
 def degraded_of(services: Sequence[ServiceView]) -> tuple[Degraded, ...]:
-    """Return the degraded ones among `services`."""
-    return tuple(Degraded(service=one.id, alert=one.alert, diagnosis=one.diagnosis) for one in services if one.degraded)
+    """Return the degraded ones among `services`, by the impact of their alerts."""
+    degraded = sorted((view for view in services if view.degraded), key=lambda view: view.alert_rank)
+    return tuple(Degraded(service=view.id, alert=view.alert, diagnosis=view.diagnosis) for view in degraded)
 
 
 def _restores_of(services: Sequence[ServiceView]) -> tuple[str, ...]:

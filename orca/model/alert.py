@@ -229,12 +229,16 @@ class AlertImpact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     """What an incident does to users now. `text` says it in complete sentences.
 
     `failed_share` (0 to 1) is the share of recent requests that failed, over all nodes, or null without requests.
+    `slow_share` is that of the slow ones. Both are rounded as in `text`, and describe the service that suffers most.
     `failing_paths` has the paths that failed most often. Clients chose them, so they are untrusted text.
-    `serving_revision` is the old revision that still serves after a deploy failed.
+    `serving_revision` is the old revision that still serves after a deploy failed. `is_down` means that a service has
+    no ready replica.
     """
 
     text: str
     failed_share: float | None = None
+    slow_share: float = 0.0
+    is_down: bool = False
     failing_paths: tuple[str, ...] = ()
     serving_revision: SpecRevision | None = None
 
@@ -284,7 +288,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     A firing alert has a `summary` and `evidence`. The incident started in `root_service` or, if a host, its engine,
     its disk or its network failed, in the node named `root_node`. `affected` are the services that fail because of it,
     and `timeline` is oldest first. `is_recovering` means that the cause has ended and only its symptoms remain.
-    `impact` is null if the alert is resolved or no effect on users is known.
+    `impact` is null if the alert is resolved or no effect on users is known. `next_step` is the summary's advice.
 
     `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
     """
@@ -321,6 +325,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     timeline: tuple[TimelineEntry, ...] = ()
     is_recovering: bool = False
     impact: AlertImpact | None = None
+    next_step: str = ""
 
     @property
     def services(self) -> tuple[ServiceId, ...]:
@@ -343,6 +348,11 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             return self.facts[0]
         mark = " (last quote chosen by a model)" if self.summary.by is SummaryAuthor.MODEL else ""
         return self.summary.text + mark
+
+    @property
+    def headline_with_impact(self) -> str:
+        """The headline, followed by the impact if that is known."""
+        return self.headline if self.impact is None else f"{self.headline} {self.impact.text}"
 
 
 class AlertCausesReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -368,7 +378,7 @@ class DiagnosisReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class AlertsReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Alerts, firing ones first. Alerts resolved before `looked_from_ms`, if it is set, may be missing."""
+    """Firing alerts by impact, then resolved ones. Those resolved before `looked_from_ms` may be missing."""
 
     observation: Observation
     alerts: tuple[AlertView, ...]

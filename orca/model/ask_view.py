@@ -55,3 +55,18 @@ class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     examples: tuple[str, ...] = ()
     silent: tuple[NodeSilence, ...] = ()
     model: str = ""
+
+
+class AlertDigest(msgspec.Struct, frozen=True, kw_only=True):
+    """A summary of the firing alerts, or of a period.
+
+    `broken` has one statement for each incident, the worst first. `first_step` is null if no alert is firing. `gaps`
+    say what the summary may lack.
+    """
+
+    observation: Observation
+    headline: str
+    broken: tuple[Statement, ...] = ()
+    changed: tuple[Statement, ...] = ()
+    first_step: Statement | None = None
+    gaps: tuple[str, ...] = ()

@@ -33,6 +33,7 @@ from orca.model.preview import CopyRequest, CopyView
 from orca.model.registry_credentials import RegistryCredentials
 from orca.model.spec import MountSpec, RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
+from orca.model.wording import Condition, ServiceCounts
 
 
 class _View(msgspec.Struct, frozen=True, kw_only=True):
@@ -147,7 +148,9 @@ class ServiceView(_View, frozen=True):
     alert: str = ""
     """The ID of its most severe firing alert, which belongs to another service if the incident started there."""
     diagnosis: str = ""
-    """The summary of that alert."""
+    """The summary and the impact of that alert."""
+    alert_rank: int = 0
+    """The place of that alert by impact among those in this response, from 1; 0 without an alert."""
     postgres: PostgresView | None = None
     recovery: str = ""
     """While its data is unreachable or lost: the commands that end the outage, and what they lose."""
@@ -155,6 +158,10 @@ class ServiceView(_View, frozen=True):
     """Problems that do not keep it from running, such as a volume that is split into separate copies."""
     restore: str = ""
     """While its project is being restored: what that is doing."""
+    condition: Condition | None = None
+    """Its state as every client shows it. Like `counts`, it is null from a node of 0.3.0."""
+    run_of: ServiceId | None = None
+    """For a run: the service whose workload it runs."""
 
 
 class ServicesReply(_View, frozen=True):
@@ -167,6 +174,7 @@ class ServicesReply(_View, frozen=True):
     services: tuple[ServiceView, ...]
     failover: tuple[FailoverView, ...] = ()
     expired_at_ms: WallMs | None = None
+    counts: ServiceCounts | None = None
 
 
 class ServiceReply(_View, frozen=True):
@@ -218,6 +226,7 @@ class StatusReply(_View, frozen=True):
     failover: tuple[FailoverView, ...] = ()
     project_copies: tuple[CopyView, ...] = ()
     is_drill: bool = False
+    counts: ServiceCounts | None = None
 
 
 class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -383,10 +392,18 @@ class LogRecord(_View, frozen=True, omit_defaults=True):
     revision: SpecRevision | None = None
 
 
+class MountSpace(_View, frozen=True):
+    """The file system behind the mount at `target`, which other mounts may share."""
+
+    target: str
+    size_bytes: int
+    free_bytes: int
+
+
 class StatsView(_View, frozen=True):
     """Resource usage of a replica. `cpu_milli` is in millicores, averaged over the last interval.
 
-    `listeners` (null if unknown) and `image_platform` are set for containers if `details` were requested.
+    `listeners` (null if unknown), `image_platform` and `mounts` are set for containers if `details` were requested.
     """
 
     allocation: AllocationId
@@ -401,6 +418,7 @@ class StatsView(_View, frozen=True):
     problem: str = ""
     listeners: tuple[Listener, ...] | None = None
     image_platform: str = ""
+    mounts: tuple[MountSpace, ...] = ()
 
 
 class StatsReply(_View, frozen=True):

@@ -16,10 +16,15 @@ class RemedyAction(enum.Enum):
     RAISE_MEMORY = "raise-memory"
     SCALE = "scale"
     RESTART = "restart"
+    START = "start"
 
 
 class Remedy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An action and its parameters. `text` describes it and `because` justifies it."""
+    """An action and its parameters. `text` describes it and `because` justifies it.
+
+    `service` is the one to change, which may be a dependency of the alert's. With `needs_operator`, automatic
+    remediation never applies it.
+    """
 
     action: RemedyAction
     service: ServiceId
@@ -28,11 +33,13 @@ class Remedy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     revision: SpecRevision | None = None
     replicas: int | None = None
     memory_bytes: Bytes | None = None
+    needs_operator: bool = False
 
 
 class RemediesReply(msgspec.Struct, frozen=True, kw_only=True):
-    """Remedies for `alert`, most promising first. If there are none, an operator must investigate."""
+    """Remedies for `alert`, most promising first. If there are none, `reason` says why."""
 
     observation: Observation
     alert: str
     remedies: tuple[Remedy, ...] = ()
+    reason: str = ""

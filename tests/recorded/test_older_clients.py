@@ -17,6 +17,7 @@ from orca.model.alert import AlertView, SilenceRequest
 from orca.model.core_api_view import EventsReply
 from orca.model.event import EventKind
 from orca.model.failover import FailoverSpec
+from orca.model.remedy import RemediesReply, RemedyAction
 from orca.model.spec import ServiceSpec
 from orca.version import VERSION
 from tests.support.node.api.endpoints import ROUTES
@@ -69,7 +70,7 @@ def test_tables_list_exactly_what_a_released_client_rejects(name):
         if issubclass(kind, enum.Enum):
             hidden = {member.value for member in kind if not older_clients.can_decode(release, member)}
             assert hidden == {member.value for member in kind} - known, f"update ADDED_VALUES for {kind}"
-            assert not hidden or kind is EventKind or older_clients.SUBSTITUTES[kind].value in known
+            assert not hidden or kind in {EventKind, RemedyAction} or older_clients.SUBSTITUTES[kind].value in known
         else:
             hidden = set(older_clients.hidden_fields(release, kind))
             assert hidden == set(kind.__struct_fields__) - known, f"update ADDED_FIELDS for {kind}"
@@ -173,3 +174,10 @@ def test_unknown_kinds_pass_through_except_to_clients_before_0_3():
     )
     with pytest.raises(msgspec.ValidationError, match="tide"):
         msgspec.convert({"reason": "typo", "ttl_s": 1, "rule": "tide"}, SilenceRequest)
+
+
+def test_client_of_0_3_is_offered_only_the_remedies_that_it_knows():
+    remedies = [{"action": action, "service": "a/b", "text": "", "because": ""} for action in ("start", "scale")]
+    observation = {"observer": "n-1", "at_ms": 1, "state_revision": 1}
+    reply = msgspec.convert({"observation": observation, "alert": "a", "remedies": remedies}, RemediesReply)
+    assert for_client(request(("user-agent", "orca/0.3.0")), reply).remedies == reply.remedies[1:]

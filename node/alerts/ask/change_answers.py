@@ -88,7 +88,7 @@ _ACTIONS: Final = {
 }
 
 
-class _Change(NamedTuple):
+class Change(NamedTuple):
     """`subjects` are the IDs of services and secrets, and the names of nodes."""
 
     at_ms: int
@@ -98,15 +98,20 @@ class _Change(NamedTuple):
     statement: Statement
 
 
+def all_changes(facts: Facts) -> list[Change]:
+    """Return every change that `facts` show, newest first."""
+    every = [*_of_events(facts), *_of_revisions(facts), *_of_secrets(facts), *_of_audit(facts)]
+    return sorted(every, key=lambda change: -change.at_ms)
+
+
 def changes(question: Question, facts: Facts) -> list[Statement]:
     """Report the changes to the question's subjects, or to the whole cluster, newest first."""
     is_of_authors = question.topic is Topic.AUTHOR
     named = [*map(name_of, question.services), *question.nodes, *question.secrets]
     subjects = _subjects(question, facts, is_wide=not is_of_authors and not question.change_kinds)
-    every = [*_of_events(facts), *_of_revisions(facts), *_of_secrets(facts), *_of_audit(facts)]
     found = [
         one
-        for one in sorted(every, key=lambda one: -one.at_ms)
+        for one in all_changes(facts)
         if (not named or not subjects.isdisjoint(one.subjects))
         and (not question.change_kinds or one.kind in question.change_kinds)
         and (one.has_author or not is_of_authors)
@@ -145,7 +150,7 @@ def _subjects(question: Question, facts: Facts, *, is_wide: bool) -> set[str]:
     return subjects
 
 
-def _of_events(facts: Facts) -> Iterator[_Change]:
+def _of_events(facts: Facts) -> Iterator[Change]:
     for event in reversed(facts.events):
         service = event.service
         if event.kind not in _EVENTS or (service is not None and owner_of(service) != service):
@@ -161,7 +166,7 @@ def _of_events(facts: Facts) -> Iterator[_Change]:
         elif (subject := facts.node_name(event.node)) not in text:
             text = f"On {subject}: {text}"
         statement = event_statement(facts, f"{text}, {ago(facts, event.at_ms)}.{details}", event, command)
-        yield _Change(event.at_ms, _EVENTS[event.kind], (subject,), has_actor(event), statement)
+        yield Change(event.at_ms, _EVENTS[event.kind], (subject,), has_actor(event), statement)
 
 
 def _is_made_by(revision: RevisionView, event: NodeEvent) -> bool:
@@ -173,7 +178,7 @@ def _fields(service: ServiceId, revision: RevisionView) -> str:
     return f" R{describe_revision(name_of(service), revision)[1:]}." if revision.fields else ""
 
 
-def _of_revisions(facts: Facts) -> Iterator[_Change]:
+def _of_revisions(facts: Facts) -> Iterator[Change]:
     reported = {(one.service, one.revision) for one in facts.events if one.kind in _REVISING}
     for service, revisions in facts.revisions.items():
         for one in [one for one in revisions if (service, one.revision) not in reported]:
@@ -181,18 +186,18 @@ def _of_revisions(facts: Facts) -> Iterator[_Change]:
             text = f"Revision {one.revision} of {name} ({one.cause}) was made{by}, {ago(facts, one.created_at_ms)}."
             kind = next(iter(change_kinds_of(one.cause)), ChangeKind.DEPLOY)
             said = state_statement(facts, text + _fields(service, one), f"history of {name}", f"orca history {name}")
-            yield _Change(one.created_at_ms, kind, (service,), bool(by), said)
+            yield Change(one.created_at_ms, kind, (service,), bool(by), said)
 
 
-def _of_secrets(facts: Facts) -> Iterator[_Change]:
+def _of_secrets(facts: Facts) -> Iterator[Change]:
     """The list of secrets has each one's last change, also for a caller who cannot read the audit log."""
     for one in facts.secrets:
         text = f"The secret {one.id} was set by {one.updated_by}, {ago(facts, one.updated_at_ms)}."
         said = state_statement(facts, text, "secrets", "orca secrets ls")
-        yield _Change(one.updated_at_ms, ChangeKind.SECRET, (one.id,), True, said)
+        yield Change(one.updated_at_ms, ChangeKind.SECRET, (one.id,), True, said)
 
 
-def _of_audit(facts: Facts) -> Iterator[_Change]:
+def _of_audit(facts: Facts) -> Iterator[Change]:
     latest = {one.updated_at_ms for one in facts.secrets}
     for one in reversed(() if facts.audit is None else facts.audit.records):
         is_reported = (one.action in _SERVICE_ACTIONS and one.at_ms >= facts.events_from_ms) or (
@@ -204,4 +209,4 @@ def _of_audit(facts: Facts) -> Iterator[_Change]:
         names = re.split(",? ", subject)
         names += [] if kind is ChangeKind.NODE else [f"{DEFAULT_PROJECT}/{name}" for name in names]
         text = f"{wording.format(subject)} by {one.actor or 'Orca'}, {ago(facts, one.at_ms)}."
-        yield _Change(one.at_ms, kind, tuple(names), True, state_statement(facts, text, "audit log", "orca audit"))
+        yield Change(one.at_ms, kind, tuple(names), True, state_statement(facts, text, "audit log", "orca audit"))

@@ -6,9 +6,10 @@ from typing import Final
 
 import msgspec
 
-from node.alerts.ask.question_parser import Question, parse_question
+from node.alerts.ask.question_parser import SUBJECTS_MAX, Question, parse_question
 from node.alerts.ask.subjects import KnownNames
 from node.alerts.ask.topics import THINGS, Topic, supposes_node_loss
+from orca.model.ids import split_service_id
 
 _CONTINUATION: Final = re.compile(
     r"(?i)^\W*(?:(?:ok(?:ay)?|so|but)\W+)?(?:and\W+)?(?:(?:what|how) about|same for|and)\b"
@@ -16,11 +17,14 @@ _CONTINUATION: Final = re.compile(
 _PRONOUN: Final = re.compile(r"(?i)\b(?:it|its|it's|that|this|they|them|their|there|those)\b")
 _OBJECT: Final = re.compile(r"(?i)(?<!\bis )\bit\b(?!')")
 _WHOLE_CLUSTER: Final = re.compile(
-    r"(?i)\b(?:everything|anything|cluster|services|nodes|else|all|(?:which|what) service)\b|^\W*what'?s? (?:is )?"
-    r"(?:wrong|broken|changed|running)"
+    r"(?i)\b(?:everything|cluster|services|nodes|else|most|all(?! (?:the |its )?(?:requests|replicas))|"
+    r"anything(?! changed?\b| in\b)|(?:which|what) service)\b|^\W*what'?s? (?:is )?(?:wrong|broken|running)"
 )
+_POINTS_BACK: Final = re.compile(r"(?i)\b(?:its|their|(?:with|on|in|to|of|for|about) (?:it|them))\b")
+_OWN_SUBJECT: Final = (THINGS - {Topic.MEMORY, Topic.CPU}) | {Topic.SERVICES, Topic.TOLERANCE}
+"""A question such as "are the backups ok?" needs no subject."""
 _SHORT_WORDS: Final = 4
-"""A question this short, such as "since when?", continues the subject."""
+"""A question this short, such as "how come?", continues the subject even if no keyword gives its topic."""
 
 
 def parse_conversation(earlier: Sequence[str], text: str, known: KnownNames) -> Question:
@@ -40,16 +44,15 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
     rest, is_continuation = _CONTINUATION.subn("", text, count=1)
     found = parse_question(rest if is_continuation else text, known)
     if found.services or found.nodes or found.secrets:
+        if not _WHOLE_CLUSTER.search(text):
+            found = _within_projects_of(last, found)
         has_no_topic = found.topic is None or found.is_topic_implied
         return (
             msgspec.structs.replace(found, topic=last.topic, change_kinds=last.change_kinds)
             if has_no_topic and last.topic and is_continuation
             else found
         )
-    refers_back = is_continuation or _PRONOUN.search(text) or len(text.split()) <= _SHORT_WORDS
-    if found.topic in THINGS - {Topic.MEMORY, Topic.CPU} and not (is_continuation or _PRONOUN.search(text)):
-        return found  # "are the backups ok?" is short, but has its own subject
-    if found.unknown or not refers_back or _WHOLE_CLUSTER.search(text):
+    if found.unknown or not _keeps_subject(found, text, is_continuation=bool(is_continuation)):
         return found
     topic = found.topic or (last.topic if found.span_s is not None else None)
     if topic is Topic.NODES and last.services:
@@ -57,10 +60,42 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
     return msgspec.structs.replace(
         found,
         topic=topic,
+        wants_summary=found.wants_summary if found.topic else last.wants_summary,
         services=last.services,
         replicas=last.replicas,
         nodes=last.nodes,
         more_services=last.more_services,
         domains=last.domains,
         secrets=last.secrets,
+    )
+
+
+def _keeps_subject(found: Question, text: str, *, is_continuation: bool) -> bool:
+    """Return whether a question that names nothing is about the subject of the previous one."""
+    if _POINTS_BACK.search(text):
+        return True
+    if _WHOLE_CLUSTER.search(text) or (found.is_summary and not is_continuation):
+        return False
+    if is_continuation or _PRONOUN.search(text):
+        return True
+    if found.topic is None:
+        return len(text.split()) <= _SHORT_WORDS
+    return found.topic not in _OWN_SUBJECT
+
+
+def _within_projects_of(last: Question, found: Question) -> Question:
+    """Narrow a word that fits several services, such as "the database", to the projects of the previous question."""
+    projects = {split_service_id(service)[0] for service in last.services}
+    services = [*found.services, *found.more_services]
+    ambiguous = {}
+    for word, candidates in found.ambiguous.items():
+        meant = tuple(service for service in candidates if split_service_id(service)[0] in projects) or candidates
+        services = [service for service in services if service in meant or service not in candidates]
+        if len(meant) > 1:
+            ambiguous[word] = meant
+    return msgspec.structs.replace(
+        found,
+        services=tuple(services[:SUBJECTS_MAX]),
+        more_services=tuple(services[SUBJECTS_MAX:]),
+        ambiguous=ambiguous,
     )

@@ -65,6 +65,8 @@ _SPAN: Final = re.compile(
     r"|overnight|lately|recently|just now)\b"
 )
 _DAYS: Final = {"yesterday": 2 * _DAY, "last night": _DAY, "lately": _DAY, "recently": _DAY, "just now": _HOUR}
+_SUMMARY: Final = re.compile(r"\b(?:summar\w+|recap)\b")
+_WHAT_HAPPENED: Final = re.compile(r"\b(?:happen\w*|broke|incidents?)\b")
 _NUMBER: Final = re.compile(r"\d{1,3}(?:[./]\d{1,3})?%?")
 _SHORT_SPAN: Final = re.compile(r"\d{1,6}(?:m|h|d|min)")
 
@@ -91,6 +93,15 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     change_kinds: tuple[ChangeKind, ...] = ()
     ambiguous: Mapping[str, tuple[ServiceId, ...]] = {}
     """The words that mean several services."""
+    time_range: str = ""
+    """The words that gave `span_s`, such as "last night" or "since yesterday"."""
+    wants_summary: bool = False
+
+    @property
+    def is_summary(self) -> bool:
+        """Whether the answer is a summary of the whole cluster's incidents and changes."""
+        is_narrow = self.services or self.nodes or self.secrets or self.change_kinds
+        return self.wants_summary and not is_narrow and self.topic in {Topic.CHANGES, Topic.DOWN}
 
     @property
     def topics(self) -> tuple[Topic, ...]:
@@ -150,6 +161,8 @@ def parse_question(text: str, known: KnownNames) -> Question:
         change_kinds=() if secrets or (nodes and not services) else change_kinds_of(rest),
         ambiguous={word: tuple(ones) for word, ones in meant.items() if len(ones) > 1 and not names.is_project(word)},
         span_s=span_s,
+        time_range=f"since {time_range}" if time_range and f"since {time_range}" in text else time_range,
+        wants_summary=bool(_SUMMARY.search(rest) or (span_s and _WHAT_HAPPENED.search(rest))),
         unknown=(*unknown, *(word for word, ones in meant.items() if not ones)),
         is_topic_implied=is_implied,
         left_out=left_out,

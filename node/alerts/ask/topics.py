@@ -240,6 +240,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (
             *("change", "different", "what(?:'s| is| was)? new", r"happen\w*", r"deploy\w*", "updated?"),
             *("push(?:ed)?", "ship(?:ped)?", "rollouts?", "release[ds]?", "events?", "history"),
+            *(r"summar\w+", "recap"),
         ),
     ),
     (Topic.TRAFFIC, ("traffic", "requests?", "rps", "qps", "throughput")),

@@ -99,7 +99,10 @@ def diagnose_service(question: Question, facts: Facts, service: ServiceView) -> 
 def _hidden_problems(question: Question, facts: Facts) -> list[Statement]:
     """Report what can be wrong while all replicas are ready and no alert is firing yet."""
     found = blocked_routes(question, facts)
+    measured = [alert for alert in facts.firing if alert.impact is not None and alert.impact.failed_share is not None]
     for one in series_of(facts, "error_share"):
+        if any(one.service in alert.services for alert in measured):
+            continue  # the alert has the share over all nodes, which that of one node would contradict
         if one.service and question.covers(one.service) and is_current(facts, one) and newest(one).mean >= _FAILING:
             name, last = name_of(one.service), newest(one)
             text = f"{last.mean:.0%} of the responses of {name} were 5xx errors {ago(facts, last.at_s * 1000)}."

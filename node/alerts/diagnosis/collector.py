@@ -30,6 +30,7 @@ from node.alerts.diagnosis.observations import (
     open_failures,
 )
 from node.alerts.diagnosis.replication_causes import may_wait_for_replication
+from node.alerts.scheduled_runs import is_about_run
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery, StatsQuery
@@ -48,6 +49,8 @@ from orca.model.spec import ServiceSpec
 READ_S: Final = 3.0
 """Timeout for all reads of one `observe`; partial results are used."""
 CACHE_S: Final = 10.0
+RETRY_S: Final = 1.0
+"""The wait before a log that could not be read is tried again. It grows with each failure, up to `CACHE_S`."""
 KEEP_S: Final = 600.0
 READS_MAX: Final = 24
 """Services read per `observe`, those without recent data first, so that an outage of hundreds causes no burst."""
@@ -56,6 +59,8 @@ REPLICAS_MAX: Final = 3
 BEFORE_MS: Final = 180_000
 """Events and output older than this before the alert are not read."""
 AFTER_MS: Final = 30_000
+AFTER_RUN_MS: Final = 2_000
+"""Allows for the clock of a dependency's node."""
 INTERNAL_VIEWER: Final = Caller(actor="alerts", origin="local", role=ApiRole.VIEWER)
 ReadFiles = Callable[[ServiceSpec], Awaitable[Sequence[str]]]
 """Returns the text of a service's configuration files."""
@@ -71,6 +76,12 @@ class _Remote(msgspec.Struct, frozen=True, kw_only=True):
     file_hosts: tuple[str, ...] = ()
     logged_ms: int = 0
     log_problem: str = ""
+    failed_reads: int = 0
+
+    @property
+    def expires_at(self) -> float:
+        wait_s = RETRY_S * self.failed_reads**2 if self.failed_reads else CACHE_S
+        return self.at + min(wait_s, CACHE_S)
 
 
 @dataclass
@@ -170,10 +181,11 @@ class Collector:
         except NotFoundError:
             task_status.started()
             return
-        key = (seen.rule, seen.since_ms if seen.rule else 0, seen.revision, seen.view.ready > 0, bool(seen.failures))
+        period = (seen.since_ms if seen.rule else 0, seen.until_ms)
+        key = (seen.rule, period, seen.revision, seen.view.ready > 0, bool(seen.failures))
         remote = self._cache.get(service)
         remote = remote if remote is not None and remote.key == key else None
-        is_due = (remote is None or trio.current_time() - remote.at >= CACHE_S) and round_.reads_left > 0
+        is_due = (remote is None or trio.current_time() >= remote.expires_at) and round_.reads_left > 0
         round_.reads_left -= is_due
         task_status.started()
         if is_due:
@@ -206,11 +218,7 @@ class Collector:
     def _local(self, service: ServiceId, round_: _Round) -> Observation:
         """Return what this node's state and the events show. Raises NotFoundError."""
         reply, alert = self._services.service(service), round_.alerts.get(service)
-        if alert is not None:
-            since_ms, began_ms = int(alert.since_ms), onset_ms(alert, round_.events.get(service, ()))
-        else:
-            users = ((one.since_ms, one.onset_ms) for one in round_.observed.values() if service in one.dependencies)
-            since_ms, began_ms = max(users, default=(round_.now_ms, round_.now_ms - SLOW_MS))
+        since_ms, began_ms, until_ms = _failure_times(reply.service, round_)
         view = round_.with_liveness(reply.service)
         # Old replicas may serve while new ones fail, and a deploy can end before its alert fires.
         is_rolling = view.rollout.state is not RolloutState.COMPLETED or view.rollout.is_way_back
@@ -237,6 +245,7 @@ class Collector:
             reporters=frozenset(() if alert is None else alert.nodes),
             secrets=tuple(self.cluster.secret_changes(reply.spec)),
             onset_ms=began_ms,
+            until_ms=until_ms,
             rollback_scope=None if is_well else self.cluster.rollback_scope(service),
             now_ms=round_.now_ms if alert is None or alert.resolved_at_ms is None else alert.last_ms,
         )
@@ -247,7 +256,7 @@ class Collector:
         stats: list[StatsView] = []
         files: list[str] = []
         replicas = _replicas_to_read(seen)
-        until_ms = _until_ms(round_.alerts.get(seen.view.id), round_.now_ms + AFTER_MS)
+        until_ms = seen.until_ms or _until_ms(round_.alerts.get(seen.view.id), round_.now_ms + AFTER_MS)
 
         async def read_files() -> None:
             files.extend(await self._read_files(seen.spec))
@@ -261,12 +270,14 @@ class Collector:
         # In a thread: each line is searched for several hundred phrases.
         lines, logged_ms = await trio.to_thread.run_sync(_best_lines, seen, {it: logs[it].lines for it in logs})
         before = before or _Remote(key=key, at=0.0)
+        problem = "" if seen.rule is not None and before.lines else _log_problem(seen, logs.values())
         return _Remote(
             key=key,
             at=trio.current_time(),
             lines=before.lines if seen.rule is not None and _adds_nothing(lines, before.lines) else lines,
             logged_ms=max(logged_ms, before.logged_ms),
-            log_problem="" if seen.rule is not None and before.lines else _log_problem(seen, logs.values()),
+            log_problem=problem,
+            failed_reads=before.failed_reads + 1 if problem else 0,
             stats=tuple(stats) or before.stats,
             file_hosts=await trio.to_thread.run_sync(hosts_in, files) if files else before.file_hosts,
         )
@@ -292,6 +303,10 @@ class Collector:
             return problem
 
         problem = await read()
+        if problem and not log.lines:
+            log.problem = problem
+            problem = await read()  # an engine may refuse a read while it restarts the container
+
         lines, start_ms = log.lines, window_start_ms(seen, replica)
         if seen.failures and not lines:
             await read(previous=True)  # its notices are about any node, so they say nothing about this replica
@@ -308,6 +323,23 @@ class Collector:
             )
         except OrcaError:
             return
+
+
+def _failure_times(view: ServiceView, round_: _Round) -> tuple[int, int, int | None]:
+    """Return the `since_ms`, `onset_ms` and `until_ms` of a service's observation."""
+    alert = round_.alerts.get(view.id)
+    if alert is not None and is_about_run(alert):
+        # The alert began with the first failed run, which may be days before this one.
+        return alert.last_ms, view.rollout.started_at_ms, alert.last_ms + AFTER_RUN_MS
+    if alert is not None:
+        return alert.since_ms, onset_ms(alert, round_.events.get(view.id, ())), None
+
+    users = [seen for seen in round_.observed.values() if view.id in seen.dependencies]
+    if not users:
+        return round_.now_ms, round_.now_ms - SLOW_MS, None
+    # A user that still fails needs the newest lines, so it takes precedence over a run.
+    latest = max(users, key=lambda seen: (seen.until_ms is None, seen.since_ms, seen.onset_ms))
+    return latest.since_ms, latest.onset_ms, latest.until_ms
 
 
 def _until_ms(alert: AlertView | None, otherwise: int) -> int:

@@ -23,6 +23,9 @@ from node.alerts.diagnosis.result import Diagnosis, Project, with_safe_rollback
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief, service_brief, unread_note
 from node.alerts.diagnosis.timeline import timeline_of
+from node.alerts.impact.assessment import by_impact, harmed_services, with_impact
+from node.alerts.impact.measurement import Traffic
+from node.alerts.impact.traffic_reader import TrafficReader
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.service_interfaces import ServiceReads
 from node.alerts.summaries.summarizer import Summarizer
@@ -72,7 +75,9 @@ class Diagnoser:
         collector: Collector,
         completions: BackgroundCompletions,
         history: DiagnosisHistory,
+        traffic: TrafficReader | None = None,
     ) -> None:
+        self._traffic = traffic
         self._services = services
         self._collector = collector
         self._summarizer = Summarizer(completions)
@@ -82,7 +87,7 @@ class Diagnoser:
     async def diagnose(
         self, situation: Situation, *, has_output: bool = False, uses_model: bool = True
     ) -> tuple[AlertView, ...]:
-        """Return one diagnosed alert for each incident among the firing alerts, and the resolved ones as they are."""
+        """Return one diagnosed alert for each firing incident, by impact, and then the resolved ones as they are."""
         projects = situation.projects
         visible = [one for one in situation.alerts if not projects or not one.projects.isdisjoint(projects)]
         if all(one.state is AlertState.RESOLVED for one in visible):
@@ -94,7 +99,12 @@ class Diagnoser:
         stranded = {} if projects else await self._collector.stranded(found.faults)
         grouped = merge_by_root(merged, found.diagnoses)
         grouped = merge_by_host(grouped, by_alert, found.faults, stranded, situation.now_ms)
-        firing = [_completed(one, by_alert.get(one.id), found) for one in grouped if one.state is AlertState.FIRING]
+
+        firing = [alert for alert in grouped if alert.state is AlertState.FIRING]
+        traffic = await self._read_traffic(firing, situation.now_ms)
+        firing = by_impact(with_impact(alert, traffic, found.observed, stranded) for alert in firing)
+
+        firing = [_completed(alert, by_alert.get(alert.id), found) for alert in firing]
         firing = [self._with_recovery(alert) for alert in firing]
         if uses_model:
             firing = [replace(one, summary=self._summarizer.summary(one)) for one in firing]
@@ -126,6 +136,17 @@ class Diagnoser:
         return DiagnosisReply(
             observation=at, summary=summary, causes=found.causes, evidence=found.evidence, root_service=found.root
         )
+
+    def can_roll_back_alone(self, service: ServiceId) -> bool:
+        """Return whether a rollback of only `service` is safe, and leaves its project on one release."""
+        return self._collector.cluster.rollback_scope(service) in {None, display_name(service)}
+
+    async def _read_traffic(self, alerts: Sequence[AlertView], now_ms: int) -> Mapping[ServiceId, Traffic]:
+        if self._traffic is None:
+            return {}
+        services = dict.fromkeys(service for alert in alerts for service in harmed_services(alert))
+        nodes = [host.node for host in self._collector.cluster.hosts(now_ms) if host.gone_since_ms is None]
+        return await self._traffic.read(tuple(services), nodes, now_ms)
 
     def _with_safe_causes(self, alert: AlertView) -> AlertView:
         """The causes of a rule come from events alone, which do not show what a rollback would undo."""
@@ -180,9 +201,11 @@ def _completed(alert: AlertView, diagnosis: Diagnosis | None, found: _Findings) 
     blamed = None if diagnosis is None else diagnosis.fault
     faults = [one for one in found.faults if one is blamed or one.alert in (alert.id, *alert.stands_for)]
     seen = None if alert.service is None or diagnosis is None else found.observed[alert.service]
-    text = alert_brief(alert, diagnosis).template + unread_note(diagnosis)
+    brief = alert_brief(alert, diagnosis)
+    text = brief.template + unread_note(diagnosis)
     return replace(
         alert,
+        next_step=f"{brief.next_step}.",
         evidence=_with_measurements(alert),
         summary=AlertSummary(text=text, by=SummaryAuthor.TEMPLATE),
         timeline=timeline_of(alert, found.alerts, faults, found.observed, found.events),

@@ -9,13 +9,17 @@ from orca.model.alert import CauseKind, Evidence, EvidenceKind
 from orca.model.core_api_view import FieldChange, RevisionView
 from orca.model.event import EventKind
 from orca.model.failure_hints import split_hint
-from orca.model.spec import ContainerImage
+from orca.model.spec import ContainerImage, MountKind
 from orca.model.units import format_bytes, format_cpu
 
 RECENT_MS: Final = 600_000
 """A revision this much older than the alert is not suspected."""
 FIELDS_MAX: Final = 4
 VALUE_CHARACTERS_MAX: Final = 60
+UNREAD: Final = " could not be read: "
+"""Marks the evidence that says why a log is missing."""
+FULL_SHARE: Final = 0.05
+"""With less free space than this, a mount explains a write that failed for lack of space."""
 _SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential", re.IGNORECASE)
 _RETRY: Final = re.compile(r"; retrying (?:now|in .*)$")
 _LIMITS: Final = frozenset({CauseKind.OUT_OF_MEMORY, CauseKind.CPU_LIMIT, CauseKind.PROCESS_LIMIT})
@@ -42,6 +46,18 @@ def evidence_of(seen: Observation, line: str, kind: CauseKind | None) -> list[Ev
     if kind in _LIMITS:
         found.append(Evidence(kind=EvidenceKind.LIMIT, text=_describe_limits(seen)))
     return found
+
+
+def full_mount(seen: Observation) -> str:
+    """Describe the service's fullest mount, as in `volume files (4 MiB, at /srv)`; empty if none is full."""
+    spaces = [space for stats in seen.stats for space in stats.mounts]
+    full = [space for space in spaces if space.free_bytes < space.size_bytes * FULL_SHARE]
+    mounts = {mount.target: mount for mount in seen.spec.mounts}
+    for space in sorted(full, key=lambda space: space.free_bytes):
+        if (mount := mounts.get(space.target)) is not None:
+            kind = "directory" if mount.kind is MountKind.BIND else mount.kind.value
+            return quotable(f"{kind} {mount.source} ({format_bytes(space.size_bytes)}, at {mount.target})")
+    return ""
 
 
 def start_error(seen: Observation) -> str:

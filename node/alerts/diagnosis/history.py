@@ -9,6 +9,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
+from node.alerts.diagnosis.evidence import UNREAD
 from node.core.wakeup import Wakeup
 from orca.atomic_files import replace_file
 from orca.model.alert import AlertState, AlertView, CauseKind, SummaryAuthor
@@ -90,7 +91,8 @@ def _worth(alert: AlertView) -> tuple[int, ...]:
     is_known = any(one.kind is not CauseKind.OTHER for one in alert.causes[:1])
     is_written = alert.summary is not None and alert.summary.by is SummaryAuthor.MODEL
     size = len(alert.affected) + len(alert.stands_for)
-    return is_known, bool(alert.root_node), size, not alert.is_recovering, len(alert.evidence), is_written
+    has_all_logs = not any(UNREAD in item.text for item in alert.evidence)
+    return is_known, bool(alert.root_node), size, not alert.is_recovering, has_all_logs, len(alert.evidence), is_written
 
 
 def _load(path: Path) -> tuple[AlertView, ...]:

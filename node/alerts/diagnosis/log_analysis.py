@@ -108,6 +108,7 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     index: int = 0
     """The position of its last occurrence, counted from the end."""
     is_background: bool = False
+    repeats: int = 1
 
 
 def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None) -> tuple[Line, ...]:
@@ -145,6 +146,7 @@ def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None
             matches=matches,
             index=number - len(newest),
             is_background=key in background,
+            repeats=repeats[key],
         )
         if weight >= ERROR_WEIGHT:
             age *= _AGE_FACTOR
@@ -159,6 +161,16 @@ def is_same_message(line: str, other: str) -> bool:
 def is_exception(line: str) -> bool:
     """Return whether `line` is an exception at the end of a stack trace."""
     return _EXCEPTION.match(line) is not None
+
+
+def is_aftermath(line: str) -> bool:
+    """Return whether `line` says that something failed, but not why."""
+    return _AFTERMATH.search(line) is not None
+
+
+def is_stack_frame(line: str) -> bool:
+    """Return whether `line` is part of a stack trace."""
+    return _FRAME.search(line) is not None
 
 
 def _announces_readiness(text: str) -> bool:

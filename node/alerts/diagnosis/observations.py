@@ -50,7 +50,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     `reporters` raised its alert. `logged_ms` is the last time that it logged its best line. `rollback_scope` is what
     to roll back in its place, or empty if no rollback helps. `log_problem` says why its logs could not be read.
     `busy_hosts` names those of its nodes whose CPU is saturated. `failover` is its project's present view, if
-    held responses could be the cause of its alert.
+    held responses could be the cause of its alert. `until_ms` is set for a failed run and its dependencies: later
+    output has nothing to do with that run.
     """
 
     view: ServiceView
@@ -66,6 +67,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     reporters: frozenset[NodeId] = frozenset()
     secrets: tuple[SecretChange, ...] = ()
     onset_ms: int = 0
+    until_ms: int | None = None
     logged_ms: int = 0
     now_ms: int = 0
     rollback_scope: str | None = None

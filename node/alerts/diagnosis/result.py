@@ -10,6 +10,7 @@ from node.alerts.diagnosis.cause_ranking import LogCauses
 from node.alerts.diagnosis.evidence import (
     changed_ms,
     evidence_of,
+    full_mount,
     recent_secrets,
     suspect_revision,
 )
@@ -73,7 +74,10 @@ def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogC
     if found and secret is not None and found[0].kind in _OF_SETTINGS:
         found[0] = replace(found[0], cause=f"{found[0].cause} after the secret {secret.name} changed")
         advice = "Set the old value again, or make the other side accept the new one"
-    if advice and secret is not None and not secret.is_deployed:
+    if found and found[0].kind is _K.DISK_FULL and (mount := full_mount(seen)):
+        found[0] = replace(found[0], cause=f"its {mount} is full", command=f"orca inspect {seen.name}")
+        advice = "Free up space there or enlarge it"
+    elif advice and secret is not None and not secret.is_deployed:
         found[0] = replace(found[0], command="orca secrets ls")  # a rollback keeps the new value
     elif found and revision is not None and revision.is_current and not seen.view.rollout.is_way_back:
         found[0] = replace(found[0], command=f"orca rollback {seen.name}")

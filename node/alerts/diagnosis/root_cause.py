@@ -9,11 +9,13 @@ from node.alerts.diagnosis.attribution import as_seen_by, is_tied
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
 from node.alerts.diagnosis.dependency_causes import DependencyCheck
 from node.alerts.diagnosis.evidence import (
+    UNREAD,
     start_error,
 )
 from node.alerts.diagnosis.host_causes import disturbing_fault, exhausted_host, stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.log_analysis import Line
+from node.alerts.diagnosis.new_messages import with_new_messages
 from node.alerts.diagnosis.observations import SLOW_RULES, STARVED_RULES, Observation
 from node.alerts.diagnosis.replica_causes import (
     check_causes,
@@ -45,7 +47,9 @@ def diagnose(service: ServiceId, project: Project) -> Diagnosis:
     # Readers of this alert may have no access to other projects.
     used = (project.observed[one] for one in seen.dependencies if one in project.observed)
     involved = [seen, *(one for one in used if one.view.project == seen.view.project)]
-    return _with_unread_logs(_with_busy_host(found, seen, involved), involved)
+    found = _with_busy_host(found, seen, involved)
+    found = with_new_messages(found, seen, involved[1:])
+    return _with_unread_logs(found, involved)
 
 
 def _with_busy_host(found: Diagnosis, seen: Observation, involved: Sequence[Observation]) -> Diagnosis:
@@ -69,7 +73,7 @@ def _with_busy_host(found: Diagnosis, seen: Observation, involved: Sequence[Obse
 
 def _with_unread_logs(found: Diagnosis, involved: Sequence[Observation]) -> Diagnosis:
     unread = [one for one in involved if one.log_problem]
-    texts = (f"the logs of {one.name} could not be read: {one.log_problem}" for one in unread)
+    texts = (f"the logs of {one.name}{UNREAD}{one.log_problem}" for one in unread)
     evidence = (*found.evidence, *(Evidence(kind=EvidenceKind.RUNTIME, text=text) for text in texts))
     return replace(found, evidence=evidence, unread=tuple(one.name for one in unread))
 

@@ -6,14 +6,18 @@ from typing import Final
 from node.alerts.diagnosis.evidence import RECENT_MS, recent_secrets
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
+from node.alerts.rule_engine import raises, service_of
+from node.alerts.scheduled_runs import is_about_run, schedule_of
 from node.core.redaction import quotable_actor
 from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertView, CauseKind, TimelineEntry
 from orca.model.event import EventKind, NodeEvent
 from orca.model.ids import ServiceId, display_name
+from orca.model.run_names import owner_of
 from orca.model.units import WallMs
 
 ENTRIES_MAX: Final = 12
+RUNS_MAX: Final = 5
 _CHANGES: Final = {
     EventKind.SERVICE_DEPLOYED: "deployed revision {revision} of {name}",
     EventKind.SERVICE_SCALED: "scaled {name}",
@@ -47,13 +51,29 @@ def timeline_of(
     # A failure is detected after its cause, but a slow detection of the cause must not reverse their order.
     first_ms = min((at_ms for at_ms, _ in steps), default=0)
     for one in (alerts[name] for name in (incident.id, *incident.stands_for) if name in alerts):
-        if began := SPECS[one.rule].began:
+        if is_about_run(one):
+            # A run that fails also fails its rollout, which would list it twice.
+            if one.id == incident.id or one.service != incident.service:
+                steps += _failed_runs(one, events)
+        elif began := SPECS[one.rule].began:
             steps.append((max(one.since_ms, first_ms + 1), f"{one.subject} {began}"))
     for service in incident.services:
         steps += _changes(incident, observed.get(service), events.get(service, ()))
     unique = {text: at_ms for at_ms, text in sorted(steps)}
     closest = sorted(unique.items(), key=lambda one: abs(one[1] - incident.since_ms))[:ENTRIES_MAX]
     return tuple(TimelineEntry(at_ms=WallMs(at), text=text) for text, at in sorted(closest, key=lambda one: one[1]))
+
+
+def _failed_runs(alert: AlertView, events: Mapping[ServiceId, Sequence[NodeEvent]]) -> list[tuple[int, str]]:
+    """Return the last runs that raised a schedule's alert, each at its own time."""
+    spec = SPECS[alert.rule]
+    schedule = service_of(alert.id)
+    steps = []
+    for run in (service for service in events if owner_of(service) == schedule):
+        failed_ms = max((event.at_ms for event in events[run] if raises(spec, event) and schedule_of(event)), default=0)
+        if failed_ms >= alert.since_ms:
+            steps.append((failed_ms, f"{display_name(run)} {spec.began or 'failed'}"))
+    return sorted(steps)[-RUNS_MAX:]
 
 
 def _changes(incident: AlertView, seen: Observation | None, events: Sequence[NodeEvent]) -> Iterator[tuple[int, str]]:

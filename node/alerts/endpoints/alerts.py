@@ -51,6 +51,13 @@ class AlertEndpoints:
         "GET", "/v1/alerts", Permission(VIEWER, Scope.LIST), summary="List alerts with evidence and possible causes"
     )
     async def list_alerts(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
+        reply = await self._list(call)
+        if call.query.project is None:
+            return reply
+        alerts = tuple(alert for alert in reply.alerts if call.query.project in alert.projects)
+        return msgspec.structs.replace(reply, alerts=alerts)
+
+    async def _list(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
         if call.query.kept:
             kept = self.queries.diagnoser.history.visible_to(call.caller.projects)
             return AlertsReply(observation=self.reader.observation(), alerts=kept)

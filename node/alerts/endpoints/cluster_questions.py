@@ -1,4 +1,4 @@
-"""`GET /v1/ask`: answer a question from the data that the caller may read."""
+"""`GET /v1/ask` and `GET /v1/alerts/summary`: answer a question from the data that the caller may read."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -9,9 +9,11 @@ import trio
 
 from node.alerts.ask.answer_builder import answer, unanswered
 from node.alerts.ask.cited_statements import state_statement
+from node.alerts.ask.digest import digest, digest_statements
 from node.alerts.ask.fact_types import NEEDS, Facts, SeriesNeed
 from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.model_topic import chosen_topic, needs_model, topic_request, with_topic
+from node.alerts.ask.periods import Period, asked_period, period_between
 from node.alerts.ask.question_parser import Question
 from node.alerts.ask.service_answers import USED_S
 from node.alerts.ask.sources import Source, parameters_of, sources_of
@@ -24,7 +26,7 @@ from node.alerts.on_demand_evaluation import AlertQueries
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.permissions import VIEWER, Permission, Scope
-from node.api.query_param_types import AskQuery, LogsQuery, SeriesOf, SeriesQuery
+from node.api.query_param_types import AlertDigestQuery, AskQuery, LogsQuery, SeriesOf, SeriesQuery
 from node.api.route_reader import RouteReader
 from node.api.routing import Call, NoBody, route
 from node.cluster.membership import Membership
@@ -36,12 +38,13 @@ from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.stale_status import seen_by
 from orca.errors import (
     ForbiddenError,
+    InvalidRequestError,
     NotAvailableError,
     NotFoundError,
     OrcaError,
 )
-from orca.model.ask_view import AnswerReply
-from orca.model.core_api_view import NodeSilence, RevisionView, ServiceView
+from orca.model.ask_view import AlertDigest, AnswerReply
+from orca.model.core_api_view import EventsReply, NodeSilence, RevisionView, ServiceView
 from orca.model.event import EventKind
 from orca.model.ids import ServiceId
 from orca.model.placement_and_drain_view import WhyReply
@@ -66,7 +69,7 @@ _OF: Final = {
 
 @dataclass(frozen=True)
 class AskEndpoints:
-    """The route behind `orca ask`."""
+    """The routes behind `orca ask` and `orca alerts summary`."""
 
     queries: AlertQueries
     services: ServiceReads
@@ -106,6 +109,9 @@ class AskEndpoints:
         without = await trio.to_thread.run_sync(unanswered, text, question, known, observation)
         if without is not None:
             return msgspec.structs.replace(without, reason=failure or without.reason)
+        if question.is_summary:
+            return await self._answer_with_summary(call, question, page)
+
         alerts = await self.queries.evaluate(call.caller, page)
         series, silent = await self._series(call, question)
         whys, revisions = self._service_details(question, status.services)
@@ -132,6 +138,61 @@ class AskEndpoints:
             note = state_statement(facts, f"This is only a general check: {failure}.", "language model", "orca model")
             found = msgspec.structs.replace(found, statements=(note, *found.statements))
         return msgspec.structs.replace(found, silent=tuple(missing.values()), model=self.model.name if topic else "")
+
+    @route(
+        "GET",
+        "/v1/alerts/summary",
+        Permission(VIEWER, Scope.LIST),
+        summary="Summarize the firing alerts or a period: what is broken, what changed and what to do first",
+        tag="alerts",
+        errors=(InvalidRequestError,),
+    )
+    async def summarize_alerts(self, call: Call[AlertDigestQuery, NoBody]) -> AlertDigest:
+        page = await self.queries.history(call.caller)
+        period = None
+        if call.query.since_ms is not None or call.query.until_ms is not None:
+            period = period_between(call.query.since_ms, call.query.until_ms, page.observation.at_ms)
+        return await self._summarize(call, period, page)
+
+    async def _answer_with_summary(
+        self, call: Call[AskQuery, NoBody], question: Question, page: EventsReply
+    ) -> AnswerReply:
+        period = None
+        if question.span_s is not None:
+            period = asked_period(question.time_range, question.span_s, page.observation.at_ms, call.query.utc_offset_s)
+        return AnswerReply(
+            observation=page.observation,
+            question=call.query.question,
+            topic=question.topics[0].value,
+            statements=digest_statements(await self._summarize(call, period, page)),
+            left_out=(*question.ignored, *question.left_out),
+            silent=page.silent,
+        )
+
+    async def _summarize(self, call: Call[Any, Any], period: Period | None, page: EventsReply) -> AlertDigest:
+        if period is not None:
+            page = await self.queries.extend_history(call.caller, page, period.since_ms)
+        evaluated = await self.queries.evaluate(call.caller, page, uses_model=False)
+        alerts = evaluated.alerts
+        if period is not None:
+            alerts = await self.queries.with_kept_diagnoses(call.caller, alerts)
+
+        members = self.membership.members()
+        status = seen_by(call.caller, members, await self.services.status())
+        what_changed = Question(topic=Topic.CHANGES)
+        _, revisions = self._service_details(what_changed, status.services)
+        facts = Facts(
+            now_ms=page.observation.at_ms,
+            services=status.services,
+            members=members,
+            alerts=alerts,
+            events=page.events,
+            events_from_ms=evaluated.looked_from_ms or 0,
+            revisions=revisions,
+            secrets=(await self.routes.get(call, "/v1/secrets")).secrets,
+            **await self._read_sources(call, what_changed),
+        )
+        return await trio.to_thread.run_sync(digest, facts, period, page.observation, page.silent)
 
     async def _topic_by_model(self, text: str) -> tuple[Topic | None, str]:
         """Return the model's choice, and the explanation if the request failed."""

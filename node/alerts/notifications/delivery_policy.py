@@ -7,6 +7,7 @@ import msgspec
 
 from consensus.state.handlers.notifications import ENTRIES_MAX, is_fresh
 from consensus.state.records import ChannelRecord, NotificationRecord, NotificationState
+from node.alerts.impact.assessment import harm_of
 from orca.model.alert import AlertState, AlertView
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, split_service_id
@@ -53,9 +54,14 @@ def due_notifications(
             and (notice := _notification(alert, views.get(alert), told.get(alert), channel, gone)) is not None
         ]
         if mine:
-            mine.sort(key=lambda one: (not one.state.is_firing, -_RANKS[one.state.severity], one.state.since_ms))
+            mine.sort(key=_urgency)
             found[channel.name] = tuple(mine[:ENTRIES_MAX])
     return found
+
+
+def _urgency(notice: Notification) -> tuple[bool, float, int, int]:
+    harm = 0.0 if notice.view is None else harm_of(notice.view)
+    return not notice.state.is_firing, -harm, -_RANKS[notice.state.severity], notice.state.since_ms
 
 
 def with_unrecorded(

@@ -78,7 +78,7 @@ def _headline(notice: Notification) -> str:
         return "The alert no longer appears in any node's events."
     view = notice.view
     if notice.state.is_firing:
-        return view.headline
+        return view.headline_with_impact
     if view.resolved_by is not None:
         return f"{view.resolved_by.by} marked this problem with {view.subject} as resolved."
     fired_s = max(0, (view.resolved_at_ms or view.last_ms) - view.since_ms) // 1000
@@ -92,7 +92,12 @@ def _evidence(view: AlertView) -> list[str]:
 
 def describe(view: AlertView) -> list[str]:
     """Return the lines that explain a firing alert."""
-    return [*dict.fromkeys((view.headline, *view.facts)), *_evidence(view), *_timeline(view), *_causes(view)]
+    return [
+        *dict.fromkeys((view.headline_with_impact, *view.facts)),
+        *_evidence(view),
+        *_timeline(view),
+        *_causes(view),
+    ]
 
 
 def _timeline(view: AlertView) -> list[str]:

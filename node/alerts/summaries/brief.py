@@ -21,9 +21,12 @@ class Brief(msgspec.Struct, frozen=True, kw_only=True):
     def template(self) -> str:
         """The summary without a model."""
         quote = f" (“{self.log}”)" if self.log else ""
-        return f"{self.opening} {self.cause}{quote}. {self._next_step(self.advice)}."
+        return f"{self.opening} {self.cause}{quote}. {self.next_step}."
 
-    def _next_step(self, advice: str) -> str:
+    @property
+    def next_step(self) -> str:
+        """The advice with its command, as a sentence without its period."""
+        advice = self.advice
         command = f"`{self.command}`"
         if self.command.startswith("orca rollback "):
             return f"{advice}, or undo the last deploy with {command}" if advice else f"Undo the deploy with {command}"

@@ -7,7 +7,7 @@ from typing import Final, Protocol
 import structlog
 import trio
 
-from node.core.traffic_report import TrafficReport
+from node.core.traffic_report import RecentRequests, TrafficReport
 from node.monitoring.alert_rules.services import ERROR_STREAK, STALL_STREAK
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
@@ -153,6 +153,10 @@ class MetricsCollector:
     def update_peer(self, node: NodeId, report: TrafficReport) -> None:
         """Take the traffic that another node reports."""
         self._traffic.update_peer(node, report, round(self._clock.now()))
+
+    def recent_requests(self, service: ServiceId) -> RecentRequests:
+        """Return the requests for `service` that this node's proxy has served lately."""
+        return self._traffic.recent_requests(service, round(self._clock.now()))
 
     async def _sample_loop(self, nursery: trio.Nursery) -> None:
         while True:

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
-from node.core.traffic_report import ServiceReport, TrafficReport, TrafficStep
+from node.core.traffic_report import RecentRequests, ServiceReport, TrafficReport, TrafficStep
 from node.monitoring.timeseries.traffic_windows import (
     BAD_MIN,
     MEASURES,
@@ -81,6 +81,7 @@ class _History:
 
     def __init__(self) -> None:
         self.routes: dict[str, list[TrafficStep]] = {}
+        self.failing_paths: dict[int, dict[str, int]] = {}
         self.newest_s = self.bad_s = -WINDOW_S_MAX
         self._counted = NO_TRAFFIC
 
@@ -95,9 +96,20 @@ class _History:
                     if any(one.bad(step) for one in MEASURES):
                         self.bad_s = now_s
             self.routes = {name: steps for name, steps in self.routes.items() if name in traffic.routes}
+            self._add_failing_paths(traffic, now_s)
             self._counted = traffic.plus(NO_TRAFFIC)
         if not is_kept:
             self.routes, self.newest_s, self.bad_s = {}, -WINDOW_S_MAX, -WINDOW_S_MAX
+
+    def _add_failing_paths(self, traffic: ServiceTraffic, now_s: int) -> None:
+        for path, count in traffic.failing_paths.items():
+            added = count - self._counted.failing_paths.get(path, 0)
+            if added > 0:
+                self.failing_paths.setdefault(now_s, {})[path] = added
+
+        # A window never has more steps than this.
+        while len(self.failing_paths) > REQUESTS_MIN:
+            del self.failing_paths[min(self.failing_paths)]
 
     def needs_peers(self, now_s: int) -> bool:
         """Return whether a bad request was recent, and a route has too few requests to measure it here alone."""
@@ -179,6 +191,13 @@ class TrafficMetrics:
 
     def _routes(self, service: ServiceId) -> _Routes:
         return self._own[service].routes if service in self._own else {}
+
+    def recent_requests(self, service: ServiceId, now_s: int) -> RecentRequests:
+        """Return the requests for `service` that this node's proxy has served lately."""
+        history = self._own.get(service) or _History()
+        steps = chain.from_iterable(_shifted(history.routes, -now_s).values())
+        paths = {at_s - now_s: counts for at_s, counts in history.failing_paths.items()}
+        return RecentRequests(steps=tuple(steps), failing_paths=paths)
 
     def report(self, now_s: int) -> TrafficReport | None:
         """Return what to tell the other nodes after a `step`, or None if they have it already."""

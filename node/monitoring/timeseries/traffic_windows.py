@@ -68,7 +68,8 @@ def _p95_s(steps: Steps) -> float:
     return 0.0
 
 
-def _slow(step: TrafficStep) -> int:
+def slow_in(step: TrafficStep) -> int:
+    """Return the number of slow requests, including those whose client gave up."""
     return sum(count for slot, count in step.latencies.items() if latency_of(slot) >= LATENCY_P95.warn)
 
 
@@ -81,7 +82,7 @@ class Measure:
     value: Callable[[Steps], float]
 
 
-MEASURES: Final = (Measure(ERROR_SHARE, lambda one: one.errors, _error_share), Measure(LATENCY_P95, _slow, _p95_s))
+MEASURES: Final = (Measure(ERROR_SHARE, lambda one: one.errors, _error_share), Measure(LATENCY_P95, slow_in, _p95_s))
 
 
 @dataclass(frozen=True)
@@ -123,6 +124,23 @@ class _Trouble:
 
     def is_over(self, at_s: int) -> bool:
         return self.has_paused and at_s - self.last_s >= WINDOW_S
+
+
+def ongoing_trouble(window: Steps, bad_in: Callable[[TrafficStep], int], pause_s: int) -> Steps:
+    """Return the steps since the present trouble began. It ends once requests have succeeded for `pause_s`."""
+    steps: list[TrafficStep] = []
+    trouble = _Trouble()
+    for step in window:
+        bad = bad_in(step)
+        if not (bad or steps):
+            continue
+
+        steps.append(step)
+        trouble.add(step, bad)
+        if trouble.has_paused and step.at_s - trouble.last_s >= pause_s:
+            steps = []
+            trouble = _Trouble()
+    return steps
 
 
 def read(measure: Measure, window: Steps, now_s: int) -> Reading:

@@ -52,7 +52,7 @@ def try_reject(traffic: ProxyState, connected: Connected, peer: str, request: Pl
         raise ClientGoneError("client disconnected before the error response") from error
     if sent < len(answer):
         raise ClientGoneError("client is not reading the error response")
-    traffic.record_rejection(route, refusal.status)
+    traffic.record_rejection(route, refusal.status, request.target)
     if traffic.access_log is not None:
         traffic.access_log.add(
             AccessRecord(

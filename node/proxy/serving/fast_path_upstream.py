@@ -260,7 +260,7 @@ class FastExchange:
         if may_press and accepts_gzip(self._request.values(b"accept-encoding: "), self._request.method, 1):
             self._gzip = GzipChunks()
         self._tools.traffic.record_response(
-            self._route, self._target.allocation, head.status, self._tools.reactor.now - self._since
+            self._route, self._target.allocation, head.status, self._tools.reactor.now - self._since, self._asked
         )
         lines = head.lines
         if not head.has_request_id:

@@ -114,13 +114,13 @@ class ClientConnection:
             if exchange.has_responded:
                 raise UpstreamLostError(f"request failed after the response started: {error.reason}") from error
             if error.status >= 500:
-                self._traffic.record_proxy_error(exchange.route, exchange.waited_s)
+                self._traffic.record_proxy_error(exchange.route, exchange.waited_s, head.target)
             return await self._reject(judge, error, head, request_id)
         except UpstreamLostError as error:
             if exchange.has_responded:
                 raise
             status = 504 if error.is_timeout else 502
-            self._traffic.record_proxy_error(exchange.route, exchange.waited_s)
+            self._traffic.record_proxy_error(exchange.route, exchange.waited_s, head.target)
             page = RejectedRequestError(status, may_keep_alive=exchange.is_request_read)
             return await self._reject(judge, page, head, request_id)
         except ClientGoneError:

@@ -20,6 +20,7 @@ from node.runtime.docker.container.files import ContainerFiles
 from node.runtime.docker.container.hooks import POST_START_S, run_hooks
 from node.runtime.docker.container.kernel_oom_log import KernelOomLog
 from node.runtime.docker.container.leftover_processes import kill_leftover_processes
+from node.runtime.docker.container.mount_space import read_mount_space
 from node.runtime.docker.container.sandbox import Sandbox
 from node.runtime.docker.container.static_addresses import StaticAddresses
 from node.runtime.docker.container.stats import StatsSampler
@@ -86,7 +87,7 @@ from orca.errors import (
     RuntimeUnavailableError,
 )
 from orca.model.allocation import Endpoint
-from orca.model.core_api_view import ImageBuild
+from orca.model.core_api_view import ImageBuild, MountSpace
 from orca.model.ids import AllocationId, ClusterId, NodeId
 from orca.model.image_pin import image_of, pin_of
 from orca.model.listener import Listener
@@ -667,6 +668,10 @@ class DockerRuntime:
         if not pid or (reply.get("HostConfig") or {}).get("NetworkMode") == "host":
             return None
         return await trio.to_thread.run_sync(read_listeners, pid, reply["Id"])
+
+    async def mount_space(self, allocation: AllocationId, targets: tuple[str, ...]) -> tuple[MountSpace, ...]:
+        """Return the size and free space of a container's mounts at `targets`."""
+        return await read_mount_space(await self._inspect_record(allocation), targets)
 
     async def endpoints(self, allocation: AllocationId) -> tuple[Endpoint, ...]:
         """Return the container's ports at its bridge address; empty unless it is running."""

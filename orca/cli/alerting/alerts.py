@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 from orca.cli.alerting.channels import notify_command
 from orca.cli.alerting.rules import rules_command
 from orca.cli.arguments.name_completion import complete_member, complete_project, complete_service
-from orca.cli.arguments.time_option import Duration
+from orca.cli.arguments.time_option import Duration, PointInTime
 from orca.cli.command_group import CommandGroup
 from orca.cli.parser_and_dispatch import Session, argument, option, yes_option
 
@@ -42,12 +42,30 @@ alerts_command = CommandGroup(
     examples=["orca alerts ls --all"],
 )
 async def _ls(session: Session, has_resolved: bool) -> None:
-    """List alerts, evaluated on demand from the events of all nodes."""
+    """List the alerts of all nodes, by their impact on users."""
     reply = await session.reads().alerts(has_resolved=has_resolved)
     if session.console.as_json:
         session.console.data(reply)
     else:
         show(reply, session.console)
+
+
+@alerts_command.subcommand(
+    "summary",
+    option("--since", "since_ms", type=PointInTime(), help="Cover a period from this time, such as 12h."),
+    option("--until", "until_ms", type=PointInTime(), help="End of the period (default: now)."),
+    is_plain=True,
+    examples=["orca alerts summary", "orca alerts summary --since 12h"],
+)
+async def _summary(session: Session, since_ms: int | None, until_ms: int | None) -> None:
+    """Say what is broken, what changed and what to do first."""
+    from orca.cli.alerting.digest import show_digest
+
+    digest = await session.reads(timeout_s=_READ_S).alert_digest(since_ms=since_ms, until_ms=until_ms)
+    if session.console.as_json:
+        session.console.data(digest)
+    else:
+        show_digest(digest, session.console)
 
 
 @alerts_command.subcommand("show", _ALERT, is_plain=True, examples=["orca alerts show web"])
@@ -84,7 +102,7 @@ async def _report(session: Session, name: str) -> None:
     examples=["orca alerts fix web", "orca alerts fix web rollback --yes"],
 )
 async def _fix(session: Session, name: str, action: str | None, is_confirmed: bool) -> int:
-    """Propose and apply a rollback, raise-memory, scale or restart.
+    """Propose and apply a start, rollback, raise-memory, scale or restart.
 
     Exits with 1 if the alert keeps firing.
     """
@@ -114,11 +132,14 @@ async def _resolve(session: Session, names: tuple[str, ...], reason: str) -> Non
 async def _show_one(session: Session, name: str, *, is_whole: bool) -> None:
     import msgspec
 
+    from orca.cli.alerting.ask import CONVERSATION
     from orca.commands.alert_names import resolve_alerts
 
     reads = session.reads(timeout_s=_SUMMARY_TIMEOUT_S if is_whole else _READ_S)
     reply = await reads.alerts(has_resolved=True)
     found = resolve_alerts(reply, name)
+    if (conversation := CONVERSATION.get()) is not None:
+        conversation.add(found[0].subject)  # a question such as "since when?" is now about this alert
     if session.console.as_json:
         read = [(await reads.alert_causes(one.id, by_model=True, has_prose=is_whole)).alert for one in found]
         session.console.data(msgspec.structs.replace(reply, alerts=tuple(read)))
@@ -257,14 +278,14 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         console.line("no alerts", "green")
     else:
         rows: list[list[Cell | str]] = [
-            [clean(one.id), _state(one), clock_text(one.since_ms), clean(one.facts[0])] for one in reply.alerts
+            [clean(one.id), _state(one), clock_text(one.since_ms), clean(_gist(one))] for one in reply.alerts
         ]
         columns = (Column("ALERT"), Column("STATE"), Column("SINCE"), Column("SUMMARY", shrinks_to=20))
         console.table(columns, rows)
         for one in [one for one in reply.alerts if one.summary is not None and not one.resolved_at_ms][
             :_SUMMARIES_SHOWN
         ]:
-            for line in wrap(clean(one.headline), console.width):
+            for line in wrap(clean(one.headline_with_impact), console.width):
                 console.line(line, _STYLES[one.severity.value].removesuffix(" bold"))
         _show_manual([one for one in reply.alerts if one.resolved_at_ms is None], console)
         console.line("run `orca alerts show ALERT` for evidence and possible causes", "dim")
@@ -272,6 +293,10 @@ def show(reply: "AlertsReply", console: "Console") -> None:
         console.line(f"alerts resolved before {clock_text(reply.looked_from_ms)} may be missing", "dim")
     for node in reply.silent:
         console.line(unreachable_text(node), "yellow")
+
+
+def _gist(alert: "AlertView") -> str:
+    return alert.facts[0] if alert.impact is None else f"{alert.impact.text} {alert.facts[0]}"
 
 
 async def explain_in_steps(reads: "NodeReads", alert: str, console: "Console", *, waits: int = 1) -> "AlertView":
@@ -334,6 +359,8 @@ def explain(alert: "AlertView", console: "Console") -> None:
     for fact in alert.facts:
         console.line(f"  {clean(fact)}")
     _show_own_summary(alert, console)
+    if alert.impact is not None:
+        console.line(f"impact: {clean(alert.impact.text)}")
     if alert.affected:
         root = (
             f"node: {alert.root_node}" if alert.root_service is None else f"service: {display_name(alert.root_service)}"

@@ -1,5 +1,7 @@
 """`orca ask`: answers to plain-English questions about the cluster."""
 
+import time
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
@@ -9,6 +11,7 @@ from orca.cli.parser_and_dispatch import Session, argument, subcommand
 if TYPE_CHECKING:
     from orca.cli.conversation import Conversation
     from orca.cli.output.console import Console
+    from orca.client.reads import NodeReads
     from orca.model.ask_view import AnswerReply, Citation
 
 EXIT_UNKNOWN: Final = 3
@@ -36,24 +39,29 @@ async def ask_command(session: Session, words: tuple[str, ...]) -> int:
 
 async def ask(session: Session, question: str) -> int:
     """Print the answer to `question` and return the exit code."""
-    from orca.errors import InvalidRequestError
-
     conversation = CONVERSATION.get()
     earlier = () if conversation is None else conversation.questions
-    reads = session.reads(timeout_s=_TIMEOUT_S)
-    try:
-        reply = await reads.ask(question, earlier)
-    except InvalidRequestError:
-        if not earlier:
-            raise
-        reply = await reads.ask(question)  # an older node takes no earlier questions
+    reply = await _answer(session.reads(timeout_s=_TIMEOUT_S), question, earlier)
     if conversation is not None:
-        conversation.add(question)
+        conversation.add(question, reply.about)
     if session.console.as_json:
         session.console.data(reply)
     else:
         show_answer(reply, session.console)
     return 0 if reply.statements else EXIT_UNKNOWN
+
+
+async def _answer(reads: "NodeReads", question: str, earlier: tuple[str, ...]) -> "AnswerReply":
+    """Ask with as much context as the node accepts. Older nodes take no time zone, or no earlier questions either."""
+    from orca.errors import InvalidRequestError
+
+    if utc_offset_s := time.localtime().tm_gmtoff:
+        with suppress(InvalidRequestError):
+            return await reads.ask(question, earlier, utc_offset_s=utc_offset_s)
+    if earlier:
+        with suppress(InvalidRequestError):
+            return await reads.ask(question, earlier)
+    return await reads.ask(question)
 
 
 def show_answer(reply: "AnswerReply", console: "Console") -> None:

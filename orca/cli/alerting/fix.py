@@ -23,9 +23,10 @@ async def fix(session: Session, name: str, action: str | None, *, is_confirmed: 
     console = session.console
     async with session.client() as client:
         alert = await _alert(client, name)
-        remedies = (await client.remedies(alert.id)).remedies
+        reply = await client.remedies(alert.id)
+    remedies = reply.remedies
     if not remedies:
-        return _report_no_remedy(alert, console)
+        return _report_no_remedy(alert, reply.reason, console)
     chosen = _select_remedy(remedies, action)
     console.note(f"{alert.id}: {alert.facts[0]}")
     console.note(f"proposed action: {chosen.text}", "bold")
@@ -77,11 +78,13 @@ def _select_remedy(remedies: "Sequence[Remedy]", wanted: str | None) -> "Remedy"
     return found
 
 
-def _report_no_remedy(alert: "AlertView", console: "Console") -> int:
-    """Report that no remedy applies and list the possible causes."""
+def _report_no_remedy(alert: "AlertView", reason: str, console: "Console") -> int:
+    """Report that no remedy applies, with the possible causes and the `reason`."""
     console.problem(f"no safe action applies to {alert.id}; possible causes:", "yellow")
     for one in alert.causes:
         console.problem(f"  {one.cause}: {one.command}")
+    if reason:
+        console.problem(reason)
     return 1
 
 

@@ -53,6 +53,7 @@ export function confirmEndSilence(silence) {
 const REMEDIES = {
   rollback: ({ service, revision }) => post(servicePath(service, "/rollback"), { revision }),
   scale: ({ service, replicas }) => post(servicePath(service, "/scale"), { replicas }),
+  start: ({ service }) => post(servicePath(service, "/start")),
   restart: ({ service }) => post(servicePath(service, "/restart")),
   "raise-memory": async ({ service, memory_bytes }, note) => {
     const { spec } = await get(servicePath(service));

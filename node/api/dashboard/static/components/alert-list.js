@@ -34,12 +34,16 @@ export function alertSummary({ summary, facts }) {
   );
 }
 
+/** What the incident does to users now. It names paths that clients chose, so nothing in it becomes a link. */
+export const alertImpact = ({ impact }) => impact && el("p.impact", el("strong", printable(impact.text)));
+
 export function alertList(alerts) {
   const item = (alert) =>
     el(
       "li",
       { key: `${alert.id}:${alert.since_ms}`, class: alertTone(alert) },
       el("div.row", el("a.name", { href: alertLink(alert.id, alert.state === "resolved" && alert.since_ms) }, alertTitle(alert)), alertBadges(alert), el("span.push", muted(time(alert.since_ms)))),
+      alertImpact(alert),
       alertSummary(alert),
       alert.state === "firing" && MANUAL_SECTIONS[alert.rule] && el("p", muted("Manual: ", withManualLinks(MANUAL_SECTIONS[alert.rule]))),
     );

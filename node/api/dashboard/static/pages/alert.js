@@ -7,11 +7,13 @@ import { usePoll } from "../app/polling.js";
 import { logsLink, nodeLink, route } from "../app/router.js";
 import { component, computed, el } from "../app/vue.js";
 import { confirmAcknowledge, confirmEndSilence, confirmRemedy, confirmSilence } from "../components/alert-actions.js";
-import { alertBadges, alertSummary, alertTitle, alertTone } from "../components/alert-list.js";
+import { alertBadges, alertImpact, alertSummary, alertTitle, alertTone } from "../components/alert-list.js";
 import { button, card, empty, errorBox, facts, link, linkToService, loaded, pageHeader, tag, time, withCode } from "../components/basics.js";
 import { accountCard, reportCards, timelineCard, useReport } from "../components/incident-report.js";
 
 const LOG_MARGIN_MS = 300_000;
+// The node follows the requests behind these. Any other fault may go on long after its last event.
+const REQUEST_RULES = ["error-surge", "slow-answers"];
 const sentence = (text) => withCode(capitalize(printable(text)));
 
 function actions(alert) {
@@ -44,8 +46,10 @@ function fixesCard(alert, remedies) {
       el("div", el("strong", sentence(remedy.text)), el("p.muted", sentence(remedy.because))),
       button("Apply fix", () => confirmRemedy(alert, remedy), { role: "deployer", kind: index === 0 ? "primary" : "" }),
     );
-  const list = (reply) =>
-    reply.remedies.length > 0 ? el("ul.items", reply.remedies.map(item)) : el("p.card-body.muted", "No automatic fix applies to this alert.");
+  const list = (reply) => {
+    if (reply.remedies.length > 0) return el("ul.items", reply.remedies.map(item));
+    return el("p.card-body", "No automatic fix applies to this alert. ", withCode(printable(reply.reason)));
+  };
   return card("Fix", loaded(remedies, list));
 }
 
@@ -69,9 +73,10 @@ function impactCard(alert) {
 
 function detailsCard(alert) {
   const nodes = alert.nodes ?? (alert.node ? [alert.node] : []);
+  const isMeasured = REQUEST_RULES.includes(alert.rule) && (alert.impact?.failed_share || alert.impact?.slow_share);
   const list = facts([
     ["Started", time(alert.since_ms)],
-    ["Last seen", time(alert.last_ms)],
+    [isMeasured ? "Last seen" : "Last event", time(alert.last_ms)],
     ["Resolved", alert.resolved_at_ms && time(alert.resolved_at_ms)],
     ["Nodes", nodes.length > 0 && el("span.links", nodes.map((id) => link(nodeLink(id), nodeName(id))))],
     ["Acknowledged", alert.acknowledged && [withUserNames(alert.acknowledged.by), alert.acknowledged.reason].filter(Boolean).join(": ")],
@@ -103,7 +108,7 @@ export default component(["id"], (props) => {
     const logs = alert.service && linkToLogs(alert, alert.root_service ?? alert.service, "View logs");
     return [
       pageHeader({ title: alertTitle(alert), parent: { href: "#/alerts", label: "Alerts" }, status: alertBadges(alert), actions: isFiring && actions(alert) }),
-      el("section.card.headline", { class: alertTone(alert) }, !isFiring && alert.summary && el("p.small", "This alert has resolved. While it fired, the diagnosis was:"), alertSummary(alert)),
+      el("section.card.headline", { class: alertTone(alert) }, !isFiring && alert.summary && el("p.small", "This alert has resolved. While it fired, the diagnosis was:"), alertImpact(alert), alertSummary(alert)),
       el(
         "div.columns.main-side",
         el(

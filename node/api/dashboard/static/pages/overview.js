@@ -2,16 +2,18 @@
 
 import { cluster, isVoter, nodeName } from "../app/cluster.js";
 import { count } from "../app/format.js";
-import { URGENCY, needsAttention, nodeHealth, replicaCounts } from "../app/health.js";
+import { URGENCY, nodeHealth } from "../app/health.js";
 import { useNodeUsage } from "../app/metrics.js";
+import { alertLink } from "../app/router.js";
 import { component, el } from "../app/vue.js";
-import { alertList } from "../components/alert-list.js";
+import { alertList, alertTitle } from "../components/alert-list.js";
 import { card, empty, link, loaded, pageHeader } from "../components/basics.js";
 import { eventTable, useEvents } from "../components/event-table.js";
 import { nodeCard } from "../components/node-card.js";
 import { byUrgency, serviceTable } from "../components/service-table.js";
 
 const ALERTS_MAX = 4;
+const ALERT_LINKS_MAX = 12;
 const NODES_MAX = 12;
 const SERVICES_MAX = 8;
 
@@ -19,14 +21,12 @@ function tile(href, label, value, note, tone) {
   return el("a.tile.card", { href }, el("span.muted", label), el("strong", value), el("span.note", el("span.dot", { class: tone }), note));
 }
 
-function serviceTile(services) {
-  const troubled = services.filter((service) => needsAttention(service.health)).length;
-  if (troubled === 0) return tile("#/services", "Services", services.length, "No problems", "good");
-  return tile("#/services?status=attention", "Services", services.length, `${troubled} ${troubled === 1 ? "needs" : "need"} attention`, "bad");
+function serviceTile({ services, unhealthy }) {
+  if (unhealthy === 0) return tile("#/services", "Services", services, "No problems", "good");
+  return tile("#/services?status=attention", "Services", services, `${unhealthy} ${unhealthy === 1 ? "needs" : "need"} attention`, "bad");
 }
 
-function replicaTile(services) {
-  const { total, ready, failing } = replicaCounts(services);
+function replicaTile({ replicas: total, ready, failing }) {
   const show = (note, tone) => tile("#/services", "Replicas", `${ready}/${total}`, note, tone);
   if (failing > 0) return show(`${failing} failing`, "bad");
   if (ready < total) return show(`${total - ready} not ready`, "warn");
@@ -52,6 +52,15 @@ function alertTile(firing) {
   return tile("#/alerts", "Alerts", firing.length, firing.length > 0 ? "No errors" : "None firing", firing.length > 0 ? "warn" : "good");
 }
 
+/** The alerts with the greatest impact in full, and then the names of the others. */
+function alertsCard(firing) {
+  const others = firing.slice(ALERTS_MAX);
+  const links = others.slice(0, ALERT_LINKS_MAX).map((alert) => link(alertLink(alert.id), alertTitle(alert)));
+  const rest = others.length > ALERT_LINKS_MAX && link("#/alerts", "and others");
+  const more = others.length > 0 && el("footer.pager", el("span.links", el("strong", `${others.length} more:`), links, rest));
+  return card("Firing alerts", [alertList(firing.slice(0, ALERTS_MAX)), more], link("#/alerts", "View all"));
+}
+
 export default component([], () => {
   const events = useEvents(() => ({ limit: 8 }));
   const usageOf = useNodeUsage();
@@ -62,8 +71,8 @@ export default component([], () => {
     const shownNodes = nodes.toSorted((a, b) => URGENCY[nodeHealth(a).tone] - URGENCY[nodeHealth(b).tone]).slice(0, NODES_MAX);
     const noServices = empty("No services yet", link("#/deploy", "Deploy your first service"));
     return [
-      el("div.tiles", serviceTile(services), replicaTile(services), nodeTiles(nodes, status.leader), alertTile(firing)),
-      firing.length > 0 && card("Firing alerts", alertList(firing.slice(0, ALERTS_MAX)), link("#/alerts", "View all")),
+      el("div.tiles", serviceTile(status.counts), replicaTile(status.counts), nodeTiles(nodes, status.leader), alertTile(firing)),
+      firing.length > 0 && alertsCard(firing),
       card("Nodes and replica placement", el("div.node-grid", shownNodes.map((node) => nodeCard(node, usageOf(node.id)))), link("#/nodes", "View all")),
       card("Services", serviceTable(byUrgency(services).slice(0, SERVICES_MAX), noServices), link("#/services", "View all")),
       card("Recent events", loaded(events, (reply) => eventTable(reply.events)), link("#/events", "View all")),

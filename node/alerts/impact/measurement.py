@@ -1,0 +1,66 @@
+"""Pool the recent requests that several nodes served for one service. No I/O."""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from node.core.traffic_report import RecentRequests, TrafficStep
+from node.monitoring.timeseries.request_rates import RECENT_S, STEP_S
+from node.monitoring.timeseries.traffic_windows import Steps, ongoing_trouble, requests_in, slow_in, window_of
+
+PAUSE_S: Final = 15
+"""Trouble that pauses for less time, as under a lock that is taken again and again, still goes on."""
+
+
+class Traffic(msgspec.Struct, frozen=True, kw_only=True):
+    """How a service's requests fare now. `failing_paths` has the most frequent first.
+
+    `has_all_paths` means that they account for every failure. `last_bad_ms` is the time of the last failed or slow
+    request, or 0. `uncounted_nodes` is the number of live nodes that did not report their requests.
+    """
+
+    failed_share: float = 0.0
+    slow_share: float = 0.0
+    failing_paths: tuple[str, ...] = ()
+    has_all_paths: bool = False
+    last_bad_ms: int = 0
+    uncounted_nodes: int = 0
+
+
+def measure(reports: Sequence[RecentRequests], now_ms: int) -> Traffic | None:
+    """Return the traffic in the nodes' `reports`, or None if no request was recent."""
+    window = window_of((step for report in reports for step in report.steps), now_s=0)
+    if not window or window[-1].at_s < -RECENT_S:
+        return None
+
+    steps = _without_onset(ongoing_trouble(window, _bad_in, PAUSE_S))
+    if not steps:
+        return Traffic()
+
+    paths: Counter[str] = Counter()
+    for report in reports:
+        for at_s, counts in report.failing_paths.items():
+            if at_s >= steps[0].at_s:
+                paths.update(counts)
+
+    requests = max(1, requests_in(steps))
+    errors = sum(step.errors for step in steps)
+    return Traffic(
+        failed_share=errors / requests,
+        slow_share=sum(map(slow_in, steps)) / requests,
+        failing_paths=tuple(sorted(paths, key=lambda path: (-paths[path], path))),
+        has_all_paths=paths.total() >= errors,
+        last_bad_ms=now_ms + 1000 * max(step.at_s for step in steps if _bad_in(step)),
+    )
+
+
+def _bad_in(step: TrafficStep) -> int:
+    return max(step.errors, slow_in(step))
+
+
+def _without_onset(steps: Steps) -> Steps:
+    """Drop each node's first step, whose successes from before the trouble would make it look smaller."""
+    later = [step for step in steps if step.at_s >= steps[0].at_s + STEP_S]
+    return later if any(map(_bad_in, later)) else steps
