@@ -14,7 +14,7 @@ from node.api.error_responses import known_error
 from node.api.meta_endpoints import MetaEndpoints
 from node.api.older_clients import for_client
 from node.api.peer_client import PeerClients
-from node.api.permissions import Permission, authorize, subject_of
+from node.api.permissions import Permission, authorize, narrowed_caller, subject_of
 from node.api.query_param_types import Consistency, ReadQuery
 from node.api.routing import (
     JSON,
@@ -125,7 +125,7 @@ class Dispatcher:
         try:
             reply = await self._perform(call, route)
         except OrcaError as error:
-            self._audit_rejection(rule, caller, call.subject, error)
+            self._audit_rejection(rule, call.caller, call.subject, error)
             raise
         if route.permission.is_audited_here and not caller.is_relayed and not _is_error_response(reply):
             self._trail.record_action(caller, route.permission.action, call.subject)
@@ -137,6 +137,7 @@ class Dispatcher:
         """Validate and authorize `call`, then run its handler."""
         call.query = decode_query(call.request, route.query)
         authorize(call.caller, route.permission, call.path, call.query)
+        call.caller = narrowed_caller(call.caller, call.query)
         if route.permission.action not in _ALLOWED_AFTER_REMOVAL:
             self._check_member()
         call.subject = subject_of(call.path, call.query)

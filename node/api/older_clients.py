@@ -20,6 +20,7 @@ from orca.model.ingress import IngressSpec
 from orca.model.job_derivation import job_of
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.options_for_older_nodes import for_released_client
+from orca.model.remedy import RemediesReply, RemedyAction
 from orca.model.rollout_settings import DeploySpec
 from orca.model.route_rules import RouteRules
 from orca.model.spec import (
@@ -93,6 +94,7 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         AlertRule: "failover-slow",
         CauseKind: "replication",
         EventKind: "failover.slow failover.caught_up",
+        RemedyAction: "start",
     },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {
@@ -100,7 +102,7 @@ SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {
     CauseKind: CauseKind.OTHER,
     EvidenceKind: EvidenceKind.RUNTIME,
 }
-"""What a client gets for a value that it lacks. An event of such a kind is omitted instead."""
+"""What a client gets for a value that it lacks. An event or a remedy of such a kind is omitted instead."""
 
 _IDENTITIES: Final[dict[type, tuple[str, ...]]] = {
     MountSpec: ("target", "kind", "source"),
@@ -171,6 +173,9 @@ def _reduced_struct(release: Release, value: msgspec.Struct) -> msgspec.Struct:
                 for listed in (value.events, value.standing)
             )
             return replace(value, events=events, standing=standing)
+        case RemediesReply():
+            known = tuple(remedy for remedy in value.remedies if can_decode(release, remedy.action))
+            value = replace(value, remedies=known)
         case RulesReply():
             value = replace(value, rules=tuple(view for view in value.rules if can_decode(release, view.rule)))
         case ServiceSpec() if release == FIRST_BUILD:

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from node.api.caller import Caller
+from node.api.query_param_types import ProjectQuery, ProjectReadQuery
 from orca.errors import ForbiddenError, UnauthorizedError
 from orca.model.ids import ProjectName, ServiceId, split_service_id
 from orca.model.roles_and_ca_states import ApiRole
@@ -77,6 +78,14 @@ def authorize(caller: Caller, permission: Permission, path: Mapping[str, str], q
         )
     for project in projects_named(permission, path, query):
         caller.check_project(project)
+
+
+def narrowed_caller(caller: Caller, query: msgspec.Struct) -> Caller:
+    """Limit `caller` to the project in the query of a list, so that the filter for limited tokens applies."""
+    if not isinstance(query, ProjectQuery | ProjectReadQuery) or query.project is None:
+        return caller
+    caller.check_project(query.project)  # a filter must never widen the access
+    return msgspec.structs.replace(caller, projects=(query.project,))
 
 
 def projects_named(permission: Permission, path: Mapping[str, str], query: msgspec.Struct) -> tuple[ProjectName, ...]:

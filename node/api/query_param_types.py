@@ -41,6 +41,18 @@ class ReadQuery(_Params, frozen=True):
     ] = Consistency.LOCAL
 
 
+class ProjectQuery(_Params, frozen=True):
+    """Parameters of a list that can be narrowed to one project. Its handler gets a caller who is limited to that."""
+
+    project: _Project | None = None
+
+
+class ProjectReadQuery(ReadQuery, frozen=True):
+    """Like `ProjectQuery`, for a read of the replicated state."""
+
+    project: _Project | None = None
+
+
 class QuorumQuery(ReadQuery, frozen=True):
     """Parameters of `GET /v1/quorum`."""
 
@@ -114,13 +126,13 @@ class SecretQuery(_Params, frozen=True):
     request_id: Annotated[RequestId, Meta(min_length=1, max_length=128, description="Idempotency key")] | None = None
 
 
-class AllocationsQuery(ReadQuery, frozen=True):
+class AllocationsQuery(ProjectReadQuery, frozen=True):
     """Parameters of `GET /v1/allocations`."""
 
     service: _Service | None = None
 
 
-class WatchQuery(_Params, frozen=True):
+class WatchQuery(ProjectQuery, frozen=True):
     """Parameters of `GET /v1/watch`."""
 
     service: tuple[_Service, ...] = ()
@@ -137,7 +149,7 @@ class ReadyQuery(_Params, frozen=True):
     ] = ()
 
 
-class EventsQuery(_Params, frozen=True):
+class EventsQuery(ProjectQuery, frozen=True):
     """Parameters of `GET /v1/events`."""
 
     after: Annotated[int, Meta(ge=0, description="Only events with a higher sequence number")] | None = None
@@ -157,6 +169,7 @@ class AlertsQuery(_Params, frozen=True):
     """Parameters of `GET /v1/alerts`."""
 
     service: _Service | None = None
+    project: _Project | None = None
     resolved: Annotated[bool, Meta(description="Include resolved alerts")] = False
     kept: Annotated[bool, Meta(description="List the diagnoses that this node has kept instead")] = False
 
@@ -189,6 +202,16 @@ class AskQuery(_Params, frozen=True):
         tuple[Annotated[str, Meta(max_length=500)], ...],
         Meta(max_length=8, description="Earlier questions of the conversation, oldest first; repeatable"),
     ] = ()
+    utc_offset_s: Annotated[
+        int, Meta(ge=-86_400, le=86_400, description="Seconds by which the asker's clock is ahead of UTC")
+    ] = 0
+
+
+class AlertDigestQuery(_Params, frozen=True):
+    """Parameters of `GET /v1/alerts/summary`. Without any, it covers the firing alerts."""
+
+    since_ms: Annotated[int, Meta(ge=0, description="Start of the period, as Unix time in milliseconds")] | None = None
+    until_ms: Annotated[int, Meta(ge=0, description="End of the period; by default now")] | None = None
 
 
 class AuditQuery(ReadQuery, frozen=True):
@@ -259,7 +282,7 @@ class FilesQuery(_Params, frozen=True):
     path: Annotated[str, Meta(pattern=r"^/[^\x00]*$", max_length=4096, description="Absolute path in the replica")]
 
 
-class StatsQuery(_Params, frozen=True):
+class StatsQuery(ProjectQuery, frozen=True):
     """Parameters of `GET /v1/stats`."""
 
     service: _Service | None = None

@@ -34,7 +34,7 @@ from consensus.state.domain_overlaps import overlap_warnings
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
 from consensus.state.host_ties import host_tie
 from consensus.state.records import RevisionRecord
-from consensus.state.releases import restored_revisions
+from consensus.state.releases import next_release, restored_revisions
 from consensus.state.schema import explain_failover_lag, schema_of_spec
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.traffic_claims import REMEDIATION_ACTOR, NodeClaims, claim_conflict, limited_projects
@@ -50,6 +50,7 @@ from node.cluster.secrets.spec_encryption import SpecEncryption
 from node.core.credential_masking import check_unmasked
 from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
+from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer
 from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
@@ -72,6 +73,7 @@ from node.services.placement_preview import with_placements
 from node.services.previews.data import RemotePlan, with_data
 from node.services.previews.preparation import PreparedDeploy, prepare_deploy
 from node.services.previews.status import preview_views
+from node.services.projects.rollback_plan import rollback_plan
 from node.services.restores.undone_warnings import undone_by_deploy, undone_by_rollback
 from node.services.settings_files import choose_mounts
 from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_relayed_ports
@@ -105,6 +107,7 @@ from orca.model.ids import (
 from orca.model.job_derivation import is_run
 from orca.model.options_for_older_nodes import OWNERS_PENDING, PLATFORM_PENDING, without_file_owners, without_platform
 from orca.model.plan_view import FailoverPlan, PlanReply, ServicePlan
+from orca.model.project_view import ActionPlan, ProjectRollbackRequest
 from orca.model.removal import RemovalRequest
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
@@ -491,28 +494,55 @@ class ServiceOperations:
         outdated = request_to_command.outdated_secret_warnings(self._replica.state, service)
         return _with_warnings(reply, (*request_to_command.rollback_warnings(record, command.to), *outdated))
 
-    async def rollback_project(self, project: ProjectName, request: ChangeRequest, *, by: Author) -> ChangeReply:
+    async def plan_project_rollback(self, project: ProjectName, *, by: Author) -> ActionPlan:
+        """Return what `rollback_project` would do."""
+        await self._prepare_project_rollback()
+        return self._checked_rollback_plan(self._rollback_command(project, by), by)
+
+    async def rollback_project(
+        self, project: ProjectName, request: ProjectRollbackRequest, *, by: Author
+    ) -> ChangeReply:
         """Undo the last deploy of a project, for all of its services or none."""
+        await self._prepare_project_rollback()
+        # A repeated request would otherwise be compared with the plan that undoes its own rollback.
+        if earlier := self.earlier_reply(request.request_id, project):
+            return earlier
+
+        command = self._rollback_command(project, by, request.request_id)
+        check_plan("rollback", request.plan, self._checked_rollback_plan(command, by).digest)
+        snapshot_warnings = await self._sources.snapshot_before_release({project})
+
+        # The snapshot takes a while, and must be older than the release that it precedes.
+        command = msgspec.structs.replace(command, at_ms=self._proposer.clock.wall())
+        plan = self._checked_rollback_plan(command, by)
+        check_plan("rollback", request.plan, plan.digest)
+        return _with_warnings(await self._change(command), (*plan.text.warnings, *snapshot_warnings))
+
+    async def _prepare_project_rollback(self) -> None:
         if lag := await wait_for_schema(self._replica, RollbackProject.since):
             raise UpgradePendingError(
                 f"a whole project can be rolled back when every node is upgraded; {lag}",
                 hint="roll back its services with `orca rollback SERVICE`",
             )
-        await self.begin_deploy()  # once that is applied, this node knows every earlier deploy
-        state = self._replica.state
-        number = state.releases[project].number if project in state.releases else 0
-        revisions = restored_revisions(state, project, number)
-        specs = [revision.spec for revision in revisions]
-        self.check_revisions(revisions, by)
-        warnings = undone_by_rollback(state, revisions)
-        for revision in revisions:
-            warnings += request_to_command.rollback_warnings(state.services[revision.spec.id], revision.revision)
-        warnings += await self._sources.snapshot_before_release({project})
-        stamp = self._proposer.stamp(by, request.request_id)
-        reply = await self._change(RollbackProject(**stamp, project=project, release=number))
-        for spec in specs:
-            warnings += request_to_command.outdated_secret_warnings(self._replica.state, spec.id)
-        return _with_warnings(reply, warnings)
+        await self._reader.catch_up()  # then this node knows every earlier deploy
+
+    def _rollback_command(
+        self, project: ProjectName, by: Author, request_id: RequestId | None = None
+    ) -> RollbackProject:
+        last_release = next_release(self._replica.state, project) - 1
+        return RollbackProject(**self._proposer.stamp(by, request_id), project=project, release=last_release)
+
+    def _checked_rollback_plan(self, command: RollbackProject, by: Author) -> ActionPlan:
+        self.check_revisions(restored_revisions(self._replica.state, command.project, command.release), by)
+        return rollback_plan(self._replica.state, command)
+
+    def earlier_reply(self, request_id: RequestId | None, project: ProjectName) -> ChangeReply | None:
+        """Return the response to a request that has already changed `project`; None for a new request."""
+        outcome = None if request_id is None else self._replica.state.requests.get(request_id)
+        if outcome is None:
+            return None
+        changes = tuple(change for change in outcome.changes if change.service.startswith(f"{project}/"))
+        return ChangeReply(observation=self._reader.observation(), changes=changes) if changes else None
 
     def check_revisions(self, revisions: Sequence[RevisionRecord], by: Author) -> None:
         """Raise OrcaError unless `by` may run these earlier revisions again."""

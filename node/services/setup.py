@@ -20,6 +20,8 @@ from node.services.endpoints.deploys import DeployEndpoints
 from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.node_loss import NodeLossEndpoints
+from node.services.endpoints.previews_and_runs import PreviewAndRunEndpoints
+from node.services.endpoints.projects import ProjectEndpoints
 from node.services.endpoints.quotas import QuotaEndpoints
 from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
@@ -34,6 +36,7 @@ from node.services.hidden_settings import HiddenSettings
 from node.services.node_claims import claims_of
 from node.services.node_loss.driver import LossPredictor
 from node.services.operations import ServiceOperations
+from node.services.previews.cloning import ProjectCloner
 from node.services.previews.controller import PreviewController
 from node.services.queries import ServiceQueries
 from node.services.quotas import Quotas
@@ -145,12 +148,16 @@ class Services:
         cluster, observed = self._cluster, self._context.observed
         proposer, reader, membership = cluster.proposer, cluster.reader, cluster.membership
         webhooks, repository_reader = WebhookService(proposer, reader), self._restores.sources.repository.reader
+        services = ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts)
+        hidden = HiddenSettings(self.queries, reader)
+        deploys = DeployEndpoints(self.operations, self._registries, hidden, repository_reader)
+        cloner = ProjectCloner(proposer, cluster.secrets.credentials, cluster.secrets.control.value)
         return Feature(
             routes=routes_of(
-                ServiceEndpoints(self.queries, self.operations, membership, self._context.alerts),
-                DeployEndpoints(
-                    self.operations, self._registries, HiddenSettings(self.queries, reader), repository_reader
-                ),
+                services,
+                deploys,
+                ProjectEndpoints(cluster.replica, services, self.operations),
+                PreviewAndRunEndpoints(deploys, self.operations, self.queries, cloner, proposer, reader),
                 ServiceBlobEndpoints(self.queries, self.operations.fetch_blob),
                 WatchEndpoints(self.queries, observed, membership, self._context.alerts),
                 ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),

@@ -7,6 +7,7 @@ import msgspec
 
 from consensus.scheduler.job_results import completed_elsewhere, status_or_result
 from consensus.scheduler.reconciliation.global_services import expected_replicas
+from consensus.scheduler.run_overlap import schedule_of_run
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import group_of_service
@@ -121,6 +122,7 @@ def service_view(
         spec.restart.may_finish and bool(wanted or gone) and all(one.phase is Phase.COMPLETED for one in wanted)
     )
     is_job = spec.is_job or has_finished
+    schedule = schedule_of_run(state, spec)
     view = ServiceView(
         id=record.id,
         project=spec.project,
@@ -157,6 +159,7 @@ def service_view(
         recovery=recovery_advice(state, record, alive or {}),
         warnings=tuple(split_warnings(state, spec)),
         restore=describe_restore(state, spec.project),
+        run_of=None if schedule is None else schedule.id,
     )
     if (group := group_of_service(state, record.id)) is not None and record.replicas:
         return group.with_status(view, in_order, statuses.get, state.nodes if alive is None else alive)

@@ -29,10 +29,11 @@ from orca.client.registries import RegistryCalls
 from orca.client.replica_files import ReplicaFileCalls
 from orca.client.retrying_caller import Caller
 from orca.client.shared_domains import DomainCalls
+from orca.client.sso import SsoCalls
 from orca.client.typed_streams import Guarded, build_lines, events, line_items, log_records, sse_items
 from orca.client.volumes import VolumeCalls
 from orca.client.webhooks import WebhookCalls
-from orca.errors import InvalidRequestError, NotFoundError
+from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
 from orca.http import Connect, Headers, HttpStream
 from orca.model.build import BUILD_MEDIA, BUILD_PROJECT_HEADER
 from orca.model.certificate_view import CertificatesReply, UseIssuerRequest
@@ -58,6 +59,7 @@ from orca.model.node_loss_view import NodeLossReply
 from orca.model.placement_and_drain_view import CordonRequest, DrainRequest, LabelRequest, NodeCareReply, UndrainRequest
 from orca.model.plan_view import PlanReply
 from orca.model.postgres import SwitchoverReply, SwitchoverRequest
+from orca.model.project_view import ActionPlan
 from orca.model.quorum_view import QuorumReply, RecoverRequest
 from orca.model.quota_view import QuotaRequest, QuotasReply
 from orca.model.rebalance_view import RebalanceReply, RebalanceRequest
@@ -131,6 +133,7 @@ class NodeClient(NodeReads, CallGroup):
         caller = Caller(address, timeout_s, connect=plain, headers=self._headers, connect_stream=self._connect)
         NodeReads.__init__(self, address, caller)
         CallGroup.__init__(self, caller, new_request_id)
+        self.about_sso = SsoCalls(caller, new_request_id)
         self.about_alerts = AlertCalls(caller, new_request_id)
         self.about_webhooks = WebhookCalls(caller, new_request_id)
         self.about_address = PublicAddressCalls(caller, new_request_id)
@@ -226,6 +229,24 @@ class NodeClient(NodeReads, CallGroup):
         return await self._write(
             "POST", f"/v1/projects/{quote(project, safe='')}/rollback", ChangeReply, ChangeRequest()
         )
+
+    async def plan_project_rollback(self, project: ProjectName) -> ActionPlan:
+        """Return what `rollback_project` would do."""
+        return await self._action_plan(project, "rollback/plan")
+
+    async def plan_project_switchover(self, project: ProjectName, request: SwitchoverRequest) -> ActionPlan:
+        """Return what `switch_project` would do."""
+        target = "" if request.to is None else f"&to={quote(request.to, safe='')}"
+        return await self._action_plan(project, f"switchover/plan?accept_loss={request.accept_loss:d}{target}")
+
+    async def _action_plan(self, project: ProjectName, suffix: str) -> ActionPlan:
+        try:
+            return await self._call("GET", f"/v1/projects/{quote(project, safe='')}/{suffix}", ActionPlan)
+        except NotFoundError as error:
+            if "/v1/projects/" not in error.message:
+                raise
+            message = f"{self.address} runs an older version of Orca, which cannot show this plan"
+            raise UpgradePendingError(message, hint="upgrade it; nothing was changed") from error
 
     async def remove(self, service: ServiceId) -> ChangeReply:
         """Remove the service and its replicas."""

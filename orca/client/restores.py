@@ -7,7 +7,7 @@ from orca.client.api import NodeClient
 from orca.client.call_group import CallGroup
 from orca.model.core_api_view import ChangeRequest
 from orca.model.ids import ProjectName
-from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
+from orca.model.restore import CancelRequest, RestorePlan, RestorePoint, RestoreReply, RestoreRequest
 
 PLAN_TIMEOUT_S: Final = 180.0
 """A plan may have to list a remote repository."""
@@ -22,6 +22,11 @@ class RestoreClient(CallGroup):
     async def show(self, project: ProjectName, *, with_snapshots: bool = False) -> RestoreReply:
         """Return the project's latest restore."""
         return await self._call("GET", _path(project, "?snapshots=true" if with_snapshots else ""), RestoreReply)
+
+    async def backups(self, project: ProjectName) -> tuple[RestorePoint, ...]:
+        """Return the backups that have data of the project, newest first."""
+        reply = await self._call("GET", _path(project, "?backups=true"), RestoreReply, timeout_s=PLAN_TIMEOUT_S)
+        return reply.backups
 
     async def plan(self, project: ProjectName, request: RestoreRequest) -> RestorePlan:
         """Return what a restore would do."""

@@ -8,6 +8,7 @@ from orca.commands.rollout_tracker import goals_of
 from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
 from orca.model.core_api_view import ChangeReply
 from orca.model.ids import ProjectName, SpecRevision
+from orca.model.project_view import ActionPlan
 
 
 async def rollback_service(
@@ -39,6 +40,17 @@ async def rollback_service(
     return await finish(
         client, reply.changes, goals_of(reply.changes), report, is_detached=is_detached, timeout_s=timeout_s
     )
+
+
+async def plan_rollback(client: NodeClient, name: str, revision: int | None) -> ActionPlan:
+    """Return what undoing the last deploy of the project `name` would do. Raises OrcaError."""
+    project = named_project(name, (await client.services()).services)
+    if project is None or revision is not None:
+        raise InvalidRequestError(
+            "--dry-run needs a project, and does not work with --to",
+            hint="write PROJECT/; for a service, `orca history SERVICE` shows what each revision changed",
+        )
+    return await client.plan_project_rollback(project)
 
 
 async def _roll_back_project(client: NodeClient, project: ProjectName) -> ChangeReply:

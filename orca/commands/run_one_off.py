@@ -35,22 +35,20 @@ from orca.errors import (
     OrcaError,
 )
 from orca.model.allocation import TERMINAL_PHASES
-from orca.model.core_api_view import DeployRequest, LogRecord, RolloutState, ServiceView
+from orca.model.core_api_view import DeployRequest, LogRecord, ServiceView
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId, ServiceName
-from orca.model.job_derivation import ONE_OFF, job_of, run_stem, with_command
+from orca.model.job_derivation import ONE_OFF, one_off_of, with_command
+from orca.model.run_names import ONE_OFF_RUNS_KEPT, runs_to_prune
 from orca.model.spec import (
     ContainerImage,
     Resources,
-    RestartPolicy,
-    RestartSpec,
     ServiceSpec,
     WasmModule,
     WasmWorld,
 )
 from orca.model.units import WallMs
 
-RUNS_KEPT: Final = 10
-_NAME: Final = re.compile(r".*-run-[0-9a-f]{6}")
+RUNS_KEPT: Final = ONE_OFF_RUNS_KEPT
 _POLL_S: Final = 0.2
 _REMOVAL_S: Final = 10.0
 _LOG_SILENCE_S: Final = 30.0
@@ -99,14 +97,11 @@ def run_of(base: ServiceSpec, target: str, command: tuple[str, ...], options: Ru
     """Derive the job that runs `command` once in `base`."""
     if isinstance(base.source, WasmModule) and base.source.world is WasmWorld.HTTP:
         raise InvalidRequestError(f"{target} is an HTTP module and cannot run a command")
-    stem = run_stem(base.name)
-    given, job = options.resources, job_of(base, ServiceName(f"{stem}-run-{suffix}"), {ONE_OFF: target})
+    given = options.resources
+    job = one_off_of(base, target, suffix)
     return msgspec.structs.replace(
         job,
         source=with_command(base.source, command),
-        replicas=1,
-        scale=None,
-        restart=RestartSpec(policy=RestartPolicy.NEVER),
         env={**base.env, **options.env},
         resources=msgspec.structs.replace(
             base.resources,
@@ -236,21 +231,6 @@ class _Output:
                 self._show(record)
                 if silence is not None:
                     silence.relative_deadline = _LOG_SILENCE_S
-
-
-def runs_to_prune(services: Iterable[ServiceView], project: ProjectName) -> tuple[ServiceId, ...]:
-    """Return the finished runs of `project` beyond the latest `RUNS_KEPT`, recognized by name."""
-    over = [
-        one
-        for one in services
-        if one.project == project
-        and one.is_job
-        and _NAME.fullmatch(one.name)
-        and one.rollout.state is not RolloutState.PROGRESSING
-        and all(replica.phase in TERMINAL_PHASES for replica in one.allocations)
-    ]
-    over.sort(key=lambda one: (one.updated_at_ms, one.id))
-    return tuple(one.id for one in over[: max(0, len(over) - RUNS_KEPT)])
 
 
 async def _prune_old_runs(client: NodeClient, services: Iterable[ServiceView], project: ProjectName) -> None:

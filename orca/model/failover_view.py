@@ -10,6 +10,7 @@ from orca.model.ids import NodeId, ProjectName, ServiceId
 from orca.model.open_enum import OpenEnum
 from orca.model.protection import Protection
 from orca.model.units import WallMs
+from orca.model.wording import Condition, Remark
 
 FAILOVER_SETTING: Final = "`x-orca: {failover: true}`"
 HISTORY_SETTING: Final = "`x-orca: {history: true}`"
@@ -37,6 +38,11 @@ class FailoverState(OpenEnum):
     """The project has no volumes for a pool."""
     HISTORY = "history"
     """The project only keeps history, and has volumes in the pool."""
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the project serves and nothing is in progress, so that its protection says the most."""
+        return self in {FailoverState.PROTECTED, FailoverState.PARTIAL, FailoverState.UNPROTECTED}
 
 
 class _View(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,6 +108,7 @@ class FailoverView(_View, frozen=True, kw_only=True):
     not among the `concerns`, because it does not reduce the protection.
 
     `protection` is the verdict for users. It is None if nothing is meant to fail over, and from a node of 0.3.0.
+    `condition` and `remarks` put all that into words, except in a list of volumes.
     """
 
     project: ProjectName
@@ -132,6 +139,8 @@ class FailoverView(_View, frozen=True, kw_only=True):
     delay: HoldDelay = HoldDelay.NONE
     delay_problem: str = ""
     protection: Protection | None = None
+    condition: Condition | None = None
+    remarks: tuple[Remark, ...] = ()
 
     @property
     def members(self) -> tuple[NodeId, ...]:

@@ -71,6 +71,12 @@ def deploy_job_of(service: ServiceSpec, lender: ServiceSpec, job: JobSpec, name:
     )
 
 
+def one_off_of(base: ServiceSpec, target: str, suffix: str) -> ServiceSpec:
+    """Build the job that runs the command of `base` once. `target` is what the user asked to run."""
+    job = job_of(base, ServiceName(f"{run_stem(base.name)}-run-{suffix}"), {ONE_OFF: target})
+    return msgspec.structs.replace(job, replicas=1, scale=None, restart=RestartSpec(policy=RestartPolicy.NEVER))
+
+
 def is_healthy_on_completion(spec: ServiceSpec) -> bool:
     """Return whether a replica counts as healthy only after a successful exit: a job that serves no requests."""
     serves = bool(spec.ports) or spec.readiness is not None

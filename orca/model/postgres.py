@@ -129,6 +129,12 @@ class SwitchoverRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknow
     request_id: RequestId | None = None
 
 
+class ProjectSwitchoverRequest(SwitchoverRequest, frozen=True, kw_only=True):
+    """Makes a standby the owner of a project. `plan` is the digest of the plan that was confirmed, if any."""
+
+    plan: str = ""
+
+
 class SwitchoverReply(msgspec.Struct, frozen=True, kw_only=True):
     """The node that is to become the primary, or a project's owner. `is_forced` means that writes may be lost.
 

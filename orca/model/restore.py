@@ -8,6 +8,7 @@ import msgspec
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId, ProjectName, RequestId, ServiceId, SpecRevision
 from orca.model.units import WallMs
+from orca.model.wording import PlanText
 
 UNDO_MS: Final = 7 * 86_400_000
 """How long the data that a restore has replaced is kept."""
@@ -131,6 +132,7 @@ class RestorePlan(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     digest: str = ""
     volume: str = ""
+    text: PlanText | None = None
 
 
 class RestoreStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -147,6 +149,7 @@ class RestoreStatus(msgspec.Struct, frozen=True, kw_only=True):
     services: tuple[ServiceId, ...] = ()
     failure: str = ""
     is_stuck: bool = False
+    text: str = ""
 
 
 def split_failure(failure: str) -> tuple[str, str]:
@@ -156,12 +159,17 @@ def split_failure(failure: str) -> tuple[str, str]:
 
 
 class RestorePoint(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot in the pool. It is the last before each of `before_releases`, a restore, or a deletion."""
+    """A snapshot in the pool. It is the last before each of `before_releases`, a restore, or a deletion.
+
+    `note` says that in words. With the ID of a `backup`, it is that backup instead.
+    """
 
     at_ms: WallMs
     before_releases: tuple[int, ...] = ()
     is_before_restore: bool = False
     is_before_deletion: bool = False
+    note: str = ""
+    backup: str = ""
 
 
 class RiskyRollback(msgspec.Struct, frozen=True, kw_only=True):
@@ -178,13 +186,14 @@ class RiskyRollback(msgspec.Struct, frozen=True, kw_only=True):
 class RestoreReply(msgspec.Struct, frozen=True, kw_only=True):
     """A project's latest `restore`. The last one that succeeded can be undone until `undo_until_ms`.
 
-    `snapshots` are listed only on request, newest first. If it `has_undone_release`, a deploy could bring back the code
-    that the restore has left, and so would the `risky_rollbacks`.
+    `snapshots` and `backups` are listed only on request, newest first. If it `has_undone_release`, a deploy could bring
+    back the code that the restore has left, and so would the `risky_rollbacks`.
     """
 
     project: ProjectName
     restore: RestoreStatus | None = None
     undo_until_ms: WallMs | None = None
     snapshots: tuple[RestorePoint, ...] = ()
+    backups: tuple[RestorePoint, ...] = ()
     has_undone_release: bool = False
     risky_rollbacks: tuple[RiskyRollback, ...] = ()

@@ -7,6 +7,7 @@ import msgspec
 from orca.client import NodeReads
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.errors import OrcaError
+from orca.model.conditions import with_conditions
 from orca.model.ids import display_name
 from orca.model.quorum_view import QuorumRole
 
@@ -30,14 +31,14 @@ class ClusterCache(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     secrets: tuple[str, ...] = ()
     revisions: dict[str, tuple[int, ...]] = {}
     alerts: int = 0
-    unwell: int = 0
+    services_text: str = ""
     apis: dict[str, str] = {}
     error: str = ""
 
 
 async def fetch_state(reads: NodeReads) -> ClusterCache:
     """Fetch the current state. Raises OrcaError if the node does not respond."""
-    status = await reads.status()
+    status = with_conditions(await reads.status())
     quorum = await reads.quorum()
     members = await reads.nodes()
     try:
@@ -59,7 +60,7 @@ async def fetch_state(reads: NodeReads) -> ClusterCache:
         nodes=tuple(sorted(one.name for one in members.members)),
         secrets=secrets,
         revisions={one.id: one.earlier_revisions for one in status.services},
-        unwell=sum(one.degraded or (one.ready < one.replicas and not one.is_job) for one in status.services),
+        services_text="" if status.counts is None else status.counts.text,
         apis={node.facts.name: node.facts.api or node.api for node in status.nodes if node.facts.api or node.api},
     )
 

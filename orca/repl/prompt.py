@@ -75,7 +75,7 @@ def toolbar(session: Session) -> StyleAndTextTuples:
         f"leader {good.leader}" if good.leader else "no leader",
         f"{good.voters_alive} of {good.voters} voters",
         f"{good.alive} of {len(good.nodes)} alive",
-        f"{len(good.services)} services" + (f", {good.unwell} unhealthy" if good.unwell else ""),
+        good.services_text,
         _alerts_text(session.alerts.latest()),
     ]
     text = " " + " · ".join(parts)

@@ -2,6 +2,9 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Annotated
+
+import msgspec
 
 from consensus.postgres.failover import Reports, can_fail_over, primary_report, streaming_members
 from consensus.postgres.health import reports_of
@@ -15,15 +18,25 @@ from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.replicated_data.postgres_status import describe_problem
 from node.api.permissions import ADMIN, Permission, Scope
-from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoQuery, route
+from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.core.observed_state import ObservedTable
+from node.core.plan_digests import check_plan, plan_digest
 from node.core.proposer import Proposer
 from node.core.service_lookup import require_service
 from orca.errors import ConflictError, InvalidRequestError, NotFoundError
 from orca.model.failover_view import FAILOVER_SETTING, FailoverState, FailoverView
 from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.node import NodeAvailability
-from orca.model.postgres import SwitchoverReply, SwitchoverRequest
+from orca.model.postgres import ProjectSwitchoverRequest, SwitchoverReply, SwitchoverRequest
+from orca.model.project_view import ActionPlan
+from orca.project_texts import switchover_text
+
+
+class SwitchoverQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """The switchover to plan."""
+
+    to: Annotated[str, msgspec.Meta(description="The new owner's name or ID; by default any standby")] | None = None
+    accept_loss: Annotated[bool, msgspec.Meta(description="Use a standby that may lack writes")] = False
 
 
 @dataclass(frozen=True)
@@ -60,6 +73,19 @@ class SwitchoverEndpoints:
         return reply
 
     @route(
+        "GET",
+        "/v1/projects/{project}/switchover/plan",
+        Permission(ADMIN, Scope.CLUSTER),
+        summary="Show what a switchover of a project would do",
+        tag="services",
+        errors=(NotFoundError, ConflictError),
+        variables={"project": "the project's name"},
+    )
+    async def plan_switchover(self, call: Call[SwitchoverQuery, NoBody]) -> ActionPlan:
+        request = SwitchoverRequest(to=call.query.to, accept_loss=call.query.accept_loss)
+        return switchover_plan(self.situation(), ProjectName(call.path["project"]), request)
+
+    @route(
         "POST",
         "/v1/projects/{project}/switchover",
         Permission(ADMIN, Scope.CLUSTER, action="switch_project"),
@@ -69,9 +95,14 @@ class SwitchoverEndpoints:
         errors=CHANGE_ERRORS,
         variables={"project": "the project's name"},
     )
-    async def switch_project(self, call: Call[NoQuery, SwitchoverRequest]) -> SwitchoverReply:
+    async def switch_project(self, call: Call[NoQuery, ProjectSwitchoverRequest]) -> SwitchoverReply:
         name, request = ProjectName(call.path["project"]), call.body
-        node = choose_owner(self.situation(), name, request)
+        situation = self.situation()
+        # A repeated request has itself changed the plan.
+        if request.plan and request.request_id not in situation.state.requests:
+            check_plan("switchover", request.plan, switchover_plan(situation, name, request).digest)
+
+        node = choose_owner(situation, name, request)
         state = self.proposer.state
         node_name = state.nodes[node].name
         group = state.failover[name]
@@ -82,6 +113,14 @@ class SwitchoverEndpoints:
             )
         revision = self.proposer.state.revision
         return SwitchoverReply(node=node, node_name=node_name, is_forced=request.accept_loss, state_revision=revision)
+
+
+def switchover_plan(situation: SchedulingContext, name: ProjectName, request: SwitchoverRequest) -> ActionPlan:
+    """Return what `request` would do. Raises the OrcaError with which it would be rejected."""
+    node = choose_owner(situation, name, request)
+    view = failover_view(situation, name, failover_projects(situation.state)[name])
+    text = switchover_text(view, situation.state.nodes[node].name, accepts_loss=request.accept_loss)
+    return ActionPlan(text=text, digest=plan_digest(text, node))
 
 
 def choose_owner(situation: SchedulingContext, name: ProjectName, request: SwitchoverRequest) -> NodeId:

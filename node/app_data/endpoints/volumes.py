@@ -7,7 +7,7 @@ import msgspec
 from msgspec import Meta
 
 from node.api.permissions import ADMIN, DEPLOYER, VIEWER, Permission, Scope
-from node.api.query_param_types import ReadQuery, RemoveQuery
+from node.api.query_param_types import ProjectReadQuery, RemoveQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.app_data.volumes.volume_inventory import InventoryRequest
 from node.app_data.volumes.volume_operations import VolumeOperations
@@ -18,7 +18,7 @@ _VARIABLES: Final = {"project": "the volume's project", "name": "the volume's na
 _ERRORS: Final = tuple(dict.fromkeys((AmbiguousNameError, UpgradePendingError, *CHANGE_ERRORS)))
 
 
-class VolumesQuery(ReadQuery, frozen=True, kw_only=True):
+class VolumesQuery(ProjectReadQuery, frozen=True, kw_only=True):
     """Query parameters of `GET /v1/volumes`."""
 
     volume: Annotated[str, Meta(description="list only this volume: PROJECT/NAME")] = ""

@@ -1,6 +1,7 @@
 """Find, keep and write the volumes of a project's restore that are in the backup repository. Raises OrcaError."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from consensus.state.backup_queries import primary_of
 from node.app_data.backups.coverage import mounts_by_volume
@@ -12,10 +13,10 @@ from node.app_data.backups.repository.stored_volumes import WantedVolume, later_
 from node.app_data.backups.repository.wal_archive import WalArchive, lineage
 from node.app_data.backups.repository.writer import BackupWriter
 from node.app_data.backups.volumes import VolumeBackups
-from node.app_data.restores.backup_choice import latest_part, named_backup, own_backups
-from orca.errors import OrcaError
+from node.app_data.restores.backup_choice import latest_part, named_backup, own_backups, time_of_backup
+from orca.errors import NotFoundError, OrcaError
 from orca.model.ids import NodeId, ProjectName
-from orca.model.restore import RestorePhase, SourceKind, VolumeSource
+from orca.model.restore import RestorePhase, RestorePoint, SourceKind, VolumeSource
 from orca.model.units import WallMs
 
 
@@ -61,6 +62,20 @@ class RepositorySources:
         session = self._runner.shared_session()
         catalog = await session.restic.catalog()
         return named_backup(catalog, lineage(session.cluster, session.record), backup_id)
+
+    async def restore_points(self, project: ProjectName) -> tuple[RestorePoint, ...]:
+        """Return this cluster's backups that have a volume of `project`, newest first."""
+        if self._runner.proposer.state.known_backups.repository is None:
+            return ()
+        session = self._runner.shared_session()
+        catalog = await session.restic.catalog()
+
+        points = []
+        for backup in own_backups(catalog, lineage(session.cluster, session.record)):
+            with suppress(NotFoundError):  # it has no volume of this project
+                at_ms = time_of_backup(backup, project)
+                points.append(RestorePoint(at_ms=at_ms, backup=backup.id, note=f"backup {backup.id}"))
+        return tuple(sorted(points, key=lambda point: -point.at_ms))
 
     async def keep(self, session: RepositorySession, source: VolumeSource) -> VolumeSource | None:
         """Store the stopped volume that `source` will replace, and return where; None if it has no data."""

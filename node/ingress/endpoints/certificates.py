@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
+from node.api.query_param_types import ProjectQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.ingress.certificates.acme_api_operations import CertificateService
 from orca.errors import (
@@ -29,7 +30,7 @@ class CertificateEndpoints:
         Permission(VIEWER, Scope.LIST),
         summary="List public certificates with their expiry, next renewal and last failure",
     )
-    async def list_certificates(self, call: Call[NoQuery, NoBody]) -> CertificatesReply:
+    async def list_certificates(self, call: Call[ProjectQuery, NoBody]) -> CertificatesReply:
         reply, caller = self.certificates.list(), call.caller
         shown = tuple(
             one for one in reply.certificates if one.service is not None and caller.can_access_service(one.service)

@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 
 from node.api.permissions import VIEWER, Permission, Scope
-from node.api.routing import Call, NoBody, NoQuery, route
+from node.api.query_param_types import ProjectQuery
+from node.api.routing import Call, NoBody, route
 from node.core.state_freshness import StateReader
 from node.ingress.route_publisher import RoutePublisher
 from orca.model.route_view import RoutesReply
@@ -23,6 +24,6 @@ class RouteEndpoints:
         summary="List this node's routes, their replicas, and why any replica gets no traffic",
         tag="services",
     )
-    async def list_routes(self, call: Call[NoQuery, NoBody]) -> RoutesReply:
+    async def list_routes(self, call: Call[ProjectQuery, NoBody]) -> RoutesReply:
         visible = tuple(one for one in self.publisher.views() if call.caller.can_access_service(one.service))
         return RoutesReply(observation=self.reader.observation(), routes=visible)

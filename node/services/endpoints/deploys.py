@@ -56,6 +56,7 @@ from orca.model.deploy_ticket import TicketReply
 from orca.model.ids import BlobDigest, NodeId, ProjectName, display_name
 from orca.model.plan_view import PlanReply
 from orca.model.restore import RestorePlan, RestoreRequest
+from orca.model.spec import blobs_of
 
 if TYPE_CHECKING:
     from orca.specs.text_loader import LoadedFile
@@ -102,7 +103,7 @@ class DeployEndpoints:
         """Blobs embedded in a service file are stored before its specs."""
         request, blobs = await _read_specs(call)
         call.subject = ", ".join(display_name(spec.id) for spec in request.specs[:5])
-        request = await self._checked(call, request)
+        request = await self.checked(call, request)
         for digest, content in blobs.items():
             if not self.operations.has_blob(digest):
                 await self.operations.put_blob(digest, _Once(content))
@@ -121,14 +122,21 @@ class DeployEndpoints:
     )
     async def plan(self, call: Call[SpecsQuery, NoBody]) -> PlanReply:
         request, _ = await _read_specs(call)
-        request = await self._checked(call, request, is_plan=True)
+        request = await self.checked(call, request, is_plan=True)
         return await self.operations.plan(
             request, deployer=Deployer(call.caller.projects), may_compare_secrets=call.caller.has_role(DEPLOYER)
         )
 
-    async def _checked(
-        self, call: Call[SpecsQuery, NoBody], request: DeployRequest, *, is_plan: bool = False
-    ) -> DeployRequest:
+    async def deploy_derived(self, call: Call[Any, Any], request: DeployRequest) -> ChangeReply:
+        """Deploy specs that this node has derived from stored ones, with the rights of the caller."""
+        request = await self.checked(call, request)
+        for spec in request.specs:
+            for digest in blobs_of(spec):
+                await self.operations.fetch_blob(digest)
+        deployer = Deployer(call.caller.projects)
+        return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
+
+    async def checked(self, call: Call[Any, Any], request: DeployRequest, *, is_plan: bool = False) -> DeployRequest:
         """Return `request` with its hidden settings, which the caller must be allowed to deploy as well."""
         caller = call.caller
         for project in dict.fromkeys(spec.project for spec in request.specs):
@@ -146,7 +154,7 @@ class DeployEndpoints:
         check_secrets(caller, request.secrets)
         return complete
 
-    def _remote(self, call: Call[SpecsQuery, NoBody]) -> RemotePlan | None:
+    def _remote(self, call: Call[Any, Any]) -> RemotePlan | None:
         if (far := call.far) is None or (node := self.repository_reader()) is None:
             return None
 

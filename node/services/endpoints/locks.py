@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
-from node.api.query_param_types import ReleaseQuery
+from node.api.query_param_types import ProjectQuery, ReleaseQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.services.deploy_locks import Locks
 from orca.errors import (
@@ -28,7 +28,7 @@ class LockEndpoints:
     locks: Locks
 
     @_route("GET", "/v1/locks", Permission(VIEWER, Scope.LIST), summary="List deploy locks")
-    async def list_locks(self, call: Call[NoQuery, NoBody]) -> LocksReply:
+    async def list_locks(self, call: Call[ProjectQuery, NoBody]) -> LocksReply:
         reply = self.locks.list()
         return msgspec.structs.replace(
             reply, locks=tuple(one for one in reply.locks if call.caller.can_access(one.project))

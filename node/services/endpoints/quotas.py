@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from node.api.permissions import ADMIN, VIEWER, Permission, Scope
-from node.api.query_param_types import EndQuery
+from node.api.query_param_types import EndQuery, ProjectQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.services.quotas import Quotas
 from orca.errors import (
@@ -26,7 +26,7 @@ class QuotaEndpoints:
     quotas: Quotas
 
     @_route("GET", "/v1/quotas", Permission(VIEWER, Scope.LIST), summary="List project quotas and their usage")
-    async def list_quotas(self, call: Call[NoQuery, NoBody]) -> QuotasReply:
+    async def list_quotas(self, call: Call[ProjectQuery, NoBody]) -> QuotasReply:
         reply = self.quotas.list()
         return msgspec.structs.replace(
             reply, quotas=tuple(one for one in reply.quotas if call.caller.can_access(one.project))

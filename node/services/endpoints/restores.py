@@ -14,6 +14,7 @@ from orca.client.restores import PLAN_TIMEOUT_S, RestoreClient
 from orca.model.core_api_view import ChangeRequest
 from orca.model.ids import NodeId, ProjectName
 from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
+from orca.project_texts import restore_plan_text
 
 _route: Final = partial(route, tag="backups", variables={"project": "the project's name"})
 
@@ -22,6 +23,7 @@ class RestoreQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """The query of a project's restore."""
 
     snapshots: Annotated[bool, msgspec.Meta(description="Also list the project's snapshots")] = False
+    backups: Annotated[bool, msgspec.Meta(description="Also list its backups, which reads the repository")] = False
 
 
 class ForgetQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -45,7 +47,17 @@ class RestoreEndpoints:
         errors=CHANGE_ERRORS,
     )
     async def show_restore(self, call: Call[RestoreQuery, NoBody]) -> RestoreReply:
-        return await self.operations.show(ProjectName(call.path["project"]), with_snapshots=call.query.snapshots)
+        project = ProjectName(call.path["project"])
+        reply = await self.operations.show(project, with_snapshots=call.query.snapshots)
+        if not call.query.backups:
+            return reply
+
+        if call.far is not None and (node := self.repository_reader()) is not None:
+            async with call.far.client(node, call.caller, answer_s=PLAN_TIMEOUT_S) as client:
+                backups = await RestoreClient(client).backups(project)
+        else:
+            backups = await self.operations.sources.repository.restore_points(project)
+        return msgspec.structs.replace(reply, backups=backups)
 
     @_route(
         "POST",
@@ -58,8 +70,11 @@ class RestoreEndpoints:
         project = ProjectName(call.path["project"])
         if call.far is not None and (node := self.repository_reader()) is not None:
             async with call.far.client(node, call.caller, answer_s=PLAN_TIMEOUT_S) as client:
-                return await RestoreClient(client).plan(project, call.body)
-        return await self.operations.plan(project, call.body, call.author)
+                plan = await RestoreClient(client).plan(project, call.body)
+        else:
+            plan = await self.operations.plan(project, call.body, call.author)
+        # The text is added here, because the node that reads the repository may be an older one.
+        return msgspec.structs.replace(plan, text=restore_plan_text(plan))
 
     @_route(
         "POST",

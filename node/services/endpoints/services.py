@@ -8,8 +8,9 @@ from typing import Annotated, Any, Final
 import msgspec
 import trio
 
+from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
-from node.api.query_param_types import AllocationsQuery, ReadQuery, RemoveQuery, ServicesQuery
+from node.api.query_param_types import AllocationsQuery, ProjectReadQuery, ReadQuery, RemoveQuery, ServicesQuery
 from node.api.routing import CHANGE_ERRORS, JSON, BodyKind, Call, NoBody, NoQuery, route
 from node.cluster.membership import Membership
 from node.core.open_alerts import AlertSource, with_alerts
@@ -17,13 +18,14 @@ from node.services.endpoints.deploys import TOML
 from node.services.operations import ServiceOperations
 from node.services.queries import ServiceQueries
 from node.services.views import with_pool_reports_of
-from node.workloads.stale_status import known_nodes, mark_replicas, mark_services, seen_by
+from node.workloads.stale_status import known_nodes, mark_replicas, seen_by
 from orca.errors import (
     InvalidRequestError,
     NotFoundError,
     QuotaExceededError,
     UpgradePendingError,
 )
+from orca.model.conditions import service_condition, with_conditions
 from orca.model.core_api_view import (
     AllocationsReply,
     ChangeReply,
@@ -34,6 +36,7 @@ from orca.model.core_api_view import (
     ScaleRequest,
     ServiceReply,
     ServicesReply,
+    ServiceView,
     StatusReply,
 )
 from orca.model.ids import ProjectName, ServiceId, ServiceName, service_id
@@ -90,16 +93,17 @@ class ServiceEndpoints:
         summary="Get an overview of nodes, services and the leader",
         tag="cluster",
     )
-    async def show_status(self, call: Call[ReadQuery, NoBody]) -> StatusReply:
+    async def show_status(self, call: Call[ProjectReadQuery, NoBody]) -> StatusReply:
         alerts = await self.alerts.current()
         reply = seen_by(call.caller, self.membership.members(), await self.queries.status())
-        return msgspec.structs.replace(
+        reply = msgspec.structs.replace(
             reply,
             nodes=tuple(with_pool_reports_of(node, call.caller.projects) for node in reply.nodes),
             services=with_alerts(reply.services, alerts, call.caller.projects),
             locks=tuple(one for one in reply.locks if call.caller.can_access(one.project)),
             project_copies=tuple(one for one in reply.project_copies if call.caller.can_access(one.project)),
         )
+        return with_conditions(reply)
 
     @_route("GET", "/v1/node", Permission(VIEWER, Scope.SHARED), summary="Get this node", tag="cluster")
     async def show_node(self, call: Call[NoQuery, NoBody]) -> NodeView:
@@ -107,11 +111,16 @@ class ServiceEndpoints:
 
     @_route("GET", "/v1/services", Permission(VIEWER, Scope.LIST), summary="List services with their replicas")
     async def list_services(self, call: Call[ServicesQuery, NoBody]) -> ServicesReply:
+        return await self.visible_to(call.caller, call.query.project)
+
+    async def visible_to(
+        self, caller: Caller, project: ProjectName | None = None, only: tuple[ServiceId, ...] = ()
+    ) -> ServicesReply:
+        """Return the services as `caller` sees them: with their alerts, conditions and counts."""
         alerts = await self.alerts.current()
-        reply = seen_by(call.caller, self.membership.members(), await self.queries.services(call.query.project))
-        if call.query.project is not None and not call.caller.can_access(call.query.project):
-            reply = msgspec.structs.replace(reply, expired_at_ms=None)
-        return msgspec.structs.replace(reply, services=with_alerts(reply.services, alerts, call.caller.projects))
+        reply = seen_by(caller, self.membership.members(), await self.queries.services(project, only))
+        services = with_alerts(reply.services, alerts, caller.projects)
+        return with_conditions(msgspec.structs.replace(reply, services=services))
 
     @_route(
         "GET",
@@ -121,12 +130,15 @@ class ServiceEndpoints:
         errors=(NotFoundError,),
     )
     async def show_service(self, call: Call[SpecQuery, NoBody]) -> ServiceReply:
-        alerts = await self.alerts.current()
+        service = self.queries.service(_service(call)).service
+        # The condition of a scheduled service depends on its runs.
+        only = () if service.schedule else (service.id,)
+        visible = await self.visible_to(call.caller, service.project, only)
+
         reply = await self._with_spec(call)
-        (marked,) = mark_services(
-            with_alerts((reply.service,), alerts, call.caller.projects), known_nodes(self.membership.members())
-        )
-        return msgspec.structs.replace(reply, service=marked)
+        # After a deploy in between, the view must still be that of the spec.
+        same = (view for view in visible.services if (view.id, view.revision) == (service.id, reply.service.revision))
+        return msgspec.structs.replace(reply, service=next(same, None) or _with_condition(reply.service))
 
     @_route(
         "GET",
@@ -217,18 +229,6 @@ class ServiceEndpoints:
         return await self.operations.rollback(_service(call), call.body, by=call.author)
 
     @_route(
-        "POST",
-        "/v1/projects/{project}/rollback",
-        Permission(DEPLOYER, Scope.PATH, action="rollback_project"),
-        summary="Undo the last deploy of a project atomically",
-        body=BodyKind.JSON_OR_EMPTY,
-        errors=(UpgradePendingError, QuotaExceededError, *CHANGE_ERRORS),
-        variables={"project": _NAMED["project"]},
-    )
-    async def rollback_project(self, call: Call[NoQuery, ChangeRequest]) -> ChangeReply:
-        return await self.operations.rollback_project(ProjectName(call.path["project"]), call.body, by=call.author)
-
-    @_route(
         "DELETE",
         _SERVICE,
         Permission(DEPLOYER, Scope.PATH, action="remove_service"),
@@ -254,6 +254,10 @@ class ServiceEndpoints:
                 raise InvalidRequestError(f"invalid service {service[:80]!r}: expected PROJECT/NAME")
             call.caller.check_project(ProjectName(service.partition("/")[0]))
         return await self.operations.remove_together(call.body, by=call.author, visible=call.caller.projects)
+
+
+def _with_condition(service: ServiceView) -> ServiceView:
+    return msgspec.structs.replace(service, condition=service_condition(service))
 
 
 def _export(reply: ServiceReply) -> ServiceExportReply:

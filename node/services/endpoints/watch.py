@@ -20,6 +20,7 @@ from node.core.open_alerts import AlertSource, with_alerts
 from node.services.queries import ServiceQueries
 from node.workloads.stale_status import seen_by, without_ages
 from orca.http import Request, StreamResponse
+from orca.model.conditions import with_conditions
 from orca.model.core_api_view import ServicesReply, ServiceView
 from orca.model.failover_view import FailoverView
 from orca.model.ids import ServiceId
@@ -66,7 +67,7 @@ class WatchEndpoints:
             shown = without_ages(reply.services), reply.failover
             if shown != told:
                 told = shown
-                yield sse_message("services", for_client(request, reply))
+                yield sse_message("services", for_client(request, with_conditions(reply)))
                 said_at = trio.current_time()
             await trio.sleep(PAUSE_S)
             changed = await wait_or_keep_alive(partial(self._wait_change, seen, alerts_seen), said_at)

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
-from node.api.query_param_types import EndQuery
+from node.api.query_param_types import EndQuery, ProjectQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
 from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
@@ -40,7 +40,7 @@ class WebhookEndpoints:
     """Only gives an early error: every fetch is checked anyway."""
 
     @_route("GET", "/v1/webhooks", Permission(VIEWER, Scope.LIST), summary="List webhooks, without their secrets")
-    async def list_webhooks(self, call: Call[NoQuery, NoBody]) -> WebhooksReply:
+    async def list_webhooks(self, call: Call[ProjectQuery, NoBody]) -> WebhooksReply:
         reply = self.webhooks.list()
         return msgspec.structs.replace(
             reply, webhooks=tuple(one for one in reply.webhooks if call.caller.can_access(one.project))

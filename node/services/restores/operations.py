@@ -16,13 +16,14 @@ from consensus.state.undone_releases import UndoneReleases
 from node.app_data.history.rpc import ListSnapshots
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder
 from node.cluster.replication.wait_for_schema import wait_for_schema
+from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer
 from node.services.restores.planner import RestorePlanner
 from node.services.restores.prerequisites import Prerequisites
 from node.services.restores.release_choice import Goals
 from node.services.restores.undone_warnings import risky_rollbacks
 from node.services.restores.views import restore_points, restore_reply
-from orca.errors import ConflictError, InvalidRequestError, NotFoundError, UpgradePendingError
+from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
 from orca.model.ids import ProjectName, RequestId
 from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.roles_and_ca_states import Author
@@ -74,8 +75,7 @@ class RestoreOperations:
                 return await self.show(project)
 
         plan, goals = await self._checked_plan(project, request, by)
-        if request.plan and request.plan != plan.digest:
-            raise ConflictError("the restore would no longer do what its plan showed; nothing was changed")
+        check_plan("restore", request.plan, plan.digest)
 
         stamp = self.proposer.stamp(by, request.request_id)
         command = RestoreProject(

@@ -1,10 +1,8 @@
 """Choose the data and the code that a restore of a project returns to."""
 
-import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from consensus.state.backup_queries import running_restore
@@ -23,6 +21,7 @@ from node.app_data.backups.repository.stored_volumes import WantedVolume
 from node.app_data.history.rpc import FindSnapshot, FoundSnapshot
 from node.app_data.restores.backup_choice import sources_in_backup, time_of_backup
 from node.app_data.restores.sources import SNAPSHOTS, SourceFinder, volumes_to_restore, volumes_written_by
+from node.core.plan_digests import plan_digest
 from node.services.restores.plan_review import review_goals, service_returns
 from node.services.restores.release_choice import KEEP_RELEASE, Goals, ReleaseHistory
 from node.services.restores.views import label_of, replaced_data
@@ -317,8 +316,7 @@ def _digest(choice: _Choice, present_release: int) -> str:
     """Return a digest of what the restore does, so that it can be rejected if it differs from the confirmed plan."""
     # The ID of a snapshot says what data it has. The time that is shown for it may differ between two searches.
     sources = [replace(source, at_ms=WallMs(0)) if source.snapshot else source for source in choice.sources]
-    encoded = msgspec.json.encode((sources, choice.goals, present_release), order="sorted")
-    return hashlib.sha256(encoded).hexdigest()[:16]
+    return plan_digest(sources, choice.goals, present_release)
 
 
 def _checked_revisions(state: ClusterState, goals: Goals) -> list[RevisionRecord]:

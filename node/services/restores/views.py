@@ -1,4 +1,6 @@
-"""Describe the restores and the snapshots of a project. No I/O."""
+"""Describe the restores and the snapshots of a project. Never blocks."""
+
+from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.releases import next_release
@@ -9,6 +11,7 @@ from orca.model.ids import ProjectName
 from orca.model.restore import RestorePoint, RestoreReply, RestoreStatus, VolumeSource
 from orca.model.storage import volume_label
 from orca.model.units import WallMs
+from orca.project_texts import restore_point_note, restore_status_text
 
 
 def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> RestoreReply:
@@ -28,6 +31,8 @@ def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> 
         failure=restore.failure,
         is_stuck=restore.is_stuck,
     )
+    status = replace(status, text=restore_status_text(status))
+
     last = restore.replaced[-1] if restore.replaced else None
     if last is None or not last.sources or now_ms >= last.until_ms:
         return RestoreReply(project=project, restore=status)
@@ -65,7 +70,9 @@ def restore_points(
                 is_before_deletion=entry == before_deletion,
             )
             points.append(point)
-    return tuple(sorted(points, key=lambda point: -point.at_ms))
+
+    points.sort(key=lambda point: -point.at_ms)
+    return tuple(replace(point, note=restore_point_note(point)) for point in points)
 
 
 def label_of(state: ClusterState, source: VolumeSource) -> str:

@@ -123,7 +123,7 @@ class Resolution:
 
     async def _pin(self, spec: ServiceSpec) -> ImagePin:
         running = await self._await_late_pin(spec)
-        inherited = pin_policy.inherited_pin(self._replica.state, spec, keep_images=self._request.keep_images)
+        inherited = self._inherited_pin(spec)
         if inherited is not None and inherited.digest:
             return inherited
         previous = pin_policy.previous_of(self._replica.state, spec)
@@ -143,6 +143,15 @@ class Resolution:
             # Until a replica shows what the new image declares, its predecessor's data must stay attached.
             pin = msgspec.structs.replace(pin, volumes=pin_of(record.spec).volumes)
         return await self._complete_architectures(spec, pin, found)
+
+    def _inherited_pin(self, spec: ServiceSpec) -> ImagePin | None:
+        """Return the pin that `spec` keeps. A new service of a preview keeps that of its source."""
+        state = self._replica.state
+        request = self._request
+        source = None if request.copy is None else request.copy.source
+        if request.keep_images and source is not None and spec.id not in state.services:
+            spec = msgspec.structs.replace(spec, project=source)
+        return pin_policy.inherited_pin(state, spec, keep_images=request.keep_images)
 
     async def _complete_architectures(self, spec: ServiceSpec, pin: ImagePin, found: Candidate | None) -> ImagePin:
         """Add the architectures to a pin from an earlier release, or of an image that the user has pulled.

@@ -126,16 +126,20 @@ async def _begin(
 ) -> "RestoreStatus | None":
     from msgspec.structs import replace
 
-    from orca.cli.data.restore_output import show_plan
+    from orca.cli.output.plan_text import show_plan_text
     from orca.client.restores import RestoreClient
+    from orca.project_texts import restore_plan_text
 
     plan = await RestoreClient(client).plan(project, request)
-    if is_dry_run or not session.console.as_json:
-        show_plan(plan, session.console)
+    text = plan.text or restore_plan_text(plan)
+    if not session.console.as_json:
+        show_plan_text(text, session.console)
+    elif is_dry_run:
+        session.console.data(plan)
     if is_dry_run:
         return None
-    data = f"the data of {plan.volume}" if plan.volume else "its data"
-    await _confirm(session, f"stops {project} and replaces {data}, which is kept for 7 days", is_sure=is_sure)
+
+    await _confirm(session, text.effect, is_sure=is_sure)
     return (await RestoreClient(client).begin(project, replace(request, plan=plan.digest))).restore
 
 

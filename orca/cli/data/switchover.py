@@ -21,6 +21,7 @@ _POLL_S = 0.2
     option("--to", metavar="NODE", help="The standby's node. Default: any."),
     option("--accept-loss", is_flag=True, help="If the owner or primary is gone, use a standby that may lack writes."),
     option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask before a project accepts a loss."),
+    option("--dry-run", "is_dry_run", is_flag=True, help="Only show the plan for a project."),
     option("--timeout", "timeout_s", type=Duration(), help="Stop waiting after this time (4m); the change continues."),
     more=(
         "Name a project that has `failover`, or a service that has `postgres`. If a database has the name of a "
@@ -31,17 +32,30 @@ _POLL_S = 0.2
     examples=["orca switchover shop --to n2", "orca switchover shop/db --to n2"],
 )
 async def switchover_command(
-    session: Session, service: str, to: str | None, accept_loss: bool, is_sure: bool, timeout_s: float | None
+    session: Session,
+    service: str,
+    to: str | None,
+    accept_loss: bool,
+    is_sure: bool,
+    timeout_s: float | None,
+    *,
+    is_dry_run: bool = False,
 ) -> None:
     """Make a standby take over, and wait until it serves."""
+    from orca.cli.output.plan_text import show_dry_run
     from orca.commands.switch_project import SWITCHOVER_S, resolve_switchover
+    from orca.errors import InvalidRequestError
     from orca.model.failover_view import FailoverView
     from orca.model.postgres import SwitchoverRequest
 
     request = SwitchoverRequest(to=to, accept_loss=accept_loss)
     async with session.client() as client:
         found = resolve_switchover(service, await client.services())
-        if isinstance(found, FailoverView):
+        if is_dry_run:
+            if not isinstance(found, FailoverView):
+                raise InvalidRequestError(f"--dry-run needs a project, but {service} is a service")
+            show_dry_run(await client.plan_project_switchover(found.project, request), session.console)
+        elif isinstance(found, FailoverView):
             if accept_loss:
                 await _confirm_loss(session, found, is_sure=is_sure)
             await _switch_project(session, client, found, request, timeout_s or SWITCHOVER_S)
@@ -52,12 +66,13 @@ async def switchover_command(
 async def _confirm_loss(session: Session, view: "FailoverView", *, is_sure: bool) -> None:
     from orca.cli.confirmation import can_ask, confirm_in_thread
     from orca.errors import ConflictError, InvalidRequestError
+    from orca.project_texts import switchover_text
 
     if not view.has_owner_failed:
         raise ConflictError(f"the owner of {view.project} has not failed", hint="leave out --accept-loss")
     if is_sure:
         return
-    loss = f"gives up the writes to {view.project} that the standby lacks, even those that clients saw succeed"
+    loss = switchover_text(view, "a standby", accepts_loss=True).effect
     if not can_ask(session.console):
         raise InvalidRequestError(f"--accept-loss {loss}", hint="add --yes to confirm that")
     await confirm_in_thread(session.console, f"This {loss}. Is {view.owner_name} gone for good, and powered off?")
@@ -68,10 +83,11 @@ async def _switch_project(
 ) -> None:
     from orca.cli.output.text_layout import clean
     from orca.commands.switch_project import wait_for_switchover
+    from orca.project_texts import switchover_text
 
     reply = await client.switch_project(found.project, request)
-    if found.is_history_only and reply.node != found.owner:
-        session.console.warning(f"the earlier snapshots of {found.project} do not move with it, and are deleted")
+    for warning in switchover_text(found, reply.node_name, accepts_loss=reply.is_forced).warnings:
+        session.console.warning(warning)
     view = await wait_for_switchover(client, found, reply, timeout_s)
     if session.console.as_json:
         session.console.data(reply)

@@ -5,28 +5,19 @@ from typing import TYPE_CHECKING, Final
 
 from orca.backup_times import format_time
 from orca.cli.output.text_layout import clean, wrap
+from orca.model.conditions import failover_remarks
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
-from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView
+from orca.model.failover_view import FailoverState, FailoverView
 from orca.model.protection import Protection, ProtectionLevel
 from orca.model.units import format_bytes, format_duration
+from orca.model.wording import Tone
+from orca.project_texts import lag_text
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
 
 TAKEOVER_SHOWN_MS: Final = 7 * 86_400_000
 _NEEDS_NOTHING: Final = frozenset({FailoverState.PROTECTED, FailoverState.UNNEEDED, FailoverState.HISTORY})
-_SETTLED: Final = frozenset({FailoverState.PROTECTED, FailoverState.PARTIAL, FailoverState.UNPROTECTED})
-
-
-def lag_text(standby: FailoverStandbyView, now_ms: int) -> str:
-    """Say in a word or two how current a standby is."""
-    if not standby.is_alive or standby.fault:
-        return standby.fault or "unreachable"
-    if not standby.has_data:
-        return "no copy yet"
-    if standby.behind_since_ms is not None:
-        return f"{format_duration(max(1, round((now_ms - standby.behind_since_ms) / 1000)))} behind"
-    return "current" if standby.is_following else "not following"
 
 
 def standbys_text(view: FailoverView, now_ms: int) -> str:
@@ -46,7 +37,7 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
         return clean(f"{view.project}: failover has no volumes to protect")
     standbys = standbys_text(view, now_ms)
     parts = (
-        f"failover {_protection(view).label if view.state in _SETTLED else view.state.value}",
+        f"failover {_protection(view).label if view.state.is_settled else view.state.value}",
         view.owner_name and f"owner {view.owner_name}",
         standbys and f"standby{'s' * (len(view.standbys) > 1)} {standbys}",
         view.change,
@@ -59,9 +50,7 @@ def _protection(view: FailoverView) -> Protection:
     """Return the node's verdict. A node of 0.3.0 has none, and reports only the state of the replication."""
     if view.protection is not None:
         return view.protection
-    return Protection(
-        level=ProtectionLevel(view.state.value) if view.state in _SETTLED else ProtectionLevel.UNPROTECTED
-    )
+    return Protection(level=ProtectionLevel(view.state.value) if view.state.is_settled else ProtectionLevel.UNPROTECTED)
 
 
 def _snapshot_notes(view: FailoverView) -> list[str]:
@@ -112,10 +101,8 @@ def show_failover(views: Iterable[FailoverView], now_ms: int, console: "Console"
     """Print each project's copies, problems and last takeover."""
     for view in views:
         _print(summary_line(view, now_ms), "dim", console)
-        for text in view.notices:
-            _print(f"! {view.project}: {text}", "red" if view.state is FailoverState.DOWN else "yellow", console)
-        if view.delay_problem:
-            _print(f"! {view.project}: {view.delay_problem}", "yellow", console)
+        for remark in view.remarks or failover_remarks(view):
+            _print(f"! {view.project}: {remark.text}", "red" if remark.tone is Tone.BAD else "yellow", console)
         if (last := view.takeover) is not None and not last.is_planned and now_ms - last.at_ms < TAKEOVER_SHOWN_MS:
             from orca.takeover_window import describe_window  # `orca status` must start fast
 

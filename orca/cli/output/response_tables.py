@@ -11,6 +11,7 @@ from orca.cli.output.text_layout import Cell, Column, clean, cut, fits, wrap
 from orca.commands.name_resolution import current_replicas, slot_name
 from orca.commands.ps import Degraded, ReplicaList, degraded_of
 from orca.model.allocation import DesiredStatus, Health, Phase
+from orca.model.conditions import service_condition
 from orca.model.core_api_view import RolloutState
 from orca.model.drill import DRILL_SUMMARY
 from orca.model.event import Severity
@@ -19,6 +20,7 @@ from orca.model.ids import display_name
 from orca.model.image_pin import short_digest
 from orca.model.node import NodeAvailability
 from orca.model.units import format_bytes, format_cpu, format_duration
+from orca.model.wording import Tone
 
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
 WHY_LINES_MAX: Final = 3
 STALE_MS: Final = 10_000
 
+_TONE_STYLES: Final = {Tone.BAD: "red", Tone.WARN: "yellow", Tone.INFO: "cyan", Tone.GOOD: "green", Tone.MUTED: "dim"}
 PHASE_STYLES: Final = {
     Phase.PENDING: "yellow",
     Phase.PREPARING: "cyan",
@@ -91,36 +94,9 @@ def replica_reason(replica: "AllocationView", now_ms: int) -> str:
 
 
 def service_state(service: "ServiceView") -> Cell:
-    """Return a service's state as one word. An error alert overrides every state that looks fine."""
-    if service.restore:
-        return Cell("restoring", "yellow")
-    state = _rollout_state(service)
-    if (postgres := service.postgres) is not None and state.text in {"healthy", "degraded"}:
-        if not postgres.accepts_writes:
-            return Cell("down", "red")
-        if postgres.problem:
-            return Cell("degraded", "red" if service.degraded else "yellow")
-    return Cell("degraded", "red") if service.degraded and state.style in {"green", "cyan"} else state
-
-
-def _rollout_state(service: "ServiceView") -> Cell:
-    if service.is_stopped or service.sleeps:
-        return Cell("stopped" if service.is_stopped else "asleep", "dim")
-    if service.rollout.state is RolloutState.FAILED:
-        return Cell("failed", "red")
-    if service.rollout.is_paused or service.rollout.state is RolloutState.AWAITING:
-        return Cell("paused" if service.rollout.is_paused else "awaiting", "yellow")
-    if service.blocked:
-        return Cell("waiting", "yellow")
-    if service.rollout.state is RolloutState.PROGRESSING:
-        return Cell("updating", "cyan")
-    if service.is_job:
-        is_over = all(replica.phase is Phase.COMPLETED for replica in current_replicas(service))
-        word = "completed" if is_over else "running"
-        return Cell(word if service.schedule is None else "scheduled", "green")
-    if service.ready >= service.replicas:
-        return Cell("healthy", "green")
-    return Cell("degraded", "yellow") if service.ready else Cell("down", "red")
+    """Return a service's state as one word."""
+    condition = service_condition(service)
+    return Cell(condition.word, _TONE_STYLES.get(condition.tone, ""))
 
 
 def route_text(route: "RouteSpec") -> str:

@@ -197,6 +197,7 @@ async def resume_command(session: Session, name: str, is_detached: bool, timeout
         help="Revision to restore (default: the previous one).",
         shell_complete=complete_revision,
     ),
+    option("--dry-run", "is_dry_run", is_flag=True, help="Only show the plan for a project."),
     undone_release_option(),
     *wait_options(),
     more="The earlier spec is deployed as a new revision. List revisions with: orca history SERVICE\n\n"
@@ -212,12 +213,19 @@ async def rollback_command(
     timeout_s: float | None,
     *,
     is_sure: bool = False,
+    is_dry_run: bool = False,
 ) -> int:
     """Roll back a service or project."""
     from orca.cli.confirmation import can_ask, confirm_despite
-    from orca.commands.rollback import rollback_service
+    from orca.cli.output.plan_text import show_dry_run
+    from orca.commands.rollback import plan_rollback, rollback_service
     from orca.commands.undone_release import rollback_risks
     from orca.model.ids import SpecRevision
+
+    if is_dry_run:
+        async with session.client() as client:
+            show_dry_run(await plan_rollback(client, name, revision), session.console)
+        return 0
 
     if not is_sure and can_ask(session.console):
         async with session.client() as client:

@@ -238,10 +238,14 @@ def _gpus(news: TopSnapshot) -> PaneTable:
 
 
 def firing(news: TopSnapshot) -> list[AlertView]:
-    """Return the firing alerts, most severe first."""
-    found = [one for one in news.alerts if one.state is AlertState.FIRING]
-    order = [Severity.ERROR, Severity.WARNING, Severity.INFO]
-    return sorted(found, key=lambda one: (one.acknowledged is not None, order.index(one.severity), -one.since_ms))
+    """Return the firing alerts in the node's order, which is by impact."""
+    return [alert for alert in news.alerts if alert.state is AlertState.FIRING]
+
+
+def _alert_text(alert: AlertView) -> str:
+    """The impact comes first, because a narrow terminal cuts off the end."""
+    headline = alert.headline if alert.facts else ""
+    return headline if alert.impact is None else f"{alert.impact.text} {headline}"
 
 
 def _alerts(news: TopSnapshot) -> PaneTable:
@@ -258,7 +262,7 @@ def _alerts(news: TopSnapshot) -> PaneTable:
                 Cell(one.rule.value, "dim" if one.acknowledged else _SEVERITIES[one.severity]),
                 clean(one.subject),
                 format_span(max(news.at_ms - one.since_ms, 0) // 1000 * 1000),
-                clean(one.headline if one.facts else ""),
+                clean(_alert_text(one)),
             ],
         )
         for one in firing(news)

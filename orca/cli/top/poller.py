@@ -18,6 +18,7 @@ from orca.client import NodeClient
 from orca.client.reads import Query
 from orca.commands.events import follow_events
 from orca.errors import NodeUnreachableError, OrcaError
+from orca.model.conditions import with_conditions
 from orca.model.core_api_view import LogRecord
 from orca.model.event import NodeEvent, Severity
 from orca.model.ids import ServiceId
@@ -181,9 +182,15 @@ class Poller:
 
     async def _services(self, client: NodeClient) -> None:
         async with client.watch_services() as replies:
-            async for reply in replies:
+            async for received in replies:
+                reply = with_conditions(received)
                 is_first = self.news.services is None
-                self._put(services=reply.services, at_ms=reply.observation.at_ms, heard_s=time.monotonic())
+                self._put(
+                    services=reply.services,
+                    counts=reply.counts,
+                    at_ms=reply.observation.at_ms,
+                    heard_s=time.monotonic(),
+                )
                 if is_first:
                     self._wake()
         raise NodeUnreachableError("the node closed the stream")

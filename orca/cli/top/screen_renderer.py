@@ -9,6 +9,7 @@ from orca.cli.top.key_handling import ConfirmMode, InputMode, PagerMode, ScreenS
 from orca.cli.top.layout import COLUMNS_MIN, ROWS_MIN, Box, window
 from orca.cli.top.panes import Pane, firing
 from orca.cli.top.snapshot import TopSnapshot
+from orca.model.conditions import count_services
 from orca.model.ids import display_name
 from orca.model.units import format_duration
 
@@ -51,16 +52,15 @@ def _paint(text: str, style: str) -> str:
 
 def _header(news: TopSnapshot, columns: int, now_s: float) -> str:
     alerts = [one for one in firing(news) if one.acknowledged is None]
-    unwell = sum(response_tables.service_state(one).style in {"red", "yellow"} for one in news.services or ())
     members = [one for one in news.members if not one.state.is_for_good]
     alive = sum(not one.state.is_gone for one in members)
     leader = next((one.name for one in news.members if one.id is not None and one.id == news.leader), "")
     parts = [_paint(" orca ", "bold reverse")]
     if news.services is not None:
+        counts = news.counts or count_services(news.services)
         parts += [
             _paint(f"{len(alerts)} alert{'' if len(alerts) == 1 else 's'}", "bold red" if alerts else "dim"),
-            f"{len(news.services)} service{'' if len(news.services) == 1 else 's'}"
-            + (_paint(f", {unwell} unhealthy", "yellow") if unwell else ""),
+            _paint(clean(counts.text), "yellow" if counts.unhealthy else ""),
             _paint(f"{alive} of {len(members)} nodes", "" if alive == len(members) else "yellow"),
             f"leader {clean(leader)}" if leader else _paint("no leader", "yellow"),
         ]
@@ -100,7 +100,7 @@ def _selection_hint(board: ScreenState, news: TopSnapshot) -> tuple[str, str]:
     if board.focus is Pane.ALERTS:
         alert = next((one for one in news.alerts if one.id == board.chosen(Pane.ALERTS, news)), None)
         if alert is not None and alert.summary is not None:
-            return alert.headline, "cyan"
+            return alert.headline_with_impact, "cyan"
         if alert is not None and alert.causes:
             return f"possible cause: {alert.causes[0].cause}: {alert.causes[0].command}", "cyan"
     if board.focus is Pane.SERVICES and (service := board.service(news)) is not None:

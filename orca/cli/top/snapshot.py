@@ -11,6 +11,7 @@ from orca.model.event import NodeEvent
 from orca.model.ids import ClusterId, NodeId, ServiceId
 from orca.model.member_view import MemberView
 from orca.model.timeseries import SeriesReply, SeriesView
+from orca.model.wording import ServiceCounts
 
 POINTS: Final = 20
 STEP_S: Final = 5
@@ -41,6 +42,7 @@ class TopSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     heard_s: float = 0.0
     leader: NodeId | None = None
     services: tuple[ServiceView, ...] | None = None
+    counts: ServiceCounts | None = None
     nodes: tuple[NodeView, ...] = ()
     members: tuple[MemberView, ...] = ()
     alerts: tuple[AlertView, ...] = ()

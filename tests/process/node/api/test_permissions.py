@@ -56,11 +56,21 @@ def test_only_harmless_routes_are_public_and_every_write_has_an_audit_name() -> 
         "GET /v1/openapi.json",
         "GET /ui",
         "GET /ui/",
+        "GET /ui/sso",
+        "GET /v1/sso/authorization",
+        "GET /v1/sso/options",
+        "POST /v1/sso/session",
         "GET /ui/manual/css/{folder}/{file}",
         "GET /ui/manual/{folder}/{file}",
         "GET /ui/{folder}/{file}",
     }
-    own_session = {"POST /v1/login-codes", "POST /v1/session", "DELETE /v1/session"}
+    own_session = {
+        "POST /v1/login-codes",
+        "POST /v1/session",
+        "DELETE /v1/session",
+        "POST /v1/sso/session",
+        "DELETE /v1/sso/session",
+    }
     for key, rule in RULES.items():
         is_change = key.split()[0] not in {"GET", "HEAD"} and key != "POST /v1/plan"
         # Git asks `info/refs` whether it may push, and goes no further when it may not.
@@ -223,6 +233,26 @@ async def test_lists_contain_only_the_callers_projects(address: Address, control
     # A replica of another project is indistinguishable from one that does not exist.
     for target in (f"/v1/logs?allocation={OTHER_PROJECT_REPLICA}", f"/v1/stats?allocation={OTHER_PROJECT_REPLICA}"):
         assert (await ask(address, "GET", target, None, **ci)).status == 404, target
+
+
+@pytest.mark.parametrize("path", ["status?", "services?", "events?", "events?everywhere=true&", "stats?", "routes?"])
+async def test_project_filter_narrows_a_list_and_never_widens_it(address, control, path):
+    ci = {"authorization": f"Bearer {control.access.add('ci', ApiRole.VIEWER, 'default').text}"}
+    every = {"authorization": f"Bearer {control.access.add('ops', ApiRole.VIEWER).text}"}
+
+    own = await ask(address, "GET", f"/v1/{path}project=default", None, **every)
+    assert (b"default/web" in own.body, b"bank/pay" in own.body) == (True, False)
+    other = await ask(address, "GET", f"/v1/{path}project=bank", None, **every)
+    assert (other.status, b"default/web" in other.body) == (200, False)
+    assert (await ask(address, "GET", f"/v1/{path}project=bank", None, **ci)).status == 403
+
+
+@pytest.mark.parametrize("path", ["previews", "previews/plan"])
+async def test_preview_needs_access_to_its_own_name_too(address, control, path):
+    ci = {"authorization": f"Bearer {control.access.add('ci', ApiRole.DEPLOYER, 'default').text}"}
+    answer = await ask(address, "POST", f"/v1/projects/default/{path}", b'{"name":"bank"}', **ci)
+    assert answer.status == 403
+    assert not control.calls
 
 
 async def test_exec_in_a_replica_of_another_project_finds_nothing(address: Address, control: FakeControl) -> None:

@@ -34,6 +34,8 @@ from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
 from node.cluster.endpoints.quorum import QuorumEndpoints
 from node.cluster.endpoints.secrets import SecretEndpoints
 from node.cluster.endpoints.shared_domains import SharedDomainEndpoints
+from node.cluster.endpoints.sso import SsoEndpoints
+from node.cluster.sso.operations import SingleSignOn
 from node.core.observed_state import ObservedTable
 from node.core.open_alerts import OpenAlerts
 from node.ingress.endpoints.certificates import CertificateEndpoints
@@ -49,6 +51,8 @@ from node.services.endpoints.deploys import DeployEndpoints
 from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.node_loss import NodeLossEndpoints
+from node.services.endpoints.previews_and_runs import PreviewAndRunEndpoints
+from node.services.endpoints.projects import ProjectEndpoints
 from node.services.endpoints.quotas import QuotaEndpoints
 from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
@@ -57,6 +61,7 @@ from node.services.endpoints.services import ServiceEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.hidden_settings import HiddenSettings
+from node.services.previews.cloning import ProjectCloner
 from node.services.restores.operations import RestoreOperations
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.exec import ExecEndpoints
@@ -115,6 +120,9 @@ class Endpoints:
             check_revisions=lambda *_: None,
             prerequisites=None,
         )
+        services = ServiceEndpoints(fake, fake, fake.membership, firing)
+        deploys = DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None)
+        cloner = ProjectCloner(fake.admitted.proposer, None, None)
         self.routes = routes_of(
             FileEndpoints(replicas, None),
             ServiceBlobEndpoints(fake, None),
@@ -124,6 +132,7 @@ class Endpoints:
             NodeAdminEndpoints(fake.node_admin),
             SecretEndpoints(fake.secrets, fake, fake),
             ApiTokenEndpoints(fake.tokens, fake, fake),
+            SsoEndpoints(SingleSignOn(fake.admitted.proposer, fake, None, None), fake.secrets, fake.tokens),
             BackupEndpoints(fake.backups, fake.secrets),
             RepositoryEndpoints(no_repository(fake)),
             VolumeEndpoints(fake.volumes, fake),
@@ -143,8 +152,10 @@ class Endpoints:
             EventEndpoints(self.events),
             SeriesEndpoints(series),
             DiagnosticsEndpoints(fake.metrics.scrape, fake.examine, firing),
-            ServiceEndpoints(fake, fake, fake.membership, firing),
-            DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None),
+            services,
+            deploys,
+            ProjectEndpoints(fake.admitted, services, fake),
+            PreviewAndRunEndpoints(deploys, fake, fake, cloner, fake.admitted.proposer, fake),
             WatchEndpoints(fake, fake, fake.membership, firing),
             ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
             NodeLossEndpoints(fake.predict_loss),

@@ -330,6 +330,9 @@ class FakeControl(FakeBlobs):
     async def resume(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         return await self._change("resume", service, request, by)
 
+    async def plan_project_rollback(self, project, *, by):
+        raise NotFoundError(f"{project} has no deploy to undo")
+
     async def rollback_project(self, project, request, *, by):
         return await self._change("rollback", ServiceId(f"{project}/web"), request, by)
 

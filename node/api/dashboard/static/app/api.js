@@ -42,6 +42,7 @@ export function withQuery(path, query) {
 }
 
 export const encodeId = (id) => id.split("/").map(encodeURIComponent).join("/");
+export const projectPath = (name, suffix = "") => `/v1/projects/${encodeURIComponent(name)}${suffix}`;
 export const servicePath = (id, suffix = "") => `/v1/services/${encodeId(id)}${suffix}`;
 
 /** Retry a request that failed without a response. Every request that the dashboard makes is safe to repeat. */

@@ -1,15 +1,11 @@
 // The cluster state that all pages share, and the views derived from it.
 
 import { setNodeTime } from "./format.js";
-import { healthWithRuns, serviceHealth } from "./health.js";
 import { usePoll } from "./polling.js";
 import { computed, watch } from "./vue.js";
 
 /** Polls: `status`, `members`, `quorum`, `alerts`. Computed lists: `services`, `nodes`, `firing`. */
 export const cluster = {};
-
-// As in orca/model/run_names.py.
-const RUN_SUFFIX = /-(\d{12}|(\d{14}|run)-[0-9a-f]{6})$/;
 
 export const isWanted = (replica) => replica.desired === "running";
 export const isVoter = (node) => node.role === "leader" || node.role === "voter";
@@ -36,21 +32,11 @@ export function useCluster() {
 
 /** List the services, each with its `runs`, newest first. */
 function listServices() {
-  const errors = cluster.firing.value.filter((alert) => alert.severity === "error");
-  const alerting = new Set(errors.flatMap((alert) => [alert.service, ...(alert.affected ?? [])]));
-  const all = (cluster.status.data?.services ?? []).map((service) => {
-    const failover = failoverOfService(service);
-    return { ...service, failover, health: serviceHealth(service, alerting.has(service.id), failover) };
-  });
-  const ids = new Set(all.map(({ id }) => id));
-  const ownerOf = ({ id, is_job }) => {
-    const owner = id.replace(RUN_SUFFIX, "");
-    return is_job && owner !== id && ids.has(owner) ? owner : "";
-  };
-  const byOwner = Map.groupBy(all, ownerOf);
-  return (byOwner.get("") ?? []).map((service) => {
-    const runs = (byOwner.get(service.id) ?? []).toSorted((a, b) => b.updated_at_ms - a.updated_at_ms);
-    return { ...service, runs, health: healthWithRuns(service, runs) };
+  const all = (cluster.status.data?.services ?? []).map((service) => ({ ...service, failover: failoverOfService(service), health: service.condition }));
+  const byOwner = Map.groupBy(all, (service) => service.run_of);
+  return (byOwner.get(null) ?? []).map((service) => {
+    const runs = (byOwner.get(service.id) ?? []).toSorted((a, b) => b.rollout.started_at_ms - a.rollout.started_at_ms);
+    return { ...service, runs };
   });
 }
 

@@ -41,6 +41,27 @@ export const dayAndTime = (atMs) => `${DAY.format(atMs)} ${CLOCK.format(atMs)}`;
 export const clockTime = (atMs) => CLOCK.format(atMs);
 export const dateTime = (atMs) => DATE.format(atMs);
 
+const ZONED = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "long" });
+export const LOCAL_ZONE = ZONED.resolvedOptions().timeZone;
+/** Format a time with its zone, so that it names one instant even in the hour when the clocks go back. */
+export const zonedTime = (atMs) => ZONED.format(atMs);
+
+/** Return the instant of a `datetime-local` value in "UTC" or the local `zone`. Throws unless there is exactly one. */
+export function instantOf(text, zone) {
+  const asUtcMs = Date.parse(`${text}Z`);
+  if (Number.isNaN(asUtcMs)) throw new Error("enter a date and a time");
+  if (zone === "UTC") return asUtcMs;
+
+  // The offsets of the day before and the day after differ if the clocks change in between.
+  const offsetMs = (atMs) => new Date(atMs).getTimezoneOffset() * 60_000;
+  const offsets = new Set([offsetMs(asUtcMs - 86_400_000), offsetMs(asUtcMs + 86_400_000)]);
+  const fitting = [...offsets].filter((offset) => offsetMs(asUtcMs + offset) === offset);
+  if (fitting.length === 1) return asUtcMs + fitting[0];
+
+  const problem = fitting.length === 0 ? "does not exist" : "occurs twice";
+  throw new Error(`that time ${problem} in ${zone}, because the clocks change; enter it in UTC`);
+}
+
 export const number = (value) => String(Math.abs(value) >= 100 ? Math.round(value) : Number(value.toPrecision(3)));
 export const percent = (share) => `${Number((share * 100).toFixed(share < 0.1 ? 1 : 0))}%`;
 export const cpu = (milli) => (milli >= 1000 ? count(Number(number(milli / 1000)), "core") : `${Number(milli.toFixed(1))}m`);

@@ -1,6 +1,6 @@
 // Small stateless building blocks.
 
-import { capitalize, dateTime, percent, relativeTime, serviceName } from "../app/format.js";
+import { capitalize, dateTime, percent, printable, relativeTime, serviceName, zonedTime } from "../app/format.js";
 import { route, serviceLink, setQuery } from "../app/router.js";
 import { denial } from "../app/session.js";
 import { component, el, h } from "../app/vue.js";
@@ -31,6 +31,18 @@ export const withManualLinks = (text) => text.split(MANUAL_REFERENCE).map((part,
 
 /** Show text in which the node marks commands with backticks. */
 export const withCode = (text) => text.split(/`([^`]+)`/).flatMap((part, index) => (index % 2 ? el("code", part) : withManualLinks(part)));
+
+/** A time in the browser's zone. Its tooltip has it in UTC, as the CLI shows and accepts it. */
+export function exactTime(atMs) {
+  const utc = new Date(atMs).toISOString().replace(".000Z", "Z");
+  return el("time.exact", { datetime: utc, title: utc }, zonedTime(atMs));
+}
+
+const UTC_TIME = /(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)/;
+const withLocalTimes = (text) => text.split(UTC_TIME).map((part, index) => (index % 2 && Date.parse(part) ? exactTime(Date.parse(part)) : part));
+
+/** Show a text that the node wrote. Its times appear in the browser's zone, except in commands. */
+export const nodeText = (text) => withCode(printable(text)).flatMap((part) => (typeof part === "string" ? withLocalTimes(part) : part));
 
 export function pageHeader({ title, parent, status, subtitle, actions }) {
   return el(

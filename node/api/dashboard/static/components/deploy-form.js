@@ -22,7 +22,7 @@ function submit(path, { text, type, project, options }) {
   return request("POST", withQuery(path, { ...options, project: type !== JSON_TYPE && project.trim() }), { body: text, type });
 }
 
-function servicePlan({ service, action, fields, placements, replaces_copies, stops_first }) {
+export function servicePlan({ service, action, fields, placements, replaces_copies, stops_first }) {
   const placement = ({ node, node_name, copies, reason }) =>
     node ? el("li", `Places ${count(copies, "replica")} on ${node_name || node}`) : el("li.problem", `Cannot place ${count(copies, "replica")}: ${reason}`);
   const effects = [

@@ -18,6 +18,7 @@ export function showToast(message) {
 /**
  * Open a dialog with a `title` and a `body()`. With `run`, it has a `confirm` button that calls `run(formValues)` and
  * then shows the message `done`. If `run` fails, the dialog stays open and shows the error.
+ * While `firstStep()` returns `{ label, run, isBusy }`, that step takes the place of the confirmation.
  */
 export function openDialog(options) {
   current.value = { ...options, key: Symbol() };
@@ -35,6 +36,10 @@ const Dialog = component(["options"], ({ options }) => {
 
   async function onSubmit(event) {
     event.preventDefault();
+    error.value = null;
+    const step = options.firstStep?.();
+    if (step) return step.run();
+
     isBusy.value = true;
     try {
       await options.run(Object.fromEntries(new FormData(event.target)));
@@ -48,10 +53,19 @@ const Dialog = component(["options"], ({ options }) => {
     refreshAll();
   }
 
+  function submitButton() {
+    const step = options.firstStep?.();
+    if (step) return el("button.button.primary", { key: "step", disabled: step.isBusy || isBusy.value }, step.label);
+
+    // The second half of a double click on the first step must not confirm a plan that nobody has read.
+    const onClick = (event) => options.firstStep && event.detail > 1 && event.preventDefault();
+    return el("button.button", { key: "confirm", class: options.isDestructive ? "danger" : "primary", disabled: isBusy.value, onClick }, options.confirm);
+  }
+
   return () =>
     el(
       "dialog",
-      { ref: element, "aria-labelledby": "dialog-title", onClose },
+      { ref: element, class: { large: options.isLarge }, "aria-labelledby": "dialog-title", onClose },
       el(
         "form",
         { onSubmit },
@@ -61,8 +75,7 @@ const Dialog = component(["options"], ({ options }) => {
         el(
           "footer.row",
           el("button.button", { type: "button", onClick: close }, options.run ? "Cancel" : "Close"),
-          options.run &&
-            el("button.button", { class: options.isDestructive ? "danger" : "primary", disabled: isBusy.value }, options.confirm),
+          options.run && submitButton(),
         ),
       ),
     );

@@ -14,6 +14,7 @@ const PATHS = {
   log: "M5 3h14v18H5zM9 8h6M9 12h6M9 16h3",
   alert: "M12 4l9 16H3zM12 10v4M12 17h.01",
   event: "M3 12h4l3-8 4 16 3-8h4",
+  audit: "M12 3l8 3v6c0 4-3 7-8 9-5-2-8-5-8-9V6zM9 12l2 2 4-4",
   deploy: "M12 16V4M7 9l5-5 5 5M4 15v5h16v-5",
   manual: "M12 6c-2-2-6-2-9-1v14c3-1 7-1 9 1 2-2 6-2 9-1V5c-3-1-7-1-9 1v14",
   theme: "M20 14A8 8 0 1 1 10 4a7 7 0 0 0 10 10z",

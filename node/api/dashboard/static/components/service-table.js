@@ -8,7 +8,8 @@ import { badge, button, none, time } from "./basics.js";
 import { table } from "./table.js";
 
 export const routeText = (route) => `${route.domain ?? "*"}${route.path ?? "/"}`;
-export const byUrgency = (services) => services.toSorted((a, b) => URGENCY[a.health.tone] - URGENCY[b.health.tone]);
+const alertRank = (service) => service.alert_rank || Number.MAX_SAFE_INTEGER;
+export const byUrgency = (services) => services.toSorted((a, b) => URGENCY[a.health.tone] - URGENCY[b.health.tone] || alertRank(a) - alertRank(b));
 
 function status(service) {
   const detail = printable(service.blocked || service.postgres?.problem || service.failover?.problem || service.diagnosis || "");

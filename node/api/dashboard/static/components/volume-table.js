@@ -2,7 +2,6 @@
 
 import { failoverOf, findNode } from "../app/cluster.js";
 import { bytes, matches, serviceName } from "../app/format.js";
-import { failoverHealth } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
 import { nodeLink } from "../app/router.js";
 import { component, el } from "../app/vue.js";
@@ -19,7 +18,7 @@ function poolOf({ project, name }) {
 
 function health(volume) {
   const { locations, mounts } = volume;
-  if (poolOf(volume) && !poolOf(volume).is_history_only) return failoverHealth(poolOf(volume));
+  if (poolOf(volume) && !poolOf(volume).is_history_only) return poolOf(volume).condition;
   if (locations.some((one) => one.postgres_role === "primary" && !isAway(one))) {
     return locations.some(isAway) ? { label: "Standby missing", tone: "warn" } : { label: "Replicated", tone: "good" };
   }

@@ -1,51 +1,72 @@
-// One project: its alerts, services, volumes and secrets, and the actions on all of its services.
+// One project: what runs, how it is protected, and the ways back.
 
-import { cluster, failoverOf, servicesOfAlert, withUserNames } from "../app/cluster.js";
-import { count, dateTime } from "../app/format.js";
-import { projectHealth, replicaCounts } from "../app/health.js";
+import { projectPath } from "../app/api.js";
+import { cluster, servicesOfAlert, withUserNames } from "../app/cluster.js";
+import { capitalize, count } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { logsLink } from "../app/router.js";
 import { canAccess } from "../app/session.js";
-import { component, h } from "../app/vue.js";
+import { component, el, h } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
-import { badge, card, empty, link, loaded, notice, pageHeader } from "../components/basics.js";
-import { failoverCard, failoverNotices } from "../components/failover-card.js";
+import { badge, card, empty, link, loaded, nodeText, notice, pageHeader } from "../components/basics.js";
+import { deployCard } from "../components/deploy-card.js";
+import { failoverCard } from "../components/failover-card.js";
+import { previewCard } from "../components/preview-card.js";
 import { projectActions } from "../components/project-actions.js";
+import { RestoreCard, restoreNotice } from "../components/restore-card.js";
+import { scheduleCard } from "../components/schedule-card.js";
 import { addSecretButton, secretTable } from "../components/secret-table.js";
 import { byUrgency, serviceTable } from "../components/service-table.js";
 import { VolumeTable } from "../components/volume-table.js";
 
+function header({ name, condition, protection, counts }, services) {
+  return pageHeader({
+    title: name,
+    parent: { href: "#/projects", label: "Projects" },
+    status: [badge(condition), protection && protection.tone !== "muted" && badge(protection)],
+    subtitle: `${counts.text} · ${counts.ready} of ${count(counts.replicas, "replica")} ready`,
+    actions: services.length > 0 && projectActions(name, services.flatMap((service) => [service, ...service.runs])),
+  });
+}
+
 export default component(["id"], ({ id: project }) => {
   if (!canAccess(project)) return () => empty(`No access to project ${project}`, link("#/projects", "View your projects"));
+  const details = usePoll(() => projectPath(project));
+  const restore = usePoll(() => projectPath(project, "/restore"));
   const secrets = usePoll(() => "/v1/secrets", 5000);
   const isOwn = (id) => id.startsWith(`${project}/`);
   const ownSecrets = (reply) => reply.secrets.filter(({ id, users = [] }) => [id, ...users].some(isOwn));
 
-  function content({ locks = [] }) {
+  const volumesAndSecrets = () => [
+    card("Volumes", h(VolumeTable, { project })),
+    card("Secrets", loaded(secrets, (reply) => secretTable(ownSecrets(reply), empty("No secrets"))), addSecretButton("small", project)),
+  ];
+
+  function content(reply) {
     const services = cluster.services.value.filter(({ id }) => isOwn(id));
     const alerts = cluster.firing.value.filter((alert) => servicesOfAlert(alert).some(isOwn));
-    const lock = locks.find((one) => one.project === project);
-    const failover = failoverOf(project);
-    const copy = cluster.status.data?.project_copies?.find((one) => one.project === project);
-    const { ready, total } = replicaCounts(services);
+    const lock = cluster.status.data.locks.find((held) => held.project === project);
+    const { preview, preview_text } = reply.project;
+    // A new preview gets its data through a restore, which its own notice describes.
+    const isCopying = preview && !preview.has_data;
     return [
-      pageHeader({
-        title: project,
-        parent: { href: "#/projects", label: "Projects" },
-        status: services.length > 0 && badge(projectHealth(services)),
-        subtitle: `${count(services.length, "service")} · ${ready} of ${count(total, "replica")} ready`,
-        actions: services.length > 0 && projectActions(project, services.flatMap((service) => [service, ...service.runs])),
-      }),
+      header(reply.project, services),
       lock && notice("warn", `Deploys are locked by ${withUserNames(lock.holder)}`, lock.note && `: ${lock.note}`),
-      copy && notice("info", `A preview of ${copy.source}. `, copy.expires_at_ms ? `It is deleted with its data at ${dateTime(copy.expires_at_ms)}.` : "It does not expire."),
-      failover && failoverNotices(failover),
+      preview && notice(preview.failure ? "bad" : "info", nodeText(capitalize(preview_text))),
+      restore.data && !isCopying && restoreNotice(restore.data),
       alerts.length > 0 && card("Firing alerts", alertList(alerts)),
       card("Services", serviceTable(byUrgency(services), empty("No services")), link(logsLink({ scope: project }), "Search logs")),
-      failover && failoverCard(failover),
-      card("Volumes", h(VolumeTable, { project })),
-      card("Secrets", loaded(secrets, (reply) => secretTable(ownSecrets(reply), empty("No secrets"))), addSecretButton("small", project)),
+      el("div.columns.top-aligned", deployCard(reply), h(RestoreCard, { project, deploys: reply.deploys })),
+      failoverCard(reply),
+      reply.schedules.map(scheduleCard),
+      previewCard(reply),
+      volumesAndSecrets(),
     ];
   }
 
-  return () => loaded(cluster.status, content);
+  return () => {
+    if (details.error?.status !== 404) return loaded(cluster.status, () => loaded(details, content));
+    // Secrets can be set before the first deploy, and volumes outlive the last service.
+    return [pageHeader({ title: project, parent: { href: "#/projects", label: "Projects" }, subtitle: "No services" }), volumesAndSecrets()];
+  };
 });

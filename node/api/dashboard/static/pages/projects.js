@@ -1,34 +1,32 @@
-// All projects that have services.
+// All projects that have services or a history.
 
-import { cluster } from "../app/cluster.js";
 import { matches } from "../app/format.js";
-import { URGENCY, projectHealth, replicaCounts } from "../app/health.js";
+import { URGENCY } from "../app/health.js";
+import { usePoll } from "../app/polling.js";
 import { projectLink, route } from "../app/router.js";
 import { component, el } from "../app/vue.js";
-import { badge, card, empty, link, loaded, pageHeader, searchField, time } from "../components/basics.js";
+import { badge, card, empty, link, loaded, none, pageHeader, searchField, time } from "../components/basics.js";
 import { table } from "../components/table.js";
 
+const serviceNames = ({ services }) => services.map((id) => id.split("/")[1]).join(", ");
+const nameCell = ({ name, preview }) => [el("a.name", { href: projectLink(name) }, name), preview && el("div.detail", `Preview of ${preview.source}`)];
+
 const COLUMNS = [
-  { title: "Project", sort: (one) => one.id, cell: (one) => el("a.name", { href: projectLink(one.id) }, one.id) },
-  { title: "Status", sort: (one) => URGENCY[one.health.tone], cell: (one) => badge(one.health) },
-  { title: "Services", kind: "wide", cell: (one) => el("span.clamp", one.names) },
-  { title: "Ready", kind: "number", cell: (one) => `${one.ready}/${one.total}` },
-  { title: "Updated", kind: "number wide", sort: (one) => -one.updatedAtMs, cell: (one) => time(one.updatedAtMs) },
+  { title: "Project", sort: ({ name }) => name, cell: nameCell },
+  { title: "Status", sort: ({ condition }) => URGENCY[condition.tone], cell: ({ condition }) => badge(condition) },
+  { title: "Protection", kind: "wide", cell: ({ protection }) => (protection ? badge(protection) : none()) },
+  { title: "Services", kind: "wide", cell: (project) => el("span.clamp", serviceNames(project)) },
+  { title: "Ready", kind: "number", cell: ({ counts }) => `${counts.ready}/${counts.replicas}` },
+  { title: "Updated", kind: "number wide", sort: (project) => -project.updated_at_ms, cell: (project) => time(project.updated_at_ms) },
 ];
 
-function projectTable() {
-  const projects = [...Map.groupBy(cluster.services.value, (service) => service.project)].map(([id, services]) => ({
-    id,
-    names: services.map(({ name }) => name).join(", "),
-    health: projectHealth(services),
-    updatedAtMs: Math.max(...services.map((service) => service.updated_at_ms)),
-    ...replicaCounts(services),
-  }));
+function projectTable({ projects }) {
+  const shown = projects.filter((project) => matches(`${project.name} ${serviceNames(project)}`, route.query.q));
   const whenEmpty = projects.length > 0 ? empty("No projects match") : empty("No projects yet", link("#/deploy", "Deploy your first service"));
-  return table(COLUMNS, projects.filter((one) => matches(`${one.id} ${one.names}`, route.query.q)), whenEmpty);
+  return table(COLUMNS, shown, whenEmpty, { rowKey: ({ name }) => name });
 }
 
-export default component([], () => () => [
-  pageHeader({ title: "Projects" }),
-  card("", [el("div.toolbar", searchField("Search by project or service")), loaded(cluster.status, projectTable)]),
-]);
+export default component([], () => {
+  const projects = usePoll(() => "/v1/projects");
+  return () => [pageHeader({ title: "Projects" }), card("", [el("div.toolbar", searchField("Search by project or service")), loaded(projects, projectTable)])];
+});

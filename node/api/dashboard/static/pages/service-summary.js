@@ -1,13 +1,14 @@
 // A service's rollout, replicas and settings.
 
-import { withQuery } from "../app/api.js";
+import { projectPath, withQuery } from "../app/api.js";
 import { isWanted } from "../app/cluster.js";
 import { bytes, capitalize, count, cpu, printable } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { component, el } from "../app/vue.js";
-import { badge, card, facts, muted, notice, time, withCode } from "../components/basics.js";
+import { badge, card, facts, loaded, muted, notice, time, withCode } from "../components/basics.js";
 import { postgresCard } from "../components/postgres-card.js";
 import { replicaTable } from "../components/replica-table.js";
+import { scheduleCard } from "../components/schedule-card.js";
 import { actionButton } from "../components/service-actions.js";
 import { routeText } from "../components/service-table.js";
 
@@ -62,7 +63,6 @@ function detailsCard(service, { resources = {}, mounts = [], deploy = {} }) {
     ["Digest", service.image_digest && el("span.mono", { title: service.image_digest }, service.image_digest.slice(0, 19))],
     ["Strategy", capitalize(deploy.strategy ?? "rolling")],
     ["Limits", limits.filter(Boolean).join(", ") || "None"],
-    ["Schedule", service.schedule && [service.schedule.cron, ...(service.schedule.events ?? [])].filter(Boolean).join(", ")],
     ["Routes", service.routes.map((route) => el("div", routeText(route)))],
     ["Mounts", mounts.map((mount) => el("div.mono", `${mount.source || "tmpfs"} → ${mount.target}`))],
   ]);
@@ -71,10 +71,12 @@ function detailsCard(service, { resources = {}, mounts = [], deploy = {} }) {
 
 export const SummaryTab = component(["service", "spec"], (props) => {
   const stats = usePoll(() => withQuery("/v1/stats", { service: props.service.id }), 5000);
+  const project = usePoll(() => props.service.schedule && projectPath(props.service.project));
+  const ownSchedule = ({ schedules }) => schedules.filter(({ service }) => service === props.service.id).map(scheduleCard);
   return () => [
     [...new Set([props.service.blocked, props.service.postgres?.problem])].map((text) => text && notice("warn", withCode(text))),
     el("div.columns", rolloutCard(props.service), detailsCard(props.service, props.spec)),
     props.service.postgres && postgresCard(props.service.postgres),
-    card("Replicas", replicaTable(props.service.allocations, stats.data?.stats ?? [])),
+    props.service.schedule ? loaded(project, ownSchedule) : card("Replicas", replicaTable(props.service.allocations, stats.data?.stats ?? [])),
   ];
 });

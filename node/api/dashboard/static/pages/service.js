@@ -3,7 +3,6 @@
 import { servicePath } from "../app/api.js";
 import { cluster, failoverOfService } from "../app/cluster.js";
 import { serviceName } from "../app/format.js";
-import { healthWithRuns, serviceHealth } from "../app/health.js";
 import { usePoll } from "../app/polling.js";
 import { projectLink, route, serviceLink } from "../app/router.js";
 import { component, el, h } from "../app/vue.js";
@@ -40,14 +39,12 @@ function content({ service, spec }) {
     (alert) => alert.service === service.id || alert.id === service.alert || alert.affected?.includes(service.id),
   );
   const failover = failoverOfService(service);
-  const health = serviceHealth(service, alerts.some((alert) => alert.severity === "error"), failover);
-  const runs = cluster.services.value.find(({ id }) => id === service.id)?.runs ?? [];
   const tab = (one) => el("a", { href: serviceLink(service.id, one.path), "aria-current": one === current ? "page" : null }, one.label);
   return [
     pageHeader({
       title: serviceName(service.id),
       parent: { href: "#/services", label: "Services" },
-      status: badge(healthWithRuns({ ...service, health }, runs)),
+      status: badge(service.condition),
       subtitle: [`${service.workload} · revision ${service.revision} · project `, link(projectLink(service.project), service.project)],
       actions: serviceActions(service),
     }),

@@ -37,7 +37,7 @@ export default component([], () => {
     return [
       pageHeader({
         title: "Services",
-        subtitle: cluster.status.data && `${count(services.length, "service")} in ${count(projects.length, "project")}`,
+        subtitle: cluster.status.data && `${cluster.status.data.counts.text} · ${count(projects.length, "project")}`,
         actions: button("Deploy", () => navigate("#/deploy"), { role: "deployer", kind: "primary" }),
       }),
       card("", [

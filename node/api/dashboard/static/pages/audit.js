@@ -1,0 +1,63 @@
+// The audit log: who changed what, and what was denied.
+
+import { withQuery } from "../app/api.js";
+import { withUserNames } from "../app/cluster.js";
+import { printable } from "../app/format.js";
+import { usePoll } from "../app/polling.js";
+import { route, setQuery } from "../app/router.js";
+import { denial } from "../app/session.js";
+import { component, el } from "../app/vue.js";
+import { badge, button, card, empty, exactTime, loaded, muted, pageHeader } from "../components/basics.js";
+import { table } from "../components/table.js";
+
+const PAGE_RECORDS = 50;
+
+function actorCell({ actor, origin, at_ms }) {
+  const name = el("span", { title: actor }, printable(withUserNames(actor)) || "anonymous");
+  return [name, el("div.detail.wide", printable(origin)), el("div.detail.narrow", exactTime(at_ms))];
+}
+
+function actionCell({ action, count, result, subject, message }) {
+  const outcome = badge({ label: result, tone: result === "ok" ? "good" : "warn" });
+  return [
+    el("div.row", el("span.mono", action), count > 1 && muted(`${count} times`), outcome),
+    [subject, message].map((text) => text && el("div.detail", printable(text))),
+  ];
+}
+
+const COLUMNS = [
+  { title: "Time", kind: "tight wide", cell: (record) => exactTime(record.at_ms) },
+  { title: "Who", cell: actorCell },
+  { title: "Action", cell: actionCell },
+];
+
+/** The node searches the whole log, so a new search starts from the latest record. */
+function filterField(name, label) {
+  const onInput = (event) => setQuery({ [name]: event.target.value, before: "" });
+  return el("input.search", { type: "search", name, placeholder: label, "aria-label": label, maxlength: 255, value: route.query[name] ?? "", onInput });
+}
+
+function recordTable({ records }) {
+  return table(COLUMNS, records.toReversed(), empty("No matching records"), { pageSize: PAGE_RECORDS, rowKey: (record) => record.index });
+}
+
+export default component([], () => {
+  if (denial("admin")) return () => [pageHeader({ title: "Audit log" }), card("", empty(denial("admin")))];
+
+  const audit = usePoll(() => {
+    const { actor, subject, before } = route.query;
+    return withQuery("/v1/audit", { limit: PAGE_RECORDS, actor, subject, before });
+  }, 5000);
+
+  return () => [
+    pageHeader({
+      title: "Audit log",
+      subtitle: "Changes and denied requests, newest first.",
+      actions: [
+        route.query.before && button("Latest", () => setQuery({ before: "" })),
+        audit.data?.records.length === PAGE_RECORDS && button("Earlier", () => setQuery({ before: audit.data.records[0].index })),
+      ],
+    }),
+    card("", [el("div.toolbar", filterField("actor", "Person or token"), filterField("subject", "Project, service or node")), loaded(audit, recordTable)]),
+  ];
+});

@@ -1,0 +1,116 @@
+"""Derive the deploy of a preview from what its source runs now, for a client that does not have the files."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from consensus.state.cluster import ClusterState
+from consensus.state.preview_queries import has_failed, is_in_use
+from consensus.state.releases import services_of
+from consensus.state.secret_pins import secret_names
+from node.cluster.secrets.spec_credentials import SpecCredentials
+from node.core.credential_masking import ciphertexts_in
+from node.core.plan_digests import plan_digest
+from node.core.proposer import Proposer
+from node.services.previews.preparation import prepare_deploy
+from orca.backup_times import format_time
+from orca.errors import ConflictError, NotAvailableError, NotFoundError
+from orca.model.core_api_view import DeployRequest
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId
+from orca.model.image_pin import without_pin
+from orca.model.preview import CopyRequest
+from orca.model.project_view import PreviewRequest
+from orca.model.secrets import secret_id
+from orca.model.spec import ServiceSpec
+from orca.model.units import format_duration
+from orca.model.wording import PlanText
+from orca.project_texts import withheld_text
+
+
+class Clone(NamedTuple):
+    """The deploy that starts a preview, and its plan."""
+
+    deploy: DeployRequest
+    text: PlanText
+    digest: str
+
+
+@dataclass(frozen=True)
+class ProjectCloner:
+    """`secret_value` returns None for a secret that this node cannot decrypt."""
+
+    proposer: Proposer
+    credentials: SpecCredentials
+    secret_value: Callable[[SecretId], bytes | None]
+
+    async def clone(self, source: ProjectName, request: PreviewRequest) -> Clone:
+        """Return the deploy of the services of `source` that are not stopped. Raises OrcaError."""
+        state = self.proposer.state
+        records = sorted(services_of(state, source), key=lambda record: record.id)
+        stored = [record.spec for record in records if not record.is_stopped]
+        if not stored:
+            raise NotFoundError(f"project {source[:80]!r} has no running service to preview", hint="see `orca ls`")
+        # A deploy to a preview that exists would replace its code and keep its data.
+        if request.name == DEFAULT_PROJECT or (is_in_use(state, request.name) and not has_failed(state, request.name)):
+            raise ConflictError(f"the project {request.name} already exists", hint="choose another name")
+
+        specs = []
+        for spec in stored:
+            revealed = await self.credentials.reveal(without_pin(spec.as_written()))
+            specs.append(replace(revealed, project=request.name))
+        deploy = DeployRequest(
+            specs=tuple(specs),
+            request_id=request.request_id,
+            note=f"preview of {source}",
+            keep_images=True,
+            # Otherwise a credential that only the source's files declared would be stored as plain text.
+            credentials=tuple(self.credentials.decrypt(source, text) for text in ciphertexts_in(stored)),
+            copy=CopyRequest(source=source, at_ms=request.at_ms, expires_s=request.expires_s, allows=request.allows),
+        )
+
+        confined = prepare_deploy(state, deploy, self.proposer.clock.wall()).request.specs
+        copied = _lacking_secrets(state, source, confined) if request.copies_secrets else []
+        secrets = {secret_id(request.name, name): self._value(secret_id(source, name)) for name in copied}
+        text = _describe(source, request, confined, copied)
+        digest = plan_digest(text, request.at_ms, [(record.id, record.current.revision) for record in records])
+        return Clone(replace(deploy, secrets=secrets, has_secret_values=True), text, digest)
+
+    def _value(self, secret: SecretId) -> bytes:
+        value = self.secret_value(secret)
+        if value is None:
+            raise NotAvailableError(f"this node cannot decrypt the secret {secret}", hint="connect to a voter")
+        return value
+
+
+def _lacking_secrets(state: ClusterState, source: ProjectName, specs: tuple[ServiceSpec, ...]) -> list[str]:
+    """Name the secrets of `source` that `specs` need. One that was set for the preview beforehand stays."""
+    lacking = set()
+    for spec in specs:
+        for name in secret_names(spec):
+            if secret_id(source, name) in state.secrets and secret_id(spec.project, name) not in state.secrets:
+                lacking.add(name)
+    return sorted(lacking)
+
+
+def _describe(
+    source: ProjectName, request: PreviewRequest, specs: tuple[ServiceSpec, ...], secrets: list[str]
+) -> PlanText:
+    when = "has now" if request.at_ms is None else f"had at {format_time(request.at_ms)}"
+    lines = [f"the preview runs the present code, on a copy of the data that {source} {when}"]
+    if withheld := withheld_text([allowance.value for allowance in request.allows]):
+        lines.append(f"it has {withheld}")
+    if secrets:
+        lines.append(f"it gets the present value of these secrets: {', '.join(secrets)}")
+    if request.expires_s is None:
+        lines.append("it does not expire")
+    else:
+        lines.append(f"it is deleted with its data after {format_duration(request.expires_s)}")
+
+    rows = []
+    for spec in specs:
+        domains = sorted({route.domain for route in spec.routes if route.domain})
+        rows.append((spec.id, ", ".join(domains)))
+    effect = f"starts {request.name} with real data, and leaves {source} as it is"
+    return PlanText(effect=effect, columns=("Service", "Domains"), rows=tuple(rows), lines=tuple(lines))

@@ -1,0 +1,1 @@
+"""Projects as a whole: their views, and the plans of their rollbacks."""
