@@ -62,7 +62,7 @@ def alerts_feature(
     state = _cluster_reader(context, cluster, tunnels)
     read_files = ConfigFiles(cluster.blob_sharing, context.blobs).read
     collector = Collector(services, state, workloads.replicas, read_files, monitoring.series.read)
-    traffic = TrafficReader(context.mesh, monitoring.recent_requests, secrets.values.readable_by)
+    traffic = TrafficReader(cluster.mesh, monitoring.recent_requests, secrets.values.readable_by)
     diagnoser = Diagnoser(services, collector, completions, DiagnosisHistory(), traffic)
     queries = AlertQueries(monitoring.events, admin, channels, services, membership, diagnoser)
     snapshot = context.alerts.source = AlertSnapshot(partial(queries.alerts, INTERNAL_VIEWER), context.alerts.changed)
