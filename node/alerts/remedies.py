@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from node.monitoring.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, EvidenceKind
-from orca.model.core_api_view import RolloutState, ServiceView
+from orca.model.core_api_view import ServiceView
 from orca.model.ids import SpecRevision, display_name
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
@@ -141,7 +141,7 @@ def _is_deploy_at_fault(alert: AlertView, service: ServiceView) -> bool:
         return True
     if not 0 <= alert.since_ms - service.rollout.started_at_ms <= LATELY_MS:
         return False
-    if _kind(alert) is CauseKind.OTHER or service.rollout.state is not RolloutState.COMPLETED:
+    if _kind(alert) is CauseKind.OTHER:
         return True
     # The diagnosis knows what a rollback would not undo, such as a secret that was changed separately.
     return alert.causes[0].command.startswith("orca rollback ")

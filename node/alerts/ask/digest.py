@@ -172,8 +172,8 @@ def _first_step(facts: Facts) -> Statement | None:
     first = min(facts.firing, key=is_handled, default=None)
     if first is None:
         return None
-    cause = f", where possibly {first.causes[0].cause}" if first.causes else ""
-    return _about(first, f"Look at {first.subject} first{cause}. {first.next_step}".rstrip())
+    cause = f" Possible cause: {first.causes[0].cause}." if first.causes else ""
+    return _about(first, f"Look at {first.subject} first.{cause} {first.next_step}".rstrip())
 
 
 def _gaps_in_history(facts: Facts, period: Period | None) -> list[str]:

@@ -49,7 +49,7 @@ def evidence_of(seen: Observation, line: str, kind: CauseKind | None) -> list[Ev
 
 
 def full_mount(seen: Observation) -> str:
-    """Describe the service's fullest mount, as in `volume files (4 MiB, at /srv)`; empty if none is full."""
+    """Describe the service's fullest mount, as in `volume files (4.0 MiB, at /srv)`; empty if none is full."""
     spaces = [space for stats in seen.stats for space in stats.mounts]
     full = [space for space in spaces if space.free_bytes < space.size_bytes * FULL_SHARE]
     mounts = {mount.target: mount for mount in seen.spec.mounts}

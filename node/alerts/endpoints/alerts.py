@@ -12,7 +12,7 @@ from node.alerts.rule_docs import rule_views
 from node.alerts.rule_engine import service_of
 from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
-from node.api.query_param_types import AlertsQuery, EndQuery, RemediesQuery
+from node.api.query_param_types import AlertsQuery, EndQuery, ProjectQuery, RemediesQuery
 from node.api.routing import CHANGE_ERRORS, WRITE_ERRORS, Call, NoBody, NoQuery, route
 from node.core.state_freshness import StateReader
 from orca.errors import (
@@ -110,7 +110,7 @@ class AlertEndpoints:
         return await self._named(call, tuple(one.id for one in found))
 
     @_route("GET", "/v1/silences", Permission(VIEWER, Scope.LIST), summary="List silences")
-    async def list_silences(self, call: Call[NoQuery, NoBody]) -> SilencesReply:
+    async def list_silences(self, call: Call[ProjectQuery, NoBody]) -> SilencesReply:
         found = tuple(
             one for one in self.alerts.silences() if _is_within_projects(call.caller, one.service, one.project)
         )

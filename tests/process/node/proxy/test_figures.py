@@ -219,6 +219,8 @@ async def test_figures_agree_with_the_client(name, tmp_path):
 
         assert 0.9 * DELAY_S <= shown(world, "latency_p95_s") <= 1.1 * max(seconds.values())
         assert shown(world, "error_share") == errors / 3
+        failing = {path: 1 for path, status in statuses.items() if status >= 500}
+        assert world.proxy.services()[WEB].failing_paths == failing
 
         assert scraped(world, "orca_service_answers_total", code="5xx") == errors
         assert scraped(world, "orca_proxy_responses_total", code="5xx") == errors

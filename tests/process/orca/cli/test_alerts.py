@@ -47,13 +47,12 @@ async def test_alert_is_listed_shown_explained_acknowledged_and_resolved(node: s
     explained = await told(node, "explain", LOOP)
     assert explained.startswith(shown)
     assert "on the third allocation.restarting" in explained
-    label, sentence, evidence = explained.splitlines()[-3:]
+    label, account = explained.splitlines()[-2:]
     assert label == "account written by the model large; check it against the evidence:"
-    assert sentence.startswith("  web restarted 3 times")
-    assert evidence == f"    [1] {sentence.strip()}"
+    assert account == "  nothing to add to the headline"
     report = await told(node, "report", "web")
     assert report.startswith(f"# Incident report: `{LOOP}`\n")
-    assert f"- **[1]** `{sentence.strip()}`" in report
+    assert "- **[1]** `web restarted 3 times" in report
     assert "acknowledged" in await told(node, "ack", "web", "--reason", "on it")
     assert "acknowledged" in await told(node)
     assert "on it" in await told(node, "show", LOOP)

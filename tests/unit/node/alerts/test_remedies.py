@@ -5,7 +5,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.alerts.remedies import LATELY_MS, remedies_of
+from node.alerts.remediation_policy import allowed
+from node.alerts.remedies import LATELY_MS, remedies_of, why_no_remedy
+from orca.config import AutoRemediateSection
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision
@@ -13,6 +15,7 @@ from orca.model.remedy import Remedy, RemedyAction
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import spec
 from tests.support.orca.commands.views import NOW_MS, allocation_view, service
+from tests.unit.node.alerts.impact.test_assessment import alert as surge
 
 R = AlertRule
 LIMITED: dict[str, Any] = {"resources": {"memory_bytes": 2**27}}
@@ -65,7 +68,7 @@ def actions(rule: AlertRule, **fields: Any) -> list[str]:
         (R.QUEUE_FULL, {}, ["scale"]),
         (R.QUEUE_FULL, {"ready": False}, []),
         (R.QUEUE_FULL, {"singleton": {}, "deploy": {"order": "stop-first", "max_surge": 0, "max_unavailable": 1}}, []),
-        (R.SLOW_ANSWERS, {"after_ms": LATELY_MS + 1}, ["scale", "restart"]),
+        (R.SLOW_ANSWERS, {"after_ms": LATELY_MS + 1}, []),
         (R.UNHEALTHY, {}, ["rollback", "restart"]),
         (R.NODE_FAILED, {}, []),
         (R.DISK_PRESSURE, {}, []),
@@ -104,6 +107,47 @@ def test_resolved_or_stopped_alert_has_no_actions() -> None:
     assert remedies_of(firing, stopped, spec("web"), ()) == ()
 
 
-def test_no_replicas_are_added_at_the_connection_limit_of_a_database():
-    limit = PossibleCause(cause="", because="", command="", kind=CauseKind.CONNECTION_LIMIT)
-    assert ["scale" in actions(R.SLOW_ANSWERS, causes=one) for one in ((), (limit,))] == [True, False]
+def caused_by(kind, command=""):
+    return (PossibleCause(cause="", because="", command=command, kind=kind),)
+
+
+@pytest.mark.parametrize(
+    ("kind", "command", "expected"),
+    [
+        (CauseKind.CPU_LIMIT, "", ["scale"]),
+        (CauseKind.CONNECTION_LIMIT, "", []),
+        (CauseKind.OPEN_FILES_LIMIT, "", ["restart"]),
+        (CauseKind.APPLICATION_ERROR, "orca rollback web", ["rollback"]),
+        (CauseKind.INVALID_CONFIG, "orca secrets ls", []),
+    ],
+)
+def test_action_follows_the_cause(kind, command, expected):
+    assert actions(R.SLOW_ANSWERS, causes=caused_by(kind, command)) == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "reason"),
+    [
+        (CauseKind.AUTHENTICATION, "same credentials"),
+        (CauseKind.DISK_FULL, "no space"),
+        (CauseKind.LOCKED, "same lock"),
+    ],
+)
+@pytest.mark.parametrize("rule", [R.ERROR_SURGE, R.SLOW_ANSWERS, R.UNHEALTHY, R.QUEUE_FULL])
+def test_cause_outside_the_replicas_has_no_action_even_after_a_deploy(rule, kind, reason):
+    causes = caused_by(kind, "orca rollback web")
+    assert actions(rule, causes=causes) == []
+    assert reason in why_no_remedy(surge(causes=causes))
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [({"is_stopped": True}, ["start"]), ({"replicas": 0}, ["scale"]), ({"is_stopped": True, "restore": "running"}, [])],
+)
+def test_only_an_operator_brings_back_a_stopped_dependency(fields, expected):
+    root = msgspec.structs.replace(service("redis"), **fields)
+    found = remedies_of(
+        surge(root_service=root.id, causes=caused_by(CauseKind.DEPENDENCY_DOWN)), root, spec("redis"), ()
+    )
+    assert [(remedy.action.value, remedy.service) for remedy in found] == [(action, root.id) for action in expected]
+    assert allowed(found, AutoRemediateSection(actions=(RemedyAction.SCALE,))) is None

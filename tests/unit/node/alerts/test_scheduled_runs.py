@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.alerts.diagnosis.timeline import timeline_of
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.rule_engine import evaluate
 from orca.model.event import EventKind, NodeEvent
@@ -66,3 +67,18 @@ def test_manual_run_joins_the_alert_only_with_the_usual_command(subject):
     failed = of_run(1, K.ALLOCATION_FAILED, service=MANUAL, subject=subject)
     removed = of_run(1, K.SERVICE_REMOVED, service=MANUAL, actor="admin")
     assert states(events_of(failed, removed)) == [(subject or MANUAL, "resolved")]
+
+
+def test_alert_describes_the_last_run_and_dates_each_run_by_its_own_failure():
+    events = events_of(
+        of_run(0, K.ALLOCATION_COMPLETED), of_run(1, K.ALLOCATION_FAILED), of_run(2, K.ALLOCATION_FAILED)
+    )
+    (alert,) = evaluate(events, 100, {}, frozenset())
+    assert alert.facts == (
+        "shop/export-202612281202 failed permanently: 1 replica on n-2.",
+        "At least 2 runs have failed since the last success.",
+    )
+    timeline = timeline_of(alert, {alert.id: alert}, (), {}, {event.service: [event] for event in events})
+    assert [(step.at_ms, step.text) for step in timeline] == [
+        (run.at_ms, f"{run.service} failed") for run in events[1:]
+    ]

@@ -39,7 +39,7 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
     assert refused.status == 403
     assert alert.prose is None
     assert written is not None
-    assert written.sentences[0].text == alert.facts[0]
+    assert written.sentences[0].evidence == written.lines[:1] != ()
     assert alert.causes[0].cause == "a dependency is unreachable"
     assert alert.causes[0].because == "its log says “ECONNREFUSED”"
     assert alert.output[0] == "redis: connect ECONNREFUSED 10.0.0.7:6379 password=[redacted]"
@@ -47,7 +47,9 @@ async def test_replica_logs_only_reorder_the_causes() -> None:
     assert "orca rm web" not in {one.command for one in alert.causes}
 
 
-async def test_diagnosis_says_that_the_logs_could_not_be_read() -> None:
+async def test_diagnosis_says_that_the_logs_could_not_be_read_and_tries_again(monkeypatch) -> None:
+    monkeypatch.setattr("node.alerts.diagnosis.collector.RETRY_S", 0)
+
     @contextlib.asynccontextmanager
     async def failing_logs(selection, **options):
         raise RuntimeFailedError("the engine went away")
@@ -61,6 +63,10 @@ async def test_diagnosis_says_that_the_logs_could_not_be_read() -> None:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client:
             alert = (await client.alert_causes(LOOP)).alert
+            del control.logs
+            control.output = ["connect ECONNREFUSED 10.0.0.7:6379"]
+            retried = (await client.alert_causes(LOOP)).alert
+    assert "ECONNREFUSED" in retried.summary.text
     assert alert.summary.text.endswith("The logs of web could not be read.")
     assert alert.evidence[-1].text == "the logs of web could not be read: the engine went away"
 

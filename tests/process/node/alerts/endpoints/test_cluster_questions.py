@@ -86,3 +86,21 @@ async def test_project_token_gets_no_answers_about_other_projects() -> None:
                 assert b"bank/pay" in answer.body
             if question == "is+web+ok":
                 assert "no service" in msgspec.json.decode(answer.body)["reason"]
+
+
+async def test_summary_covers_only_the_projects_of_the_token() -> None:
+    control = await crashing_node()
+    token = control.access.add("ci", ApiRole.VIEWER, "bank").text
+    async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
+        for path in (
+            "alerts/summary",
+            "alerts/summary?since_ms=0",
+            "ask?question=what+happened+today&utc_offset_s=-3600",
+        ):
+            reply = await ask(addresses.tcp[0], "GET", f"/v1/{path}", None, authorization=f"Bearer {token}")
+            assert b"Look at bank/pay first" in reply.body
+            assert b"web" not in reply.body
+        backwards = await ask(addresses.tcp[0], "GET", "/v1/alerts/summary?since_ms=2&until_ms=1", None)
+        printed = await orca("{}:{}".format(*addresses.tcp[0]), "alerts", "summary")
+    assert backwards.status == 400
+    assert printed.stdout.startswith(b"2 alerts are firing now.\nbroken:\n")

@@ -6,6 +6,7 @@ from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.model_topic import needs_model, with_topic
 from node.alerts.ask.question_parser import KnownNames
 from node.alerts.ask.topics import Topic
+from orca.cli.conversation import QUESTIONS_MAX, Conversation
 from orca.model.spec import ContainerImage, ServiceSpec
 from simulations.bench.incidents import view_of
 
@@ -31,6 +32,13 @@ KNOWN = KnownNames(services=tuple(view_of(one, ready=1) for one in SPECS), specs
         (["is store ok", "how do I fix it"], Topic.FIX, ["store"]),
         (["how much memory does store use", "what about redis?"], Topic.MEMORY, ["sessions"]),
         (["where is store", "and web1?", "which image is it"], Topic.VERSION, ["web1"]),
+        (["is store ok", "what changed?"], Topic.CHANGES, ["store"]),
+        (["is store ok", "did anything change?"], Topic.CHANGES, ["store"]),
+        (["is store ok", "what do the logs say?"], Topic.LOGS, ["store"]),
+        (["is store ok", "what is wrong with it?"], Topic.DOWN, ["store"]),
+        (["is store ok", "are all requests failing?"], Topic.DOWN, ["store"]),
+        (["is store ok", "what changed?", "who made the last deploy?"], Topic.AUTHOR, ["store"]),
+        (["is store ok", "what uses the most memory?"], Topic.MEMORY, []),
         (["is store ok", "is everything ok?"], Topic.HEALTH, []),
         (["is store ok", "what's broken?"], Topic.DOWN, []),
     ],
@@ -50,3 +58,18 @@ def test_model_chooses_the_topic_only_when_keywords_do_not():
     assert [needs_model(one, parse_conversation([], one, KNOWN)) for one in (clear, vague)] == [False, True]
     parsed = parse_conversation([], vague, KNOWN)
     assert [with_topic(parsed, one).topic for one in (Topic.SLOW, None)] == [Topic.SLOW, Topic.HEALTH]
+
+
+def test_description_means_the_service_in_the_project_of_the_last_question():
+    other = ServiceSpec(project="bank", name="ledger", source=ContainerImage(image="postgres:16"))
+    known = KnownNames(services=(*KNOWN.services, view_of(other, ready=1)), specs={**KNOWN.specs, other.id: other})
+    assert len(parse_conversation([], "is the database ok?", known).services) == 2
+    assert parse_conversation(["is web1 ok?"], "is the database ok?", known).services == ("default/store",)
+
+
+def test_subject_outlasts_the_question_that_named_it():
+    conversation = Conversation()
+    for question in ["is store ok?", *["and its logs?"] * 2 * QUESTIONS_MAX]:
+        conversation.add(question, ["store"])
+    assert len(conversation.questions) == QUESTIONS_MAX
+    assert parse_conversation(conversation.questions, "since when?", KNOWN).services == ("default/store",)

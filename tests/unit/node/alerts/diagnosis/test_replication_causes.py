@@ -99,7 +99,7 @@ async def test_alert_names_replication_and_proposes_nothing_about_the_app():
     assert candidate_lines(replace(found, output=("the cache is cold",)), found.summary.text) == ()
 
     view = api().view
-    own = replace(found, root_service=view.id)
+    own = replace(found, service=view.id, root_service=view.id, rule=AlertRule.UNHEALTHY)
     assert remedies_of(replace(own, causes=()), view, HELD, ())
     assert remedies_of(own, view, HELD, ()) == ()
 

@@ -12,10 +12,10 @@ from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.rule_engine import evaluate
 from node.core.service_references import dependencies_of, hosts_in
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
-from orca.model.core_api_view import AllocationView, FieldChange, RevisionView, StatsView
+from orca.model.core_api_view import AllocationView, FieldChange, MountSpace, RevisionView, StatsView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.listener import Listener
-from orca.model.spec import ContainerImage, PortSpec, RouteSpec, ServiceSpec
+from orca.model.spec import ContainerImage, MountSpec, PortSpec, RouteSpec, ServiceSpec
 from simulations.bench.incidents import view_of
 
 replace = msgspec.structs.replace
@@ -336,3 +336,20 @@ def test_changed_server_that_closes_connections_is_blamed_with_its_reason(last):
 def test_error_response_is_not_blamed_on_another_dependency_that_logs_an_error():
     client = service("api", 80, "ERROR http://db/: HTTP Error 503", rule=SURGE, env={"A": "http://kv"})
     assert first_cause(client, service("db", 5432), service("kv", 81, "ERROR shard 4 is sealed"))[0] == "db"
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "cause"), [(0, "its volume files (4.0 MiB, at /srv) is full"), (2**21, "its disk is full")]
+)
+def test_volume_is_named_only_if_it_was_measured_as_full(free_bytes, cause):
+    seen = api("OSError: [Errno 28] No space left on device", mounts=(MountSpec(source="files", target="/srv"),))
+    stats = replace(seen.stats[0], mounts=(MountSpace(target="/srv", size_bytes=2**22, free_bytes=free_bytes),))
+    assert first_cause(replace(seen, stats=(stats,))) == ("api", CauseKind.DISK_FULL, cause)
+
+
+@pytest.mark.parametrize(("repeats", "is_new", "is_quoted"), [(9, True, True), (2, True, False), (9, False, False)])
+def test_slow_service_quotes_what_its_dependency_has_begun_to_repeat(repeats, is_new, is_quoted):
+    line = "[55] LOG: process 55 still waiting for AccessShareLock on relation 16384 of database 5 after 1000.1 ms"
+    database = replace(service("db", 5432), lines=informative_lines([line] * repeats, [] if is_new else [line]))
+    found = diagnose("default/api", project_of(api(rule=AlertRule.SLOW_ANSWERS), database))
+    assert (found.line == line, found.is_clear) == (is_quoted, False)
