@@ -56,6 +56,7 @@ nav:
       - operations.md
       - upgrades.md
       - security.md
+      - sso.md
   - "Guides: monitoring":
       - alerts.md
       - logs.md

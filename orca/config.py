@@ -215,6 +215,8 @@ class AutoRemediateSection(_Section, frozen=True):
     """Maximum actions per hour. Each service gets at most one, so an ineffective action is not repeated."""
 
     def __post_init__(self) -> None:
+        if RemedyAction.START in self.actions:
+            raise ValueError("ai.auto_remediate.actions cannot contain `start`: only an operator may undo a stop")
         if not self.after_s >= 0:
             raise ValueError(f"ai.auto_remediate.after_s is {self.after_s:g}; must be at least 0")
         if not 1 <= self.per_hour <= 100:

@@ -19,6 +19,7 @@ from tests.support import failure_logs, lengths
 from tests.support.docker_compose import why_no_compose
 from tests.support.images import engine_answers, ensure_image, why_no_docker
 from tests.support.llama_model import INSTALLED_MODEL, why_no_model
+from tests.support.oidc.provider import why_no_provider
 from tests.support.pebble import why_no_pebble
 from tests.support.schedule import rank, work_unit
 from tests.support.serf_agent import why_no_serf
@@ -45,6 +46,7 @@ PREREQUISITES = {
     "compose": why_no_compose,
     "browser": why_no_browser,
     "wasm_apps": missing_toolchain,
+    "oidc": why_no_provider,
 }
 """By marker, a function that returns why its tests cannot run."""
 

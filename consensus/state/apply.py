@@ -48,6 +48,7 @@ from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.public_address import PublicAddressCommand
 from consensus.state.commands.restores import RestoreCommand
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
+from consensus.state.commands.sso import SsoCommand
 from consensus.state.drill import confine
 from consensus.state.handlers.acme_orders import apply_order
 from consensus.state.handlers.alerts import apply_alert
@@ -85,6 +86,7 @@ from consensus.state.handlers.service_removal import expire_former_services
 from consensus.state.handlers.services import apply_service, is_up_to_date
 from consensus.state.handlers.shared_domains import apply_domain, check_claims
 from consensus.state.handlers.spec_credentials import add_credential_key, encrypt_revisions
+from consensus.state.handlers.sso import apply_sso
 from consensus.state.handlers.tokens import apply_token
 from consensus.state.handlers.volume_cleanup import apply_cleanup
 from consensus.state.handlers.volume_moves import apply_move
@@ -115,6 +117,7 @@ def _handlers() -> dict[type, _Handler]:
         (SetTunnel, set_tunnel),
         (NodeCommand, apply_node),
         (TokenCommand, apply_token),
+        (SsoCommand, apply_sso),
         (AuthorityCommand, apply_authority),
         (SecretCommand, apply_secret),
         (WebhookCommand, apply_webhook),

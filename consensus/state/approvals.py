@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.sso_access import may_deploy
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
 from orca.model.ids import ProjectName, WebhookId
 from orca.model.image_reference import DEFAULT_REGISTRY, parse_reference
@@ -56,10 +57,12 @@ def destinations(spec: ServiceSpec) -> set[str]:
 
 
 def is_unlimited(state: ClusterState, actor: str) -> bool:
-    """Return whether `actor` is known to have no project limits. A token or webhook that is gone is not."""
+    """Return whether `actor` is known to have no project limits. A token, user or webhook that is gone is not."""
     kind, _, name = actor.partition(":")
     if kind == "token":
         return any(one.name == name and not one.projects for one in tuple(state.api_tokens.values()))
+    if kind == "sso":
+        return may_deploy(state, name, ())
     if kind == "webhook":
         hook = state.webhooks.get(WebhookId(name))
         return hook is not None and not hook.projects

@@ -42,6 +42,7 @@ from consensus.state.records import (
     SecretRecord,
     ServiceRecord,
     SilenceRecord,
+    SsoUserRecord,
     WebhookRecord,
     notification_key,
 )
@@ -69,6 +70,7 @@ from orca.model.ids import (
 from orca.model.roles_and_ca_states import AuthorityState
 from orca.model.secrets import certificate_secret
 from orca.model.spec import ServiceSpec
+from orca.model.sso import SsoRule
 from orca.model.units import WallMs
 
 REQUESTS_KEPT = 4_096
@@ -122,6 +124,8 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     retired_subnets: dict[str, NodeId] = {}
     join_tokens: dict[TokenId, JoinTokenRecord] = {}
     api_tokens: dict[TokenId, ApiTokenRecord] = {}
+    sso_rules: dict[str, SsoRule] = {}
+    sso_users: dict[str, SsoUserRecord] = {}
     authorities: dict[str, AuthorityRecord] = {}
     data_keys: dict[int, DataKeyRecord] = {}
     secrets: dict[SecretId, SecretRecord] = {}
@@ -213,6 +217,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._check_alerts()
         self._check_nodes()
         self._check_trust()
+        self._check_sso()
         self._check_secret_versions()
         assert self.schema > 2 or not self.deploy_marks, "deploy marks need schema 3"
         assert self.schema > 3 or not (self.releases or self.restores), "releases and restores need schema 4"
@@ -314,6 +319,14 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for name, lease in self.leases.items():
             assert lease.name == name, f"lease {name} is stored under the wrong key"
             assert lease.renewed_clock_ms <= self.clock_ms, f"lease {name} was renewed in the future"
+
+    def _check_sso(self) -> None:
+        assert self.schema > 4 or not (self.settings.sso or self.sso_rules), "single sign-on needs schema 5"
+        assert self.settings.sso or not self.sso_users, "single sign-on is off, but has users"
+        for name, user in self.sso_users.items():
+            assert any(principal in self.sso_rules for principal in user.principals), f"no rule admits {name}"
+        for token in self.api_tokens.values():
+            assert not token.user or token.user in self.sso_users, f"session {token.id} has outlived its user"
 
     def _check_trust(self) -> None:
         for version, key in self.data_keys.items():

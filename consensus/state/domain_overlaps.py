@@ -74,7 +74,9 @@ def overlap_warnings(
 
 
 def has_limited_actors(state: ClusterState) -> bool:
-    """Return whether any token or webhook is limited to projects; otherwise projects need not distrust each other."""
+    """Return whether anyone is limited to projects; otherwise projects need not distrust each other."""
+    if any(rule.projects for rule in state.sso_rules.values()):
+        return True
     return any(one.projects for one in state.api_tokens.values()) or any(
         one.projects for one in state.webhooks.values()
     )

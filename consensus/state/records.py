@@ -35,6 +35,7 @@ from orca.model.rebalance_view import Rebalancing
 from orca.model.roles_and_ca_states import ApiRole, AuthorityState, NodeRole
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
+from orca.model.sso import SsoSettings
 from orca.model.units import WallMs
 
 
@@ -375,7 +376,10 @@ class JoinTokenRecord(Record, frozen=True, kw_only=True):
 
 
 class ApiTokenRecord(Record, frozen=True, kw_only=True):
-    """An API token. Only the SHA-256 of its secret is stored. Empty `projects` means all."""
+    """An API token. Only the SHA-256 of its secret is stored. Empty `projects` means all.
+
+    With `user` (schema 5), it is a session of single sign-on.
+    """
 
     id: TokenId
     name: str
@@ -385,6 +389,21 @@ class ApiTokenRecord(Record, frozen=True, kw_only=True):
     created_by: str
     projects: tuple[ProjectName, ...] = ()
     expires_at_ms: WallMs | None = None
+    user: str = ""
+
+    def is_expired(self, now_ms: WallMs) -> bool:
+        """Return whether the token's lifetime is over."""
+        return self.expires_at_ms is not None and now_ms >= self.expires_at_ms
+
+
+class SsoUserRecord(Record, frozen=True, kw_only=True):
+    """A user of single sign-on, with the address and groups of their last sign-in.
+
+    It outlasts their sessions, because their webhooks and approvals must not end when they sign out.
+    """
+
+    principals: tuple[str, ...]
+    signed_in_at_ms: WallMs
 
 
 class AuthorityRecord(Record, frozen=True, kw_only=True):
@@ -577,7 +596,8 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     `gossip_key_removals` is the number of removed nodes as of the last gossip key rotation for a removal. `is_moving`
     means that a rebalancing round is in progress, and `moved_at_ms` is when one last started, advanced or ended.
     `backup_recipient` is the age public key that backups are encrypted to, if any. `upgraded_at_ms` (schema 3) is when
-    the schema was last raised. For `is_drill` (schema 4), see `consensus.state.drill`.
+    the schema was last raised. For `is_drill` (schema 4), see `consensus.state.drill`. `sso` (schema 5) is None while
+    single sign-on is off.
     """
 
     name: str = ""
@@ -590,6 +610,7 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     backup_recipient: str = ""
     upgraded_at_ms: WallMs = WallMs(0)
     is_drill: bool = False
+    sso: SsoSettings | None = None
 
 
 class Outcome(Record, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from consensus.state.cluster import ClusterState
+from consensus.state.sso_access import access_of, may_deploy
 from orca.model.allowed_hosts import embedded_address
 from orca.model.connectivity import network_of
 from orca.model.core_api_view import RolloutState
@@ -45,11 +46,14 @@ class _Port(NamedTuple):
 def limited_projects(state: ClusterState, actor: str, specs: Iterable[ServiceSpec]) -> Collection[ProjectName]:
     """Return the projects that `actor` is limited to, or none if it is not.
 
-    Automatic fixes, and tokens and webhooks that were removed meanwhile, are limited to the projects of `specs`.
+    Automatic fixes, and tokens, users and webhooks that were removed meanwhile, are limited to the projects of `specs`.
     """
     kind, _, name = actor.partition(":")
     if kind == "token":
         found = [one.projects for one in state.api_tokens.values() if one.name == name]
+    elif kind == "sso":
+        access = access_of(state, name)
+        found = [access.projects] if access and may_deploy(state, name, access.projects) else []
     elif kind == "webhook":
         found = [one.projects for one in state.webhooks.values() if one.id == name]
     else:

@@ -23,7 +23,8 @@ class FailureLimiter:
     over it gets a short response and is disconnected, and nothing is logged.
     """
 
-    def __init__(self, now: Instant, *, addresses_max: int = ADDRESSES_MAX) -> None:
+    def __init__(self, now: Instant, *, addresses_max: int = ADDRESSES_MAX, burst: int = BURST) -> None:
+        self._burst = burst
         self._addresses_max = addresses_max
         self._buckets: dict[str, TokenBucket] = {}
         self._all = TokenBucket(REFILL_IN_ALL_PER_S, BURST_IN_ALL, now)
@@ -38,7 +39,7 @@ class FailureLimiter:
     def fail(self, address: str, now: Instant) -> bool:
         """Count a failure from `address`; return False if it is over the limit."""
         key = _network(address)
-        bucket = self._buckets.pop(key, None) or TokenBucket(REFILL_PER_S, BURST, now)
+        bucket = self._buckets.pop(key, None) or TokenBucket(REFILL_PER_S, self._burst, now)
         self._buckets[key] = bucket  # most recently used last
         if len(self._buckets) > self._addresses_max:
             del self._buckets[next(iter(self._buckets))]

@@ -20,7 +20,7 @@ from node.api.local_access.policy import RELAYED, UNIDENTIFIED, LoopbackTrust
 from node.api.token_management import ApiTokens
 from orca.errors import ForbiddenError, OrcaError, RateLimitedError, UnauthorizedError
 from orca.http import Request
-from orca.model.api_token import parse_api_token
+from orca.model.api_token import is_session_token, parse_api_token
 from orca.model.ids import NodeId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.session_view import RELAY_HEADER
@@ -28,12 +28,14 @@ from orca.model.units import Instant
 
 RECHECK_S: Final = 1.0
 """The longest time a stream outlives its token."""
+REPLICATION_WAIT_S: Final = 1.0
+_REPLICATION_POLL_S: Final = 0.05
 HEADER_MAX: Final = 4096
 _SCHEME: Final = "bearer"
 _PASSWORD: Final = "basic"  # noqa: S105 - the name of a scheme
 _AUTH_HINT: Final = (
     "pass a token with --token, $ORCA_TOKEN or `authorization: Bearer …`; create one on a node with `orca token "
-    "create --api NAME`"
+    "create --api NAME`, or run `orca login` if the cluster has single sign-on"
 )
 
 
@@ -69,6 +71,19 @@ class Authenticator:
         """Return whether `identify` depends on `peer.local`, and it is not set yet."""
         is_due = peer.local is None and self.loopback is LoopbackTrust.ADMINS and self.may_trust(peer)
         return is_due and request.header("authorization") is None
+
+    async def wait_for_session(self, request: Request) -> None:
+        """Wait briefly if `request` has a token from single sign-on that this node does not know.
+
+        Behind a load balancer, the first request of a session can arrive before the log entry that opened it.
+        """
+        text = (request.header("authorization") or "").partition(" ")[2].removeprefix(SESSION_PREFIX)
+        token = parse_api_token(text) if is_session_token(text) else None
+        if token is None:
+            return
+        with trio.move_on_after(REPLICATION_WAIT_S):
+            while self.tokens.grant(token.id) is None:  # noqa: ASYNC110 - the entry's index is not known
+                await trio.sleep(_REPLICATION_POLL_S)
 
     def identify(self, peer: Peer, request: Request) -> Caller:
         """Return the caller of `request`.
@@ -120,6 +135,11 @@ class Authenticator:
 
     def _by_dashboard_secret(self, peer: Peer, secret: str, request: Request) -> Caller:
         """Return the caller behind a session, or behind a login code, which is valid only for signing in."""
+        token = secret.removeprefix(SESSION_PREFIX)
+        if is_session_token(token):  # from single sign-on, so every node knows it
+            user = self._by_token(peer, [f"{_SCHEME} {token}"], takes_password=False)
+            return msgspec.structs.replace(user, origin=f"{peer} (dashboard)")
+
         if secret.startswith(SESSION_PREFIX):
             caller, problem = self.sessions.find(secret), "the dashboard session has ended"
         else:
@@ -208,6 +228,7 @@ class ClientAuth:
         if self._connection is not None and self._trust.needs_lookup(self.peer, request):
             local = await self._trust.local_access.identify(self._connection)
             self.peer = msgspec.structs.replace(self.peer, local=local)
+        await self._trust.wait_for_session(request)
         return self._trust.identify(self.peer, request)
 
     def revocation_watcher(self, caller: Caller) -> RevocationWatcher:

@@ -95,7 +95,7 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
 def caller_of(grant: TokenGrant, origin: str, *, is_relayed: bool = False) -> Caller:
     """Return the caller that holds the token of `grant`."""
     return Caller(
-        actor=f"token:{grant.name}",
+        actor=f"sso:{grant.user}" if grant.user else f"token:{grant.name}",
         origin=origin,
         role=grant.role,
         projects=grant.projects,

@@ -64,7 +64,11 @@ def verify_identity(passport: ForwardedIdentity, peer: NodeId, grant: TokenGrant
     if passport.token is not None:
         if grant is None or grant.token != passport.token:
             raise UnauthorizedError(f"access denied for {passport.actor[:80]}: the token was revoked or has expired")
-        return caller_of(grant, origin, is_relayed=True)
-    if passport.actor.startswith("token:"):
+        caller = caller_of(grant, origin, is_relayed=True)
+        # A project filter narrows the caller on the first node. It can never widen the grant.
+        if passport.projects and all(caller.can_access(project) for project in passport.projects):
+            return msgspec.structs.replace(caller, projects=passport.projects)
+        return caller
+    if passport.actor.startswith(("token:", "sso:")):
         raise ForbiddenError(f"{peer} forwarded a request from {passport.actor[:80]} without its token ID")
     return Caller(actor=passport.actor, origin=origin, role=passport.role, projects=passport.projects, is_relayed=True)

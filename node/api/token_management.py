@@ -5,6 +5,7 @@ from consensus.state.commands import CreateApiToken, RevokeApiToken
 from consensus.state.handlers.tokens import api_token_problem
 from node.core.proposer import Proposer
 from orca.errors import UnauthorizedError
+from orca.model.api_token import SESSION_ID_PREFIX
 from orca.model.ids import RequestId, TokenId
 from orca.model.roles_and_ca_states import Author, TokenGrant
 from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
@@ -21,13 +22,14 @@ class ApiTokens:
         """Return the token's grant. Raises UnauthorizedError if it is unknown, wrong or expired."""
         problem = api_token_problem(self._proposer.state, token, secret_hash, self._proposer.clock.wall())
         if problem:
-            raise UnauthorizedError(problem)
+            hint = "sign in again; on the command line, run `orca login`" if token.startswith(SESSION_ID_PREFIX) else ""
+            raise UnauthorizedError(problem, hint=hint)
         return _grant(self._proposer.state.api_tokens[token])
 
     def grant(self, token: TokenId) -> TokenGrant | None:
         """Return the current grant of an authenticated token, or None if it was revoked or has expired."""
         record = self._proposer.state.api_tokens.get(token)
-        if record is None or _is_expired(record, self._proposer.clock.wall()):
+        if record is None or record.is_expired(self._proposer.clock.wall()):
             return None
         return _grant(record)
 
@@ -71,12 +73,8 @@ class ApiTokens:
         await self._proposer.commit(command)
 
 
-def _is_expired(record: ApiTokenRecord, now: WallMs) -> bool:
-    return record.expires_at_ms is not None and now >= record.expires_at_ms
-
-
 def _grant(record: ApiTokenRecord) -> TokenGrant:
-    return TokenGrant(token=record.id, name=record.name, role=record.role, projects=record.projects)
+    return TokenGrant(token=record.id, name=record.name, role=record.role, projects=record.projects, user=record.user)
 
 
 def _view(record: ApiTokenRecord, now: WallMs) -> ApiTokenView:
@@ -88,5 +86,6 @@ def _view(record: ApiTokenRecord, now: WallMs) -> ApiTokenView:
         created_by=record.created_by,
         projects=record.projects,
         expires_at_ms=record.expires_at_ms,
-        is_expired=_is_expired(record, now),
+        is_expired=record.is_expired(now),
+        user=record.user,
     )

@@ -22,6 +22,7 @@ from node.cluster.endpoints.node_admin_and_placement import NodeAdminEndpoints
 from node.cluster.endpoints.quorum import QuorumEndpoints
 from node.cluster.endpoints.secrets import SecretEndpoints
 from node.cluster.endpoints.shared_domains import SharedDomainEndpoints
+from node.cluster.endpoints.sso import SsoEndpoints
 from node.cluster.fact_publisher import LocalNode
 from node.cluster.membership import Membership
 from node.cluster.membership.dial_back import DialBack
@@ -43,6 +44,7 @@ from node.cluster.replication.state_feed import StateFeed
 from node.cluster.replication.state_staleness import Freshness
 from node.cluster.replication.voter_controller import VoterController
 from node.cluster.secrets import Secrets
+from node.cluster.sso.operations import SingleSignOn
 from node.cluster.store_monitor import monitor_store
 from node.core.callback_hooks import Hook
 from node.core.listen_addresses import join_host_port
@@ -124,6 +126,7 @@ class ClusterServices:
         )
         self.secrets = self._build_secrets(local)
         self.tokens = ApiTokens(self.proposer)
+        self._sso = SingleSignOn(self.proposer, self.reader, local.data_keys, self.secrets.values.of_own)
         self.audit = AuditLog(self.replica)
         self.admin = NodeAdmin(self.replica, self.proposer, self.reader)
         self._subscribe()
@@ -151,6 +154,7 @@ class ClusterServices:
                 SharedDomainEndpoints(self.proposer, self.reader),
                 SecretEndpoints(self.secrets.control, self.proposer, self.reader),
                 ApiTokenEndpoints(self.tokens, self.audit, self.reader),
+                SsoEndpoints(self._sso, self.secrets.control, self.tokens),
             ),
             mesh_handlers={
                 Purpose.INTENT: self.feed.serve,

@@ -23,6 +23,9 @@ _ROWS_BY_GROUP = {
         ("leave", "cluster.tokens_and_ca", "Leave the cluster and stop the node."),
         ("demo", "demos.command", "Run a self-contained demo of deployment and recovery."),
         ("context", "cluster.contexts", "Save clusters and switch between them."),
+        ("login", "cluster.login", "Sign in to a cluster with single sign-on."),
+        ("logout", "cluster.login", "End the session from `orca login`."),
+        ("sso", "cluster.sso", "Set up single sign-on, and decide who may sign in."),
         ("shell", "shell", "Start an interactive shell with completion."),
     ),
     "Change": (
@@ -121,6 +124,8 @@ READ_ONLY_FORMS = frozenset(
         "quota ls",
         "registry",
         "registry ls",
+        "sso",
+        "sso show",
         "volume",
         "volume ls",
         "volume inspect",

@@ -22,7 +22,7 @@ _EQUIVALENTS: Final = {
     "port-forward": ("forward",),
     "rollout": ("history", "rollback", "restart"),
     "config": ("context",),
-    "login": ("registry login",),
+    "oidc": ("sso",),
 }
 
 

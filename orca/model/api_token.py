@@ -13,6 +13,8 @@ from orca.model.ids import TokenId
 
 PREFIX: Final = "orca-api-"
 SECRET_BYTES: Final = 32
+SESSION_ID_PREFIX: Final = "session"
+"""Starts the ID of a token from single sign-on, which can thus be recognized after its record is gone."""
 _TOKEN: Final = re.compile(r"orca-api-(?P<id>[a-z2-7]{4,32})-(?P<secret>[a-z2-7]{52})")
 
 
@@ -37,6 +39,11 @@ def make_api_token(name: TokenId, random_bytes: bytes) -> ApiToken:
     """Build the token with ID `name` from `SECRET_BYTES` random bytes."""
     assert len(random_bytes) == SECRET_BYTES, f"a secret has {SECRET_BYTES} bytes, not {len(random_bytes)}"
     return ApiToken(name, base64.b32encode(random_bytes).decode().rstrip("=").lower())
+
+
+def is_session_token(text: str) -> bool:
+    """Return whether `text` has the form of a token from single sign-on."""
+    return text.startswith(PREFIX + SESSION_ID_PREFIX)
 
 
 def parse_api_token(text: str) -> ApiToken | None:

@@ -35,7 +35,7 @@ class ApiRole(enum.Enum):
 class Author(msgspec.Struct, frozen=True, kw_only=True):
     """Actor and origin of a change, as recorded in the audit log.
 
-    `actor` is `token:<name>`, `unix:<uid>`, `user:<name>`, `loopback` or `node:<id>`.
+    `actor` is `token:<name>`, `sso:<user>`, `unix:<uid>`, `user:<name>`, `loopback` or `node:<id>`.
     """
 
     actor: str
@@ -43,9 +43,10 @@ class Author(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TokenGrant(msgspec.Struct, frozen=True, kw_only=True):
-    """Permissions of a valid API token. Empty `projects` means all projects."""
+    """Permissions of a valid API token. Empty `projects` means all projects. `user` is set for a sign-in."""
 
     token: TokenId
     name: str
     role: ApiRole
     projects: tuple[ProjectName, ...] = ()
+    user: str = ""

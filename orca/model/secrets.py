@@ -17,6 +17,7 @@ SECRET_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
 SECRET_BYTES_MAX: Final = 128 * 1024
 ACME_PROJECT: Final = ProjectName("@acme")
 """Reserved project for ACME keys and certificates. It is not a valid project name, so no service can read them."""
+SSO_CLIENT_SECRET: Final = SecretId("@sso/client-secret")
 _ZONE_PREFIX: Final = "@dns/"
 _BACKUP_PREFIX: Final = "@backup/"
 _CREDENTIAL_KEY_PREFIX: Final = "@credentials/"
@@ -40,6 +41,8 @@ def zone_secret(zone: str) -> SecretId:
 
 def is_internal(secret: SecretId) -> bool:
     """Return whether `secret` is internal, so that users can neither list nor set it."""
+    if secret == SSO_CLIENT_SECRET:
+        return True
     return secret.startswith((f"{ACME_PROJECT}/", LOGIN_PREFIX, _ZONE_PREFIX, _BACKUP_PREFIX, _CREDENTIAL_KEY_PREFIX))
 
 

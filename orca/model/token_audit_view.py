@@ -14,7 +14,7 @@ _Project = Annotated[ProjectName, Meta(min_length=1, max_length=128)]
 
 
 class ApiTokenView(msgspec.Struct, frozen=True, kw_only=True):
-    """An API token, without its secret. Empty `projects` means all projects."""
+    """An API token, without its secret. Empty `projects` means all projects. `user` is set for a sign-in."""
 
     id: TokenId
     name: str
@@ -24,6 +24,7 @@ class ApiTokenView(msgspec.Struct, frozen=True, kw_only=True):
     projects: tuple[ProjectName, ...] = ()
     expires_at_ms: WallMs | None = None
     is_expired: bool = False
+    user: str = ""
 
 
 class ApiTokensReply(msgspec.Struct, frozen=True, kw_only=True):

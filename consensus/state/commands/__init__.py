@@ -130,6 +130,7 @@ from consensus.state.commands.services_and_plans import (
 )
 from consensus.state.commands.shared_domains import DomainCommand, ShareDomain, UnshareDomain
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
+from consensus.state.commands.sso import SsoCommand
 from consensus.state.commands.volume_transfers import CleanupCommand, MoveCommand, StandbyCommand
 from consensus.state.commands.volumes import (
     AcceptEmptyVolumes,
@@ -154,6 +155,7 @@ Command: TypeAlias = (
     | SetTunnel
     | NodeCommand
     | TokenCommand
+    | SsoCommand
     | AuthorityCommand
     | SecretCommand
     | WebhookCommand

@@ -25,6 +25,7 @@ from consensus.state.commands import (
     SilenceAlerts,
 )
 from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.sso import PutSso, PutSsoRule
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     TEXT_MAX,
@@ -56,6 +57,8 @@ _SUBJECT_FIELDS: Final = {
     "floating_ip": "floating IP ",
     "domain": "certificate for ",
     "directory": "public CA ",
+    "principal": "",
+    "user": "user ",
 }
 """The first of these fields that a command has is its audit subject."""
 
@@ -130,6 +133,11 @@ def subject_of(command: Change | AdmitNode) -> str:  # noqa: PLR0911 - one for e
             return _listed([f"rule {name}" for name in names]) or "no rules"
         case SilenceAlerts():
             return f"silence {command.silence}: {_describe_silence(command)}"
+        case PutSso():
+            return f"provider {command.settings.issuer}"
+        case PutSsoRule():
+            rule = command.rule
+            return f"{rule.principal} as {rule.role.value} of {_listed(rule.projects) or 'all projects'}"
         case _:
             return _by_field(command)
 

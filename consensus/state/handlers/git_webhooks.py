@@ -17,6 +17,7 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.records import WebhookRecord
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.sso_access import may_deploy
 from orca.model.ids import StateRevision
 
 WEBHOOKS_MAX: Final = 1_000
@@ -47,8 +48,10 @@ def disable_webhooks(state: ClusterState, token_name: str) -> None:
 
 
 def _is_by_revoked_token(state: ClusterState, command: CreateWebhook) -> bool:
-    """Return whether the creator's token was revoked while its request was in progress."""
+    """Return whether the creator's access was revoked while its request was in progress."""
     kind, _, name = command.actor.partition(":")
+    if kind == "sso":
+        return not may_deploy(state, name, command.projects)
     return (
         state.schema >= SchemaGate.WEBHOOK_REVOCATION
         and kind == "token"

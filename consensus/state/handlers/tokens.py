@@ -28,6 +28,7 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records import ApiTokenRecord, JoinTokenRecord, Redemption
+from orca.model.api_token import SESSION_ID_PREFIX
 from orca.model.ids import StateRevision, TokenId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.units import WallMs
@@ -113,7 +114,8 @@ def _create_api_token(state: ClusterState, command: CreateApiToken) -> None:
         raise CommandRejected(
             "conflict", f"an API token named {command.name} already exists; revoke it or choose another name"
         )
-    check_capacity("API tokens", len(kept), TOKENS_MAX, "revoke some")
+    created = [token for token in kept.values() if not token.user]  # sessions have their own limit
+    check_capacity("API tokens", len(created), TOKENS_MAX, "revoke some")
     kept[command.token] = ApiTokenRecord(
         id=command.token,
         name=command.name,
@@ -150,6 +152,9 @@ def api_token_problem(state: ClusterState, token: TokenId, secret_hash: bytes, a
     """
     record = state.api_tokens.get(token)
     is_right = hmac.compare_digest(bytes(HASH_BYTES) if record is None else record.secret_hash, secret_hash)
+    is_valid = record is not None and is_right and not record.is_expired(at_ms)
+    if not is_valid and token.startswith(SESSION_ID_PREFIX):
+        return "the session has expired or was revoked"
     if record is None or not is_right:
         return "the API token is not valid: mistyped or revoked"
     if record.expires_at_ms is not None and at_ms >= record.expires_at_ms:

@@ -8,7 +8,8 @@ manual (`manual.py`) is served below `/ui/manual`.
 exchanges the code, or an API token, for a session with the same identity, role and projects. The session secret is a
 bearer token in `localStorage`, not a cookie: browsers send a host's cookies to all of its ports, including the ingress
 proxy, where users' applications would receive them. Storage is separate for each port, and a browser never attaches a
-bearer token by itself, so another site cannot forge a request.
+bearer token by itself, so another site cannot forge a request. After single sign-on (`node.cluster.sso`), the secret is
+the prefix of a session followed by an API token, which every node accepts.
 
 *Untrusted text*: logs, names and messages are rendered only as text nodes. The content security policy allows no inline
 script and no `eval`, and Trusted Types make the browser reject strings that are assigned as HTML.

@@ -13,6 +13,7 @@ from node.api.routing import Call, IgnoredQuery, NoBody, NoQuery, route
 from orca.errors import InvalidRequestError, NotAvailableError, NotFoundError
 from orca.http import Request, Response
 from orca.model.session_view import LoginCodeReply, SessionReply
+from orca.model.sso import DASHBOARD_REDIRECT_PATH
 
 _route: Final = partial(route, tag="dashboard")
 _file_route: Final = partial(
@@ -36,6 +37,10 @@ class DashboardEndpoints:
 
     @_route("GET", "/ui/", PUBLIC, summary="Open the web dashboard", reply_media="text/html")
     async def show_dashboard_index(self, call: Call[NoQuery, NoBody]) -> Response:
+        return await _serve(call.request, "app", "index.html")
+
+    @_route("GET", DASHBOARD_REDIRECT_PATH, PUBLIC, summary="Return from the sign-in provider", reply_media="text/html")
+    async def show_dashboard_after_sign_in(self, call: Call[IgnoredQuery, NoBody]) -> Response:
         return await _serve(call.request, "app", "index.html")
 
     @_file_route(

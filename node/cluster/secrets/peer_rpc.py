@@ -21,7 +21,7 @@ from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId
 from orca.model.image_pin import image_of
 from orca.model.image_reference import parse_reference
 from orca.model.registry_credentials import split_login_secret
-from orca.model.secrets import certificate_secret, find_secret, ingress_secrets_of
+from orca.model.secrets import SSO_CLIENT_SECRET, certificate_secret, find_secret, ingress_secrets_of
 
 _log = structlog.get_logger("orca.secrets")
 RESPONSE_TIMEOUT_S: Final = 5.0
@@ -54,7 +54,7 @@ def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) ->
     """Raise ForbiddenError unless the allocation is assigned to `peer` and its spec uses the secrets. No I/O.
 
     Every node serves every domain, so any node may read ingress, ACME certificate and webhook secrets. It may
-    also read the credential keys, because it serves the API for every spec.
+    also read the credential keys and the client secret of single sign-on, because it serves the whole API.
     """
     if request.service:
         record = state.services.get(request.service)
@@ -68,6 +68,7 @@ def authorize_peer(state: ClusterState, peer: NodeId, request: SecretRequest) ->
         foreign -= {secret for hook in state.webhooks.values() for secret in (hook.secret, hook.credentials) if secret}
         foreign = {secret for secret in foreign if not _may_use_login(state, peer, secret)}
         foreign = {secret for secret in foreign if not secret.startswith(KEY_PREFIX)}
+        foreign.discard(SSO_CLIENT_SECRET)
         if foreign:
             raise ForbiddenError(f"{peer} may not read {min(foreign)}: it is not a certificate or webhook secret")
         return

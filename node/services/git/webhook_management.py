@@ -141,7 +141,7 @@ def check_enabled(webhook: WebhookRecord) -> None:
     """Raise ForbiddenError for a disabled webhook."""
     if webhook.is_disabled:
         raise ForbiddenError(
-            f"webhook {webhook.id} is disabled because the API token that created it was revoked",
+            f"webhook {webhook.id} is disabled because the API token or user that created it was revoked",
             hint=f"run `orca webhook rm {webhook.id}`, create it again, and enter its new secret on the Git host",
         )
 

@@ -1,6 +1,5 @@
 """`orca web`: open the web dashboard with a one-time login link."""
 
-import sys
 from typing import TYPE_CHECKING
 
 from orca.cli.parser_and_dispatch import Session, option, subcommand
@@ -48,10 +47,7 @@ async def web_command(session: Session, no_open: bool, direct: bool, port: int) 
 
 
 async def _show_link(session: Session, client: "NodeClient", base_url: str, *, opens: bool) -> None:
-    import webbrowser
-
-    import trio
-
+    from orca.cli.browser import open_in_browser
     from orca.errors import NotAvailableError, NotFoundError
 
     try:
@@ -68,7 +64,5 @@ async def _show_link(session: Session, client: "NodeClient", base_url: str, *, o
         console.line(url)
     console.out.flush()
     console.note(f"The link works once and expires in {login.ttl_s} seconds.", "dim")
-    # Without a display, `webbrowser` starts a text browser, which cannot run the dashboard.
-    has_display = sys.platform != "linux" or any(map(console.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
-    if opens and has_display and not console.as_json:
-        await trio.to_thread.run_sync(webbrowser.open, url, abandon_on_cancel=True)
+    if opens:
+        await open_in_browser(console, url)

@@ -24,7 +24,7 @@ def api_tokens(reply: "ApiTokensReply", console: "Console") -> None:
     )
     rows: list[list[Cell | str]] = [
         [
-            clean(one.name),
+            "(sign-in)" if one.user else clean(one.name),
             one.id,
             one.role.value,
             ", ".join(one.projects) or "all",

@@ -1,27 +1,22 @@
 """Build the apps, and cache them and the JavaScript toolchain in `~/.cache/orca-tests`."""
 
-import fcntl
 import functools
-import hashlib
 import importlib.metadata
 import importlib.util
 import shutil
-import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import trio
 
 from node.runtime.wasm import engine
 from node.runtime.wasm.wasi_command_runner import define_host
-from tests.support.paths import CACHE
+from tests.support.build_cache import cached, npm_installation, run
 
 HERE = Path(__file__).parent
 JCO = ("@bytecodealliance/jco@1.42.0", "@bytecodealliance/componentize-js@0.23.0")
 STANDARD_WIT = "node_modules/@bytecodealliance/jco/lib/wit/builtin/0.2.12"
 COMPONENTIZE_PY = "import sys; from componentize_py import script; sys.exit(script())"
-BUILD_S = 900
 
 
 def missing_toolchain():
@@ -35,7 +30,7 @@ def missing_toolchain():
 def python_app():
     def build(directory):
         arguments = ("-d", "wit", "-w", "python", "componentize", "guest_app", "-o", "app.wasm")
-        _run(sys.executable, "-B", "-c", COMPONENTIZE_PY, *arguments, cwd=directory)
+        run(sys.executable, "-B", "-c", COMPONENTIZE_PY, *arguments, cwd=directory)
 
     return _app("guest_app.py", importlib.metadata.version("componentize-py"), build)
 
@@ -44,7 +39,7 @@ def python_app():
 def javascript_app():
     def build(directory):
         jco = _toolchain() / "node_modules/.bin/jco"
-        _run(jco, "componentize", "guest_app.js", "--wit", "wit", "-n", "javascript", "-o", "app.wasm", cwd=directory)
+        run(jco, "componentize", "guest_app.js", "--wit", "wit", "-n", "javascript", "-o", "app.wasm", cwd=directory)
 
     return _app("guest_app.js", "", build)
 
@@ -82,29 +77,11 @@ def _app(source, version, build):
 
 
 def _toolchain():
-    def install(directory):
-        _run("npm", "install", "--prefix", directory, "--no-audit", "--no-fund", "--save-exact", *JCO, cwd=directory)
-
-    return _cached("jco", (), install)
+    return npm_installation("jco", JCO)
 
 
 def _cached(name, inputs, make):
-    """Return the directory that `make` fills. Of several test workers, only one calls it."""
-    CACHE.mkdir(parents=True, exist_ok=True)
-    target = CACHE / f"{name}-{hashlib.sha256(repr((JCO, inputs)).encode()).hexdigest()[:12]}"
-    with target.with_suffix(".lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not target.exists():
-            with tempfile.TemporaryDirectory(dir=CACHE) as scratch:
-                (directory := Path(scratch) / name).mkdir()
-                make(directory)
-                directory.rename(target)
-    return target
-
-
-def _run(*command, cwd):
-    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False, timeout=BUILD_S)
-    assert done.returncode == 0, f"{command} failed:\n{done.stdout}{done.stderr}"
+    return cached(name, (JCO, inputs), make)
 
 
 if __name__ == "__main__":

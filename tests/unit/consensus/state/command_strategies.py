@@ -120,6 +120,7 @@ from consensus.state.commands.public_address import (
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
+from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser, SignIn
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
@@ -166,6 +167,7 @@ from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.roles_and_ca_states import ApiRole, NodeRole
 from orca.model.secrets import certificate_secret
 from orca.model.spec import MountSpec
+from orca.model.sso import SsoRule, SsoSettings
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.state.spec_strategies import ENTRIES
@@ -467,6 +469,8 @@ OF_ALERTS: list[Drawn] = [
     st.builds(SettleNotifications, channel=CHANNELS, node=NODES, alerts=few(st.sampled_from(["a", "b"])), at_ms=TIMES),
 ]
 PROJECTS = st.sampled_from(["other", "shop", "default"]).map(ProjectName)
+ISSUERS = mostly(st.just("https://id.test"), "https://other.test")
+SSO_GROUPS = st.sampled_from(("group:a", "group:b"))
 DOMAINS = mostly(st.sampled_from(["shop.example", "www.example"]), "")
 OF_ORDERS: list[Drawn] = [
     st.builds(
@@ -532,6 +536,20 @@ OF_GROUP: list[Drawn] = [
     ),
     st.builds(RemoveQuota, project=PROJECTS, **STAMP),
     st.builds(PutZone, zone=DOMAINS, ttl_s=st.just(10), key_version=st.just(1), ciphertext=st.just(bytes(40)), **STAMP),
+    st.builds(
+        PutSso,
+        settings=st.builds(SsoSettings, issuer=ISSUERS, client_id=st.just("orca")),
+        key_version=st.just(1),
+        ciphertext=st.just(bytes(40)),
+        **STAMP,
+    ),
+    st.builds(RemoveSso, **STAMP),
+    st.builds(PutSsoRule, rule=st.builds(SsoRule, principal=SSO_GROUPS, projects=few(PROJECTS)), **STAMP),
+    st.builds(RemoveSsoRule, principal=SSO_GROUPS, **STAMP),
+    st.builds(
+        SignIn, issuer=ISSUERS, user=TEXTS, principals=few(SSO_GROUPS), token=TOKENS, secret_hash=HASHES, **STAMP
+    ),
+    st.builds(RevokeSsoUser, user=TEXTS, **STAMP),
     st.builds(RemoveZone, zone=DOMAINS, **STAMP),
     st.builds(AdoptDomain, pattern=DOMAINS, **STAMP),
     st.builds(ReportZone, zone=DOMAINS, version=st.integers(0, 30), failure=TEXTS, at_ms=TIMES),

@@ -13,13 +13,14 @@ from consensus.state.handlers.tokens import api_token_problem
 from node.api.auth_throttle import ADDRESSES_MAX, BURST, FailureLimiter
 from node.api.authentication import RECHECK_S, Authenticator, ClientAuth, is_loopback
 from node.api.caller import Peer, PeerKind
+from node.api.forwarded_identity import ForwardedIdentity, verify_identity
 from node.api.local_access.policy import LoopbackTrust
 from orca.errors import ErrorEnvelope, ForbiddenError, RateLimitedError, UnauthorizedError
 from orca.http import Request
 from orca.model.api_token import ApiToken, make_api_token, parse_api_token
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import TokenId
-from orca.model.roles_and_ca_states import ApiRole, Author
+from orca.model.roles_and_ca_states import ApiRole, Author, TokenGrant
 from orca.model.units import Instant, WallMs
 from tests.support.node.api.fake_node import FakeControl, spec
 from tests.support.node.api.raw import make_api
@@ -58,6 +59,34 @@ def test_token_round_trips_and_lookalikes_are_rejected() -> None:
     assert len(made.secret) == 52
     for wrong in ("", made.text[:-1], made.text + "a", made.text.upper(), "orca-" + made.text[9:], made.text + "\n"):
         assert parse_api_token(wrong) is None, wrong
+
+
+async def test_new_session_is_accepted_by_a_node_that_hears_of_it_a_moment_later(autojump_clock) -> None:
+    control = FakeControl()
+    token = control.access.add("sessionabcd", ApiRole.VIEWER)
+    record = control.access.state.api_tokens.pop(token.id)
+    auth = ClientAuth(trust(control), FAR)
+    with pytest.raises(UnauthorizedError):
+        await auth.identify(request(bearer(token)))
+
+    async def replicate() -> None:
+        await trio.sleep(0.3)
+        control.access.state.api_tokens[token.id] = record
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(replicate)
+        assert (await auth.identify(request(bearer(token)))).token == token.id
+
+    websocket = request(("sec-websocket-protocol", f"orca, orca-session-{token.text}"))
+    assert (await auth.identify(websocket)).token == token.id
+
+
+@pytest.mark.parametrize(("sent", "allowed"), [("a", "a"), ("", "ab"), ("ac", "ab")])
+def test_forwarded_projects_narrow_a_grant_but_never_widen_it(sent: str, allowed: str) -> None:
+    grant = TokenGrant(token="t", name="t", role=ApiRole.VIEWER, projects=("a", "b"), user="dev")
+    forwarded = ForwardedIdentity(actor="", origin="", role=ApiRole.ADMIN, projects=tuple(sent), token="t", revision=1)
+    caller = verify_identity(forwarded, "n-2", grant)
+    assert (caller.actor, caller.role, caller.projects) == ("sso:dev", ApiRole.VIEWER, tuple(allowed))
 
 
 def test_token_determines_identity_on_loopback_too() -> None:

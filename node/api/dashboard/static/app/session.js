@@ -1,12 +1,13 @@
 // The signed-in user: signing in and out, and what the user's role allows.
 
-import { get, hasSecret, rejection, request, storeSecret, useSecret } from "./api.js";
+import { get, hasSecret, hasSsoSecret, rejection, request, storeSecret, useSecret } from "./api.js";
+import { finishSignIn, isBackFromProvider } from "./sso.js";
 import { shallowReactive, watch } from "./vue.js";
 
 const RANKS = { viewer: 1, deployer: 2, admin: 3 };
 
-/** `user` is null until signed in. `notice` says why the user has to sign in. */
-export const session = shallowReactive({ user: null, notice: "", isChecking: true });
+/** `user` is null until signed in. `notice` says why the user has to sign in, and `error` why an attempt failed. */
+export const session = shallowReactive({ user: null, notice: "", error: null, isChecking: true });
 
 export const hasAllProjects = () => session.user.projects.length === 0;
 export const canAccess = (project) => hasAllProjects() || session.user.projects.includes(project);
@@ -20,23 +21,44 @@ export function denial(role) {
 /** Exchange a login code or API token for a session. Without one, this works only if the node trusts loopback. */
 export async function signIn(credential) {
   const { secret, ...user } = await request("POST", "/v1/session", { credential });
+  keepSession(secret, user);
+}
+
+async function signInAfterProvider() {
+  try {
+    const { token, actor, role, projects } = await finishSignIn();
+    // The prefix tells the node that the dashboard is using the token.
+    keepSession(`orca-session-${token}`, { actor, role, projects });
+  } catch (error) {
+    session.error = error;
+  }
+}
+
+function keepSession(secret, user) {
   storeSecret(secret);
   useSecret(secret);
-  Object.assign(session, { user, notice: "" });
+  Object.assign(session, { user, notice: "", error: null });
 }
 
 export async function signOut() {
   // Forget the secret even if the node is unreachable.
-  if (hasSecret()) await request("DELETE", "/v1/session").catch(() => {});
   storeSecret(null);
-  Object.assign(session, { user: null, notice: "" });
+
+  let notice = "";
+  try {
+    if (hasSecret()) await request("DELETE", hasSsoSecret() ? "/v1/sso/session" : "/v1/session");
+  } catch (error) {
+    if (error.status !== 401) notice = `this browser is signed out, but the session could not be revoked: ${error.message}`;
+  }
+  Object.assign(session, { user: null, notice });
 }
 
-/** Sign in with `code` if given, otherwise resume the stored session or use the node's trust in loopback. */
+/** Finish single sign-on, or sign in with `code`. Otherwise resume the stored session or use the node's trust in loopback. */
 export async function startSession(code) {
-  Object.assign(session, { user: null, isChecking: true });
+  Object.assign(session, { user: null, error: null, isChecking: true });
   try {
-    if (code) await signIn(code);
+    if (isBackFromProvider()) await signInAfterProvider();
+    else if (code) await signIn(code);
     else session.user = await get("/v1/session");
   } catch (error) {
     const isFirstVisit = error.status === 401 && !code && !hasSecret();

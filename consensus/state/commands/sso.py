@@ -1,0 +1,62 @@
+"""Commands for single sign-on. None of them carries a plaintext secret."""
+
+from typing import ClassVar, TypeAlias
+
+from consensus.state.commands.base import Change
+from orca.model.ids import TokenId
+from orca.model.sso import SsoRule, SsoSettings
+
+
+class PutSso(Change, frozen=True, kw_only=True, tag="put_sso"):
+    """Turn single sign-on on, or replace its settings. `ciphertext` is the encrypted client secret."""
+
+    since: ClassVar[int] = 5
+
+    settings: SsoSettings
+    key_version: int
+    ciphertext: bytes
+
+
+class RemoveSso(Change, frozen=True, kw_only=True, tag="remove_sso"):
+    """Turn single sign-on off, and revoke all of its users. The rules stay."""
+
+    since: ClassVar[int] = 5
+
+
+class PutSsoRule(Change, frozen=True, kw_only=True, tag="put_sso_rule"):
+    """Add a rule, or replace the one for the same principal."""
+
+    since: ClassVar[int] = 5
+
+    rule: SsoRule
+
+
+class RemoveSsoRule(Change, frozen=True, kw_only=True, tag="remove_sso_rule"):
+    """Remove the rule for `principal`."""
+
+    since: ClassVar[int] = 5
+
+    principal: str
+
+
+class SignIn(Change, frozen=True, kw_only=True, tag="sign_in"):
+    """Open a session for a user whom `issuer` has authenticated. The rules decide its rights when it is applied."""
+
+    since: ClassVar[int] = 5
+
+    issuer: str
+    user: str
+    principals: tuple[str, ...]
+    token: TokenId
+    secret_hash: bytes
+
+
+class RevokeSsoUser(Change, frozen=True, kw_only=True, tag="revoke_sso_user"):
+    """End a user's sessions and disable their webhooks."""
+
+    since: ClassVar[int] = 5
+
+    user: str
+
+
+SsoCommand: TypeAlias = PutSso | RemoveSso | PutSsoRule | RemoveSsoRule | SignIn | RevokeSsoUser

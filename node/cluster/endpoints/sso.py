@@ -1,0 +1,134 @@
+"""Single sign-on: `/v1/sso`."""
+
+from dataclasses import dataclass
+from functools import partial
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta
+
+from consensus.state.commands.sso import PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser
+from node.api.permissions import ADMIN, PUBLIC, VIEWER, Permission, Scope
+from node.api.query_param_types import ReadQuery, RevokeQuery
+from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
+from node.api.token_management import ApiTokens
+from node.cluster.endpoints.secrets import forward_to_member
+from node.cluster.secrets import SecretControl
+from node.cluster.sso.operations import SingleSignOn
+from node.cluster.sso.validation import checked_principal
+from orca.errors import (
+    ForbiddenError,
+    InvalidRequestError,
+    NotAvailableError,
+    NotFoundError,
+    RateLimitedError,
+    UnauthorizedError,
+)
+from orca.model.session_view import SessionReply
+from orca.model.sso import (
+    AuthorizationReply,
+    SignInOptionsReply,
+    SignInReply,
+    SignInRequest,
+    SsoReply,
+    SsoRuleRequest,
+    SsoSettingsRequest,
+)
+
+_VARIABLES: Final = {"principal": "`group:NAME` or `email:ADDRESS`", "user": "the user's name"}
+_route: Final = partial(route, tag="access", variables=_VARIABLES)
+_change: Final = partial(_route, errors=CHANGE_ERRORS)
+_admin: Final = partial(Permission, ADMIN, Scope.CLUSTER)
+
+
+class AuthorizationQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Query parameters of the start of a sign-in."""
+
+    redirect_uri: Annotated[str, Meta(description="one of the redirect URIs that `orca sso` lists")]
+
+
+@dataclass(frozen=True)
+class SsoEndpoints:
+    """Routes that configure single sign-on, and sign users in and out."""
+
+    sso: SingleSignOn
+    secrets: SecretControl
+    tokens: ApiTokens
+
+    @_route("GET", "/v1/sso", _admin(), summary="Show the settings, rules and users of single sign-on")
+    async def get_sso(self, _call: Call[ReadQuery, NoBody]) -> SsoReply:
+        return self.sso.describe()
+
+    @_change("PUT", "/v1/sso", _admin(action="put_sso"), summary="Turn single sign-on on, or replace its settings")
+    async def put_sso(self, call: Call[NoQuery, SsoSettingsRequest]) -> SsoReply:
+        if reply := await forward_to_member(call, self.secrets, lambda member: member.about_sso.configure(call.body)):
+            return reply
+        return await self.sso.configure(call.body, self.sso.proposer.stamp(call.author, call.body.request_id))
+
+    @_change("DELETE", "/v1/sso", _admin(action="remove_sso"), summary="Turn single sign-on off, and revoke its users")
+    async def remove_sso(self, call: Call[RevokeQuery, NoBody]) -> SsoReply:
+        stamp = self.sso.proposer.stamp(call.author, call.query.request_id)
+        return await self.sso.change(RemoveSso(**stamp))
+
+    @_change("POST", "/v1/sso/rules", _admin(action="put_sso_rule"), summary="Grant a role to a group or an address")
+    async def put_sso_rule(self, call: Call[NoQuery, SsoRuleRequest]) -> SsoReply:
+        stamp = self.sso.proposer.stamp(call.author, call.body.request_id)
+        rule = msgspec.structs.replace(call.body.rule, principal=checked_principal(call.body.rule.principal))
+        return await self.sso.change(PutSsoRule(**stamp, rule=rule))
+
+    @_change("DELETE", "/v1/sso/rules/{principal}", _admin(action="remove_sso_rule"), summary="Remove a sign-in rule")
+    async def remove_sso_rule(self, call: Call[RevokeQuery, NoBody]) -> SsoReply:
+        stamp = self.sso.proposer.stamp(call.author, call.query.request_id)
+        return await self.sso.change(RemoveSsoRule(**stamp, principal=checked_principal(call.path["principal"])))
+
+    @_change(
+        "DELETE",
+        "/v1/sso/users/{user}",
+        _admin(action="revoke_sso_user"),
+        summary="End a user's sessions and disable their webhooks",
+    )
+    async def revoke_sso_user(self, call: Call[RevokeQuery, NoBody]) -> SsoReply:
+        stamp = self.sso.proposer.stamp(call.author, call.query.request_id)
+        return await self.sso.change(RevokeSsoUser(**stamp, user=call.path["user"].removeprefix("sso:").lower()))
+
+    @_route("GET", "/v1/sso/options", PUBLIC, summary="List the addresses at which the dashboard has single sign-on")
+    async def get_sign_in_options(self, _call: Call[NoQuery, NoBody]) -> SignInOptionsReply:
+        settings = self.sso.proposer.state.settings.sso
+        return SignInOptionsReply(dashboard_urls=() if settings is None else settings.dashboard_urls)
+
+    @_route(
+        "GET",
+        "/v1/sso/authorization",
+        PUBLIC,
+        summary="Begin a sign-in: get the provider's URL",
+        errors=(NotFoundError, NotAvailableError, RateLimitedError),
+    )
+    async def begin_sign_in(self, call: Call[AuthorizationQuery, NoBody]) -> AuthorizationReply:
+        return await self.sso.begin(call.query.redirect_uri, call.caller.origin)
+
+    @_route(
+        "POST",
+        "/v1/sso/session",
+        Permission(None, Scope.SHARED, action="sign_in"),
+        summary="Finish a sign-in, on any node: exchange the provider's code for an API token",
+        status=201,
+        body_bytes_max=16 * 1024,
+        errors=(UnauthorizedError, ForbiddenError, RateLimitedError, *CHANGE_ERRORS),
+    )
+    async def finish_sign_in(self, call: Call[NoQuery, SignInRequest]) -> SignInReply:
+        settings, identity = await self.sso.authenticate(call.body, call.caller.origin)
+        call.caller = msgspec.structs.replace(call.caller, actor=f"sso:{identity.name}")  # a denial names the user
+        return await self.sso.open_session(settings, identity, call.caller.origin)
+
+    @_change(
+        "DELETE",
+        "/v1/sso/session",
+        Permission(VIEWER, Scope.SHARED, action="revoke_api_token"),
+        summary="Sign out: revoke the caller's own session on every node",
+    )
+    async def sign_out(self, call: Call[RevokeQuery, NoBody]) -> SessionReply:
+        caller = call.caller
+        if caller.token is None or caller.role is None or not caller.actor.startswith("sso:"):
+            raise InvalidRequestError("this request does not belong to a session of single sign-on")
+        await self.tokens.revoke(caller.token, request_id=call.query.request_id, by=call.author)
+        return SessionReply(actor=caller.actor, role=caller.role, projects=caller.projects)
