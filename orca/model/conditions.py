@@ -81,7 +81,7 @@ def service_condition(service: ServiceView, *, is_data_down: bool = False) -> Co
         return replace(condition, label="Data lost", tone=Tone.BAD)
 
     # An error alert overrides every state that looks fine.
-    if service.degraded and condition.tone is not Tone.BAD:
+    if service.degraded and not (service.is_job and condition.tone is Tone.BAD):
         says_why = condition.needs_attention or service.sleeps or service.rollout.state is RolloutState.AWAITING
         condition = Condition(condition.word if says_why else "degraded", "Degraded", Tone.BAD)
 

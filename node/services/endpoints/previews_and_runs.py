@@ -60,7 +60,8 @@ class PreviewAndRunEndpoints:
         plan = await self.operations.plan(request, deployer=Deployer(call.caller.projects))
         if plan.refusal:
             raise ConflictError(plan.refusal)
-        return ActionPlan(text=replace(clone.text, warnings=plan.warnings), digest=clone.digest, deploy=plan)
+        text = replace(clone.text, warnings=(*clone.text.warnings, *plan.warnings))
+        return ActionPlan(text=text, digest=clone.digest, deploy=plan)
 
     @_route(
         "POST",

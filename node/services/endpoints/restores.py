@@ -8,6 +8,7 @@ from typing import Annotated, Final
 import msgspec
 
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
+from node.api.query_param_types import ReadQuery
 from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoBody, NoQuery, route
 from node.services.restores.operations import RestoreOperations
 from orca.client.restores import PLAN_TIMEOUT_S, RestoreClient
@@ -19,7 +20,7 @@ from orca.project_texts import restore_plan_text
 _route: Final = partial(route, tag="backups", variables={"project": "the project's name"})
 
 
-class RestoreQuery(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class RestoreQuery(ReadQuery, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The query of a project's restore."""
 
     snapshots: Annotated[bool, msgspec.Meta(description="Also list the project's snapshots")] = False

@@ -20,7 +20,7 @@ from orca.errors import ConflictError, NotAvailableError, NotFoundError
 from orca.model.core_api_view import DeployRequest
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId
 from orca.model.image_pin import without_pin
-from orca.model.preview import CopyRequest
+from orca.model.preview import Allowance, CopyRequest
 from orca.model.project_view import PreviewRequest
 from orca.model.secrets import secret_id
 from orca.model.spec import ServiceSpec
@@ -108,9 +108,15 @@ def _describe(
     else:
         lines.append(f"it is deleted with its data after {format_duration(request.expires_s)}")
 
+    warnings = []
+    if Allowance.OUTGOING in request.allows:
+        warnings.append(f"it has the settings of {source}, so it can write to the same outside databases and services")
+
     rows = []
     for spec in specs:
         domains = sorted({route.domain for route in spec.routes if route.domain})
         rows.append((spec.id, ", ".join(domains)))
     effect = f"starts {request.name} with real data, and leaves {source} as it is"
-    return PlanText(effect=effect, columns=("Service", "Domains"), rows=tuple(rows), lines=tuple(lines))
+    return PlanText(
+        effect=effect, columns=("Service", "Domains"), rows=tuple(rows), lines=tuple(lines), warnings=tuple(warnings)
+    )

@@ -134,8 +134,11 @@ def _change(state: ClusterState, revision: RevisionRecord) -> Remark:
     text = f"{revision.spec.name}: revision {revision.revision}, {detail}"
 
     record = state.services.get(revision.spec.id)
-    if record is None or record.current is not revision:
+    if record is None or release_number(record.current) > release_number(revision):
         return Remark(text, Tone.MUTED)
+    # An automatic rollback makes no release, but returns to the number of an earlier one.
+    if release_number(record.current) < release_number(revision):
+        return Remark(f"{text} (rolled back)", Tone.WARN)
     if record.rollout.state is RolloutState.FAILED:
         return Remark(f"{text} (failed)", Tone.BAD)
     if record.rollout.state is not RolloutState.COMPLETED:

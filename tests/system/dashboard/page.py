@@ -12,6 +12,10 @@ SELECT_TEXT = """const field = document.querySelector(arguments[0]), at = field.
 field.focus();
 field.setSelectionRange(at, at + arguments[1].length);
 return at >= 0"""
+FILL = """const field = document.querySelector(arguments[0]);
+field.value = arguments[1];
+for (const type of ["input", "change"]) field.dispatchEvent(new Event(type));
+return true"""
 TEXTS = "return [...document.querySelectorAll(arguments[0])].map((element) => element.innerText)"
 
 
@@ -74,6 +78,10 @@ class Page:
             return True
 
         self.wait(attempt, f"{selector} accepts text")
+
+    def fill(self, selector, value):
+        """Set a field whose keys depend on the locale, such as a date, or choose an option by its value."""
+        self.wait(lambda: self.driver.execute_script(FILL, selector, value), f"{selector} is set")
 
     def replace(self, selector, old, new):
         """Select `old` in a text field and type `new` over it."""

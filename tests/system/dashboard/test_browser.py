@@ -5,24 +5,39 @@ import json
 import os
 import pwd
 import secrets
+import shutil
 from dataclasses import dataclass
+from datetime import datetime
+from zoneinfo import ZoneInfo
 
 import pytest
 from selenium.webdriver.common.keys import Keys
 
+from node.app_data.pool.prerequisites import missing_prerequisite
 from simulations.bench.browser import running_browser
 from tests.process.node.alerts.summaries.endpoint import answering
+from tests.process.node.runtime.wasm.guests import exiting
+from tests.support.http_client import fetch
 from tests.support.images import docker, ensure_image, remove_by_label
 from tests.support.local_cluster import Cluster, Peer
+from tests.support.oidc.provider import running_provider, sign_in_browser
 from tests.support.waiting import WaitTimeoutError, until
+from tests.system.dashboard.api_examples import check_examples
 from tests.system.dashboard.page import Page
+from tests.system.dashboard.shop import LICENSE, POOL_CONFIG, Shop, unmount_pools
 
 pytestmark = [pytest.mark.medium, pytest.mark.browser, pytest.mark.docker]
 
-CONFIG = '[api]\ntrust_loopback = false\n[ai.summary]\nurl = "{url}"\nmodel = "large"\n'
+CONFIG = '[api]\ntrust_loopback = false\n[ai.summary]\nurl = "{url}"\nmodel = "large"\n' + POOL_CONFIG
 SERVE = "mkdir -p /tmp/www && exec httpd -f -p 8080 -h /tmp/www"
 MARKUP = "<img src=x onerror=window.injected=1><script>window.injected=1</script>"
 IS_INJECTED = "return Boolean(window.injected || document.querySelector('main img, main script, dialog img'))"
+ZONE = "Australia/Adelaide"
+"""The browser's time zone in the project's steps. It is no whole number of hours from UTC, and changes its clocks."""
+PLAN_IN_UTC = """const plan = document.querySelector(".action-plan").cloneNode(true);
+plan.querySelectorAll("time").forEach((time) => time.replaceWith(time.dateTime));
+return [...plan.querySelectorAll("th, td, li")].map((part) => part.textContent).join(" ")"""
+SESSION = "return localStorage.getItem('orca.session')"
 
 
 class DockerPeer(Peer):
@@ -72,6 +87,10 @@ class Bed:
     def token(self, name, role, *options):
         return self.first.read("token", "create", "--api", name, "--role", role, *options)["token"]
 
+    def post(self, token, path, body):
+        headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
+        return fetch(self.first.api, "POST", f"/v1/{path}", body=json.dumps(body).encode(), headers=headers)
+
     def audit(self):
         return {(one["actor"], one["action"], one["result"]) for one in self.first.read("audit")["records"]}
 
@@ -95,6 +114,7 @@ def bed(tmp_path_factory, endpoint):
         stack.callback(docker, "rmi", "--force", image)
         labels = []
         stack.callback(lambda: [remove_by_label(label) for label in labels])
+        stack.callback(unmount_pools, directory)
         stack.callback(cluster.kill_all)
         cluster.start()
         first = cluster.nodes[0]
@@ -442,6 +462,13 @@ def test_backup_is_made_and_a_failure_is_shown(bed, admin, tmp_path):
     admin.confirm("Back up")
     admin.see("tr", "Complete")
 
+    admin.go("/projects/default")
+    admin.see("tr", "Backup ", "Restore")
+    admin.click("Restore")
+    admin.see(".action-plan tr", "notes", "backup")
+    admin.click("Cancel", within="dialog")
+    admin.click("Backups", within="aside")
+
     disk.rename(tmp_path / "unmounted")
     admin.click("Back up now")
     admin.click("Back up", within="dialog")
@@ -475,6 +502,193 @@ def test_viewer_is_denied_changes_and_signed_out_when_revoked(bed, page):
     page.see(".login .notice", "revoked")
 
 
+@pytest.fixture(scope="class")
+def shop(bed, driver):
+    """A project with failover and one order, in a cluster with single sign-on."""
+    if problem := missing_prerequisite():
+        pytest.skip(f"needs a pool, but {problem}")
+    with running_provider([bed.url.removesuffix("/ui")]) as provider:
+        provider.configure(bed.first.cli, bed.first.file("provider.pem", provider.ca_pem))
+        made = Shop(bed.first)
+        made.deploy("v1")
+        made.order("tea")
+        driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": ZONE})
+        yield made
+
+    driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": ""})
+    projects = {service["project"] for service in bed.first.read("status")["services"]}
+    for project in sorted(projects & {"pr-7", "shop", "staging", "tools"}):
+        bed.first.cli("down", project, "--volumes", "--yes").good()
+
+
+def open_shop(page, account):
+    page.go("/projects/shop")
+    sign_in_browser(page, account)
+    page.see("h1", "shop")
+
+
+def check_plan_is_that_of(bed, page, *command):
+    """The dialog has the plan that the command prints, word for word."""
+    page.see(".action-plan")
+    printed = bed.first.cli(*command, "--dry-run").good().out.partition("without --dry-run")[0]
+    assert page.driver.execute_script(PLAN_IN_UTC).lower().split() == printed.lower().split()
+
+
+def break_two_workers(bed):
+    for code, name in enumerate(("mailer", "indexer"), start=3):
+        bed.first.file(f"{name}.wat", exiting(code))
+        text = f'[[service]]\nname = "{name}"\nmodule = "{name}.wat"\nrestart = "always"\n'
+        bed.first.cli("deploy", "--detach", "--project", "tools", bed.first.file("tools.toml", text)).good()
+
+
+@pytest.mark.oidc
+class TestLifeOfAProject:
+    """Each step leaves the shop to the next."""
+
+    def test_user_signs_in_sees_the_failing_release_first_restores_and_undoes_that(self, bed, shop, page):
+        def alerts_under_traffic(*subjects):
+            assert {shop.visit().status for _ in range(3)} == {500}
+            shown = page.texts(".alert-list .name")
+            return all(subject in " ".join(shown) for subject in subjects) and shown
+
+        shop.deploy("v2", status=500)
+        shop.order("cake")
+        shop.expect("v2", ["tea", "cake"])
+        sign_in_browser(page, "deployer")
+        page.see(".account", "sso:deployer@example.com")
+        page.wait(lambda: alerts_under_traffic("shop/web"), "the release raises an alert")
+        break_two_workers(bed)
+        shown = page.wait(lambda: alerts_under_traffic("mailer", "indexer"), "newer alerts fire")
+        assert shown[0].endswith("shop/web")
+        page.see(".alert-list li:first-child", "All requests fail")
+
+        page.click("Projects", within="aside")
+        page.click("shop")
+        page.see(".page-header", "3 services, 1 unhealthy")
+        page.click("Restore to before")
+        page.see(".action-plan", "shop/orders", "shop/web returns to revision 1")
+        check_plan_is_that_of(bed, page, "restore", "shop", "--before-deploy", "2")
+        page.confirm("Restore")
+        page.see(".notice", "by sso:deployer@example.com", "the data is restored")
+        shop.expect("v1", ["tea"])
+
+        page.click("Undo restore")
+        check_plan_is_that_of(bed, page, "restore", "shop", "--undo")
+        page.confirm("Undo restore")
+        shop.expect("v2", ["tea", "cake"])
+
+    def test_node_denies_every_action_to_a_viewer_and_to_the_token_of_another_project(self, bed, shop, page):
+        open_shop(page, "viewer")
+        for label in ("Undo restore", "Roll back", "Restore to a time", "Switch over", "Start a preview", "Run now"):
+            page.see("button:disabled", label)
+        page.driver.execute_script(
+            "const undo = document.querySelector('.notice button'); undo.disabled = false; undo.click()"
+        )
+        page.see("dialog [role=alert]", "sso:viewer@example.com is a viewer")
+
+        for secret in (page.driver.execute_script(SESSION), bed.token("tools", "deployer", "--project", "tools")):
+            for path, body in (
+                ("projects/shop/restore", {"is_undo": True}),
+                ("projects/shop/rollback", {}),
+                ("projects/shop/switchover", {}),
+                ("projects/shop/previews", {"name": "tools"}),
+                ("services/shop/report/run", {}),
+            ):
+                assert bed.post(secret, path, body).status == 403, path
+        shop.expect("v2", ["tea", "cake"])
+
+    def test_rollback_applies_only_the_plan_that_was_shown(self, bed, shop, page):
+        shop.deploy("v3")
+        open_shop(page, "deployer")
+        page.click("Roll back")
+        page.see(".action-plan", "web-v2")
+        shop.deploy("v4")
+        page.click("Roll back", within="dialog")
+        page.see("dialog [role=alert]", "no longer do what its plan showed")
+        shop.expect("v4", ["tea", "cake"])
+
+        page.click("Show plan", within="dialog")
+        check_plan_is_that_of(bed, page, "rollback", "shop/")
+        page.confirm("Roll back")
+        shop.expect("v3", ["tea", "cake"])
+
+    def test_time_of_a_restore_is_read_in_the_zone_of_the_browser(self, bed, shop, page):
+        open_shop(page, "deployer")
+        page.click("Restore to a time")
+        for unclear, problem in (("2025-04-06T02:30", "occurs twice"), ("2025-10-05T02:30", "does not exist")):
+            page.fill("dialog [name=time]", unclear)
+            page.click("Show plan", within="dialog")
+            page.see("dialog [role=alert]", problem)
+
+        now = datetime.now(ZoneInfo(ZONE)).replace(microsecond=0)
+        page.fill("dialog [name=time]", f"{now:%Y-%m-%dT%H:%M:%S}")
+        page.click("Show plan", within="dialog")
+        check_plan_is_that_of(bed, page, "restore", "shop", "--at", now.isoformat())
+        shown = page.driver.find_element("css selector", ".action-plan time")
+        instant = datetime.fromisoformat(shown.get_attribute("datetime"))
+        assert f"{instant.astimezone(now.tzinfo):%H:%M:%S} GMT+" in shown.text
+
+        page.fill("dialog select", "UTC")
+        page.see_none(".action-plan")
+        page.click("Show plan", within="dialog")
+        page.see("dialog [role=alert]", "has yet to come")
+
+    def test_admin_switches_over_runs_the_schedule_and_reads_the_audit_log(self, bed, shop, page):
+        open_shop(page, "admin")
+        standby = next(view for view in shop.failover()["standbys"] if view["is_synchronous"])
+        page.click("Switch over")
+        page.fill("dialog select", standby["node"])
+        page.click("Show plan", within="dialog")
+        check_plan_is_that_of(bed, page, "switchover", "shop/", "--to", standby["node_name"])
+        page.confirm("Switch over")
+        page.see("tr", standby["node_name"], "Owner")
+        shop.expect("v3", ["tea", "cake"])
+
+        page.see(".card", "Schedule of shop/report", "Europe/Berlin", "29 Feb", "13:00:00", "No runs yet")
+        page.click("Run now")
+        page.confirm("Run now")
+        page.see("tr", "Completed", "sso:admin@example.com")
+        page.see(".page-header", "3 services")
+        page.click("Log")
+        page.see(".log-line", "report sent")
+
+        page.click("Audit log", within="aside")
+        page.see("tr", "sso:deployer@example.com", "restore_project", "ok")
+        page.type("input[name=actor]", "viewer@")
+        page.see("tbody tr:first-child", "sso:viewer@example.com")
+        page.see("tr", "restore_project", "forbidden")
+
+    def test_preview_has_a_copy_of_the_data(self, shop, page):
+        open_shop(page, "deployer")
+        page.click("Start a preview")
+        page.type("dialog [name=name]", "staging\n")
+        page.see("dialog [role=alert]", "secret license")
+        page.driver.find_element("name", "copies_secrets").click()
+        page.click("Show plan", within="dialog")
+        page.see(".action-plan", "staging.store.shop.test", "secrets: license")
+        assert LICENSE not in page.driver.page_source
+        page.confirm("Start preview")
+
+        page.see(".notice", "Preview of shop")
+        page.see(".card", "Schedule of staging/report", "Only on request")
+        shop.expect("v3", ["tea", "cake"], prefix="staging.")
+        shop.order("trial", prefix="staging.")
+        shop.expect("v3", ["tea", "cake"])
+        page.go("/projects/shop")
+        page.see(".card", "Previews", "staging", "Healthy")
+
+    @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="needs curl and jq")
+    def test_api_examples_of_the_manual_work(self, bed, shop):
+        check_examples(shop, bed.token("script", "admin"), "v3", ["tea", "cake"])
+
+    def test_repeated_request_is_applied_once(self, bed, shop):
+        token = bed.token("retrier", "deployer", "--project", "shop")
+        digest = bed.first.read("rollback", "shop/", "--dry-run")["digest"]
+        for path, fields in (("services/shop/report/run", {}), ("projects/shop/rollback", {"plan": digest})):
+            first, second = (bed.post(token, path, {"request_id": path, **fields}).json() for _ in range(2))
+            assert first["changes"] == second["changes"] != []
+
+
 def test_keyboard_theme_and_phone_width(admin):
     admin.press("ge")
     admin.see("h1", "Events")
@@ -490,7 +704,8 @@ def test_keyboard_theme_and_phone_width(admin):
     phone = {"width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": False}
     admin.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", phone)
     try:
-        for title in ("Overview", "Projects", "Services", "Nodes", "Routes", "Volumes", "Secrets", "Logs", "Deploy"):
+        titles = ("Overview", "Projects", "Services", "Nodes", "Routes", "Volumes", "Secrets", "Logs", "Audit log")
+        for title in (*titles, "Deploy"):
             admin.click("Menu", within="header")
             admin.click(title, within="aside")
             admin.see("h1", title)

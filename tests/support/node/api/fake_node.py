@@ -330,6 +330,9 @@ class FakeControl(FakeBlobs):
     async def resume(self, service: ServiceId, request: ChangeRequest, *, by: Author) -> ChangeReply:
         return await self._change("resume", service, request, by)
 
+    async def remove_together(self, request, *, by, visible):
+        return await self._change("remove", request.services[0], request, by)
+
     async def plan_project_rollback(self, project, *, by):
         raise NotFoundError(f"{project} has no deploy to undo")
 

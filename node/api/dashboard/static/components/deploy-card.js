@@ -23,7 +23,7 @@ function confirmRollback(project) {
 function description({ number, at_ms, author, note, is_rollback, changes }) {
   const origin = muted(time(at_ms), author && ` by ${withUserNames(author)}`);
   return [
-    el("div.row", el("strong", `Deploy ${number}`), is_rollback && tag("Earlier code"), origin),
+    el("div.row", el("strong", `Deploy ${number}`), is_rollback && tag("Rollback", "Made by a rollback or a restore"), origin),
     note && el("div.detail", printable(note)),
     changes.map(({ text, tone }) => el("div.event.small", el("span.dot", { class: tone }), printable(text))),
   ];

@@ -57,8 +57,9 @@ const Dialog = component(["options"], ({ options }) => {
     const step = options.firstStep?.();
     if (step) return el("button.button.primary", { key: "step", disabled: step.isBusy || isBusy.value }, step.label);
 
-    // The second half of a double click on the first step must not confirm a plan that nobody has read.
-    const onClick = (event) => options.firstStep && event.detail > 1 && event.preventDefault();
+    // A double click, or a second Enter in a field, must not confirm a plan that nobody has read.
+    const isAccidental = (event) => event.detail > 1 || (event.detail === 0 && document.activeElement.matches("input, select"));
+    const onClick = (event) => options.firstStep && isAccidental(event) && event.preventDefault();
     return el("button.button", { key: "confirm", class: options.isDestructive ? "danger" : "primary", disabled: isBusy.value, onClick }, options.confirm);
   }
 

@@ -9,7 +9,12 @@ import { choiceCheckbox, choiceInput, choiceSelect, openPlanDialog } from "./pla
 const KEEP_NOTHING = { keeps_release: false, keeps_secrets: false };
 
 function keepOptions(choices) {
-  return el("div.row", choiceCheckbox(choices, "keeps_release", "Keep the present code"), choiceCheckbox(choices, "keeps_secrets", "Keep newer secrets"));
+  // The plan's warnings name the CLI's flags.
+  return el(
+    "div.row",
+    choiceCheckbox(choices, "keeps_release", ["Keep the code", el("code", "--keep-release")]),
+    choiceCheckbox(choices, "keeps_secrets", ["Keep new secrets", el("code", "--keep-secrets")]),
+  );
 }
 
 function openRestore(project, options) {

@@ -20,7 +20,7 @@ const COLUMNS = [
 function confirmRun(service) {
   openDialog({
     title: `Run ${serviceName(service)} now?`,
-    body: () => el("p", "This starts an extra run. It waits for one that is still going, unless the schedule allows them to overlap."),
+    body: () => el("p", "This starts an extra run, even if the schedule is suspended. It waits for one that is still going, unless the schedule allows them to overlap."),
     confirm: "Run now",
     done: `Starting a run of ${serviceName(service)}`,
     run: () => post(servicePath(service, "/run")),

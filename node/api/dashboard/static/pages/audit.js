@@ -12,23 +12,22 @@ import { table } from "../components/table.js";
 
 const PAGE_RECORDS = 50;
 
-function actorCell({ actor, origin, at_ms }) {
-  const name = el("span", { title: actor }, printable(withUserNames(actor)) || "anonymous");
-  return [name, el("div.detail.wide", printable(origin)), el("div.detail.narrow", exactTime(at_ms))];
-}
+const actorName = (actor) => el("span", { title: actor }, printable(withUserNames(actor)) || "anonymous");
 
-function actionCell({ action, count, result, subject, message }) {
+function actionCell({ action, count, result, subject, message, actor, at_ms }) {
   const outcome = badge({ label: result, tone: result === "ok" ? "good" : "warn" });
   return [
     el("div.row", el("span.mono", action), count > 1 && muted(`${count} times`), outcome),
-    [subject, message].map((text) => text && el("div.detail", printable(text))),
+    el("div", printable(subject)),
+    message && el("div.detail", printable(message)),
+    el("div.detail.narrow", actorName(actor), " · ", exactTime(at_ms)),
   ];
 }
 
 const COLUMNS = [
-  { title: "Time", kind: "tight wide", cell: (record) => exactTime(record.at_ms) },
-  { title: "Who", cell: actorCell },
   { title: "Action", cell: actionCell },
+  { title: "Who", kind: "wide", cell: ({ actor, origin }) => [actorName(actor), el("div.detail", printable(origin))] },
+  { title: "Time", kind: "number wide", cell: (record) => exactTime(record.at_ms) },
 ];
 
 /** The node searches the whole log, so a new search starts from the latest record. */

@@ -49,15 +49,17 @@ export default component(["id"], ({ id: project }) => {
     const { preview, preview_text } = reply.project;
     // A new preview gets its data through a restore, which its own notice describes.
     const isCopying = preview && !preview.has_data;
+    const isDataDown = reply.failover?.state === "down";
     return [
       header(reply.project, services),
       lock && notice("warn", `Deploys are locked by ${withUserNames(lock.holder)}`, lock.note && `: ${lock.note}`),
       preview && notice(preview.failure ? "bad" : "info", nodeText(capitalize(preview_text))),
       restore.data && !isCopying && restoreNotice(restore.data),
+      isDataDown && failoverCard(reply),
       alerts.length > 0 && card("Firing alerts", alertList(alerts)),
       card("Services", serviceTable(byUrgency(services), empty("No services")), link(logsLink({ scope: project }), "Search logs")),
       el("div.columns.top-aligned", deployCard(reply), h(RestoreCard, { project, deploys: reply.deploys })),
-      failoverCard(reply),
+      !isDataDown && failoverCard(reply),
       reply.schedules.map(scheduleCard),
       previewCard(reply),
       volumesAndSecrets(),
