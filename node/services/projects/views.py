@@ -109,7 +109,7 @@ def _deploys(state: ClusterState, project: ProjectName) -> Iterator[DeployView]:
     for record in services_of(state, project):
         revisions += record.revisions
 
-    # A restart, scaling or an automatic rollback repeats the number of a release, so its first revision counts.
+    # A restart, scaling or a service's rollback repeats the number of a release, so its first revision counts.
     releases: defaultdict[int, dict[ServiceId, RevisionRecord]] = defaultdict(dict)
     for revision in sorted(revisions, key=lambda revision: (revision.spec.id, revision.revision)):
         if revision.release is not None and (revision.is_deploy or revision.is_rollback):
@@ -136,7 +136,7 @@ def _change(state: ClusterState, revision: RevisionRecord) -> Remark:
     record = state.services.get(revision.spec.id)
     if record is None or release_number(record.current) > release_number(revision):
         return Remark(text, Tone.MUTED)
-    # An automatic rollback makes no release, but returns to the number of an earlier one.
+    # The rollback of one service makes no release, but returns to the number of an earlier one.
     if release_number(record.current) < release_number(revision):
         return Remark(f"{text} (rolled back)", Tone.WARN)
     if record.rollout.state is RolloutState.FAILED:

@@ -11,9 +11,12 @@ from datetime import datetime
 from zoneinfo import ZoneInfo
 
 import pytest
+import trio
 from selenium.webdriver.common.keys import Keys
 
 from node.app_data.pool.prerequisites import missing_prerequisite
+from orca.client import discover_node, open_client
+from orca.repl.cluster_cache import fetch_state
 from simulations.bench.browser import running_browser
 from tests.process.node.alerts.summaries.endpoint import answering
 from tests.process.node.runtime.wasm.guests import exiting
@@ -534,6 +537,18 @@ def check_plan_is_that_of(bed, page, *command):
     assert page.driver.execute_script(PLAN_IN_UTC).lower().split() == printed.lower().split()
 
 
+def counts_agree(bed, page):
+    """Compare the page's subtitle with the shell's toolbar, and with the stream that `orca top` shows."""
+
+    async def read_counts():
+        async with open_client(discover_node(None, bed.first.environ())) as client:
+            toolbar = await fetch_state(client)
+            async with client.watch_services() as replies:
+                return {toolbar.services_text, (await anext(replies)).counts.text}
+
+    return trio.run(read_counts) == {page.see(".page-header p", "unhealthy").partition(" · ")[0]}
+
+
 def break_two_workers(bed):
     for code, name in enumerate(("mailer", "indexer"), start=3):
         bed.first.file(f"{name}.wat", exiting(code))
@@ -561,6 +576,9 @@ class TestLifeOfAProject:
         shown = page.wait(lambda: alerts_under_traffic("mailer", "indexer"), "newer alerts fire")
         assert shown[0].endswith("shop/web")
         page.see(".alert-list li:first-child", "All requests fail")
+
+        page.click("Services", within="aside")
+        page.wait(lambda: counts_agree(bed, page), "top, the shell and the dashboard count the same")
 
         page.click("Projects", within="aside")
         page.click("shop")
@@ -614,6 +632,11 @@ class TestLifeOfAProject:
 
     def test_time_of_a_restore_is_read_in_the_zone_of_the_browser(self, bed, shop, page):
         open_shop(page, "deployer")
+        page.see(".time-axis")
+        page.driver.execute_script("document.querySelector('.time-axis [title*=\"before deploy 2\"]').click()")
+        page.see(".action-plan", "deploy 1 ran then")
+        page.click("Cancel", within="dialog")
+
         page.click("Restore to a time")
         for unclear, problem in (("2025-04-06T02:30", "occurs twice"), ("2025-10-05T02:30", "does not exist")):
             page.fill("dialog [name=time]", unclear)

@@ -20,6 +20,7 @@ export function storeSecret(secret) {
 let secret = localStorage.getItem(SECRET_KEY);
 
 export const hasSecret = () => Boolean(secret);
+export const hasSsoSecret = () => hasSecret() && secret.startsWith("orca-session-orca-api-");
 
 export function useSecret(value) {
   secret = value;
