@@ -195,11 +195,11 @@ def _no_access(identity: Identity, settings: SsoSettings) -> ForbiddenError:
     address = "a verified address" if identity.email else "no verified address"
     groups = f"no groups in the claim {settings.groups_claim!r}"
     if identity.groups:
-        groups = "the groups " + ", ".join(identity.groups[:GROUPS_SHOWN])
+        groups = "membership of " + ", ".join(map(repr, identity.groups[:GROUPS_SHOWN]))
     if len(identity.groups) > GROUPS_SHOWN:
         groups += ", among others"
 
     return ForbiddenError(
         f"no rule gives {identity.name} access to this cluster: the provider reports {address} and {groups}",
-        hint="an admin can add one with `orca sso allow`",
+        hint="an admin can add a rule with `orca sso allow`",
     )

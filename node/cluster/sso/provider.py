@@ -8,7 +8,7 @@ import hmac
 import ssl
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, TypeVar
 from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
@@ -55,7 +55,7 @@ class Tokens(msgspec.Struct, frozen=True, kw_only=True):
     """The response to a redeemed code."""
 
     id_token: str
-    access_token: str
+    access_token: Annotated[str, msgspec.Meta(pattern=r"^[!-~]+\Z")]  # it goes into a header
 
 
 class _OAuthError(msgspec.Struct, frozen=True, kw_only=True):

@@ -64,7 +64,7 @@ async def login_command(session: Session, address: str | None, no_open: bool, is
     )
 
 
-@subcommand("logout", examples=["orca logout"])
+@subcommand("logout", confirm="End your session?", examples=["orca logout"])
 async def logout_command(session: Session) -> None:
     """Revoke the context's session and forget it."""
     from orca.errors import NotAvailableError, NotFoundError, OrcaError, UnauthorizedError
