@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from consensus.state.traffic_claims import REMEDIATION_ACTOR
-from node.alerts.impact.assessment import harm_of
+from node.alerts.diagnosis.impact.assessment import harm_of
 from orca.config import AutoRemediateSection
 from orca.model.alert import AlertState, AlertView
 from orca.model.event import Severity

@@ -141,7 +141,8 @@ def _is_deploy_at_fault(alert: AlertView, service: ServiceView) -> bool:
         return True
     if not 0 <= alert.since_ms - service.rollout.started_at_ms <= LATELY_MS:
         return False
-    if _kind(alert) is CauseKind.OTHER:
+    # Without a known cause, the deploy is the best suspect, unless a log shows what slow requests wait for.
+    if _is_unexplained(alert) or (_kind(alert) is CauseKind.OTHER and alert.rule is not AlertRule.SLOW_ANSWERS):
         return True
     # The diagnosis knows what a rollback would not undo, such as a secret that was changed separately.
     return alert.causes[0].command.startswith("orca rollback ")

@@ -11,6 +11,7 @@ from node.alerts.diagnosis.collector import INTERNAL_VIEWER, Collector
 from node.alerts.diagnosis.config_files import ConfigFiles
 from node.alerts.diagnosis.driver import Diagnoser
 from node.alerts.diagnosis.history import FILE_NAME, DiagnosisHistory
+from node.alerts.diagnosis.impact.traffic_reader import TrafficReader
 from node.alerts.endpoints.alerts import AlertEndpoints
 from node.alerts.endpoints.causes import CauseEndpoints
 from node.alerts.endpoints.channels import ChannelEndpoints
@@ -18,7 +19,6 @@ from node.alerts.endpoints.cluster_questions import AskEndpoints
 from node.alerts.endpoints.custom_rules import CustomRuleEndpoints
 from node.alerts.endpoints.reports import ReportEndpoints
 from node.alerts.event_retention import RetainedEvents
-from node.alerts.impact.traffic_reader import TrafficReader
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.driver import LocalModel
 from node.alerts.notifications.channel_management import ChannelService

@@ -37,26 +37,6 @@ class Statement(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     command: str
 
 
-class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The answer to `question`.
-
-    `topic` is the detected kind of question, and `about` the names it refers to (empty for the whole cluster). If there
-    are no statements, `reason` says why and `examples` lists supported questions. `left_out` lists ignored words.
-    `model` names the language model, if it chose the topic.
-    """
-
-    observation: Observation
-    question: str
-    topic: str = ""
-    about: tuple[str, ...] = ()
-    statements: tuple[Statement, ...] = ()
-    reason: str = ""
-    left_out: tuple[str, ...] = ()
-    examples: tuple[str, ...] = ()
-    silent: tuple[NodeSilence, ...] = ()
-    model: str = ""
-
-
 class AlertDigest(msgspec.Struct, frozen=True, kw_only=True):
     """A summary of the firing alerts, or of a period.
 
@@ -70,3 +50,24 @@ class AlertDigest(msgspec.Struct, frozen=True, kw_only=True):
     changed: tuple[Statement, ...] = ()
     first_step: Statement | None = None
     gaps: tuple[str, ...] = ()
+
+
+class AnswerReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The answer to `question`.
+
+    `topic` is the detected kind of question, and `about` the names it refers to (empty for the whole cluster). If there
+    are no statements, `reason` says why and `examples` lists supported questions. `left_out` lists ignored words.
+    `model` names the language model, if it chose the topic. For a summary, `digest` has the statements in groups.
+    """
+
+    observation: Observation
+    question: str
+    topic: str = ""
+    about: tuple[str, ...] = ()
+    statements: tuple[Statement, ...] = ()
+    reason: str = ""
+    left_out: tuple[str, ...] = ()
+    examples: tuple[str, ...] = ()
+    silent: tuple[NodeSilence, ...] = ()
+    model: str = ""
+    digest: AlertDigest | None = None

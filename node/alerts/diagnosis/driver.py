@@ -11,6 +11,9 @@ from node.alerts.diagnosis.collector import Collector
 from node.alerts.diagnosis.history import DiagnosisHistory
 from node.alerts.diagnosis.host_faults import HostFault, host_faults
 from node.alerts.diagnosis.host_incidents import merge_by_host, with_fault
+from node.alerts.diagnosis.impact.assessment import by_impact, harmed_services, with_impact
+from node.alerts.diagnosis.impact.measurement import Traffic
+from node.alerts.diagnosis.impact.traffic_reader import TrafficReader
 from node.alerts.diagnosis.incident_grouping import (
     current_alerts,
     is_diagnosable,
@@ -23,9 +26,6 @@ from node.alerts.diagnosis.result import Diagnosis, Project, with_safe_rollback
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief, service_brief, unread_note
 from node.alerts.diagnosis.timeline import timeline_of
-from node.alerts.impact.assessment import by_impact, harmed_services, with_impact
-from node.alerts.impact.measurement import Traffic
-from node.alerts.impact.traffic_reader import TrafficReader
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.service_interfaces import ServiceReads
 from node.alerts.summaries.summarizer import Summarizer

@@ -160,11 +160,13 @@ class AskEndpoints:
         period = None
         if question.span_s is not None:
             period = asked_period(question.time_range, question.span_s, page.observation.at_ms, call.query.utc_offset_s)
+        summary = await self._summarize(call, period, page)
         return AnswerReply(
             observation=page.observation,
             question=call.query.question,
             topic=question.topics[0].value,
-            statements=digest_statements(await self._summarize(call, period, page)),
+            statements=digest_statements(summary),
+            digest=summary,
             left_out=(*question.ignored, *question.left_out),
             silent=page.silent,
         )

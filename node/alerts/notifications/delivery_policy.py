@@ -7,7 +7,7 @@ import msgspec
 
 from consensus.state.handlers.notifications import ENTRIES_MAX, is_fresh
 from consensus.state.records import ChannelRecord, NotificationRecord, NotificationState
-from node.alerts.impact.assessment import harm_of
+from node.alerts.diagnosis.impact.assessment import harm_of
 from orca.model.alert import AlertState, AlertView
 from orca.model.event import Severity
 from orca.model.ids import ChannelName, NodeId, split_service_id

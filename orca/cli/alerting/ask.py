@@ -65,9 +65,14 @@ async def _answer(reads: "NodeReads", question: str, earlier: tuple[str, ...]) -
 
 
 def show_answer(reply: "AnswerReply", console: "Console") -> None:
-    """Print each statement with its citation and follow-up command."""
+    """Print each statement with its citation and follow-up command, or a summary in its short form."""
+    from orca.cli.alerting.digest import show_digest
     from orca.cli.output.response_tables import unreachable_text
     from orca.cli.output.text_layout import clean, wrap
+
+    if reply.digest is not None and not reply.left_out:
+        show_digest(reply.digest, console)
+        return
 
     if not reply.statements:
         for line in wrap(f"no answer: {clean(reply.reason)}", console.width):

@@ -15,7 +15,7 @@ from orca.model.remedy import Remedy, RemedyAction
 from orca.model.units import WallMs
 from tests.support.node.api.fake_node import spec
 from tests.support.orca.commands.views import NOW_MS, allocation_view, service
-from tests.unit.node.alerts.impact.test_assessment import alert as surge
+from tests.unit.node.alerts.diagnosis.impact.test_assessment import alert as surge
 
 R = AlertRule
 LIMITED: dict[str, Any] = {"resources": {"memory_bytes": 2**27}}

@@ -27,14 +27,9 @@ export function useDigest() {
   return usePoll(() => path.value, 5000);
 }
 
-function line({ text, citation }) {
-  const isAboutAlert = citation.kind === "alert";
-  // Changes quote the values of settings, whose backticks do not mark commands.
-  if (!isAboutAlert) return el("p", withUserNames(printable(text)));
-  return el("p", withCode(printable(text)), " ", link(alertLink(citation.text), "View"));
-}
-
-function section(title, statements) {
+/** Only advice is shown `withCode`. The other statements quote paths and settings, which must stay text. */
+function section(title, statements, format = withUserNames) {
+  const line = ({ text, citation }) => el("p", format(printable(text)), " ", citation.kind === "alert" && link(alertLink(citation.text), "View"));
   return statements.length > 0 && el("li", el("strong", title), statements.map(line));
 }
 
@@ -45,7 +40,7 @@ function content(digest) {
   return el(
     "ul.items.digest",
     el("li", el("p", digest.headline), gaps),
-    section("Do first", digest.first_step ? [digest.first_step] : []),
+    section("Do first", digest.first_step ? [digest.first_step] : [], withCode),
     section("Broken", broken),
     section("Changed", digest.changed),
   );

@@ -48,7 +48,7 @@ function fixesCard(alert, remedies) {
     );
   const list = (reply) => {
     if (reply.remedies.length > 0) return el("ul.items", reply.remedies.map(item));
-    return el("p.card-body", "No automatic fix applies to this alert. ", withCode(printable(reply.reason)));
+    return el("div.card-body", el("p", "No automatic fix applies to this alert. ", withCode(printable(reply.reason))));
   };
   return card("Fix", loaded(remedies, list));
 }

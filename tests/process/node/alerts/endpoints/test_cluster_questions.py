@@ -102,5 +102,7 @@ async def test_summary_covers_only_the_projects_of_the_token() -> None:
             assert b"web" not in reply.body
         backwards = await ask(addresses.tcp[0], "GET", "/v1/alerts/summary?since_ms=2&until_ms=1", None)
         printed = await orca("{}:{}".format(*addresses.tcp[0]), "alerts", "summary")
+        asked = await orca("{}:{}".format(*addresses.tcp[0]), "ask", "summarize the alerts")
+    assert asked.stdout == printed.stdout
     assert backwards.status == 400
     assert printed.stdout.startswith(b"2 alerts are firing now.\nbroken:\n")

@@ -9,7 +9,7 @@ from node.alerts.ask.periods import DAY_MS, HOUR_MS, asked_period, period_betwee
 from orca.model.alert import AlertDeed, AlertState, AlertSummary, EarlierRun, PossibleCause, SummaryAuthor
 from orca.model.event import EventKind, NodeEvent
 from tests.unit.node.alerts.ask.test_follow_up import KNOWN
-from tests.unit.node.alerts.impact.test_assessment import alert
+from tests.unit.node.alerts.diagnosis.impact.test_assessment import alert
 
 
 def at(hour):

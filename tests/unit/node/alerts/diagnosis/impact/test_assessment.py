@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from node.alerts.impact.assessment import by_impact, with_impact
-from node.alerts.impact.measurement import Traffic, measure
+from node.alerts.diagnosis.impact.assessment import by_impact, with_impact
+from node.alerts.diagnosis.impact.measurement import Traffic, measure
 from node.alerts.notifications.templates import describe
 from node.alerts.notifications.update_policy import ChannelKnowledge
 from node.core.open_alerts import with_alerts

@@ -7,9 +7,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.evidence import suspect_revision
+from node.alerts.diagnosis.impact.measurement import Traffic
 from node.alerts.diagnosis.incident_grouping import is_diagnosable
 from node.alerts.diagnosis.observations import Observation
-from node.alerts.impact.measurement import Traffic
 from node.alerts.summaries.brief import listed
 from node.monitoring.alert_rules.services import LATENCY_P95
 from orca.model.alert import AlertImpact, AlertRule, AlertView
@@ -57,7 +57,7 @@ def with_impact(
         sentences.append(f"No replica of {names} is ready.")
 
     serving_revision = None
-    if services and alert.root_service in observed:
+    if services and alert.root_service is not None and alert.root_service in observed:
         serving_revision, sentence = _old_revision(observed[alert.root_service])
         sentences.append(sentence)
 

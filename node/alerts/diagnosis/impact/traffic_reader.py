@@ -8,7 +8,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from node.alerts.impact.measurement import Traffic, measure
+from node.alerts.diagnosis.impact.measurement import Traffic, measure
 from node.core.redaction import without_secrets
 from node.core.traffic_report import RecentRequests
 from node.mesh.driver import Mesh
