@@ -96,6 +96,25 @@ async def no_files(spec):
     return []
 
 
+def service_endpoints(fake, registries, firing):
+    services = ServiceEndpoints(fake, fake, fake.membership, firing)
+    deploys = DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None)
+    cloner = ProjectCloner(fake.admitted.proposer, None, None)
+    return (
+        services,
+        deploys,
+        ProjectEndpoints(fake.admitted, services, fake),
+        PreviewAndRunEndpoints(deploys, fake, fake, cloner, fake.admitted.proposer, fake),
+        WatchEndpoints(fake, fake, fake.membership, firing),
+        ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
+        NodeLossEndpoints(fake.predict_loss),
+        LockEndpoints(fake.locks),
+        QuotaEndpoints(fake.quotas),
+        GitPushEndpoints(fake.pushes),
+        WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
+    )
+
+
 class Endpoints:
     """The fake stands in for the state reader, the proposer and the service and replica classes."""
 
@@ -120,9 +139,6 @@ class Endpoints:
             check_revisions=lambda *_: None,
             prerequisites=None,
         )
-        services = ServiceEndpoints(fake, fake, fake.membership, firing)
-        deploys = DeployEndpoints(fake, registries, HiddenSettings(fake, fake), lambda: None)
-        cloner = ProjectCloner(fake.admitted.proposer, None, None)
         self.routes = routes_of(
             FileEndpoints(replicas, None),
             ServiceBlobEndpoints(fake, None),
@@ -152,17 +168,7 @@ class Endpoints:
             EventEndpoints(self.events),
             SeriesEndpoints(series),
             DiagnosticsEndpoints(fake.metrics.scrape, fake.examine, firing),
-            services,
-            deploys,
-            ProjectEndpoints(fake.admitted, services, fake),
-            PreviewAndRunEndpoints(deploys, fake, fake, cloner, fake.admitted.proposer, fake),
-            WatchEndpoints(fake, fake, fake.membership, firing),
-            ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
-            NodeLossEndpoints(fake.predict_loss),
-            LockEndpoints(fake.locks),
-            QuotaEndpoints(fake.quotas),
-            GitPushEndpoints(fake.pushes),
-            WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),
+            *service_endpoints(fake, registries, firing),
             AlertEndpoints(self.alerts, fake.alerts, fake),
             CauseEndpoints(details),
             ReportEndpoints(details),
