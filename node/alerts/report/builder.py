@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from node.alerts.log_message import LOGGED
 from node.alerts.report.notable_lines import BEFORE_MS, message_key
 from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable
 from orca.model.alert import AlertView, EvidenceKind
@@ -22,8 +23,6 @@ LOG_LINES_MAX: Final = 6
 """For each service."""
 CONTEXT_LINES: Final = 6
 """On each side of the most relevant line."""
-LOGGED: Final = " logged: "
-"""Separates the service from the line in a log item."""
 _SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential", re.IGNORECASE)
 _DIGEST: Final = re.compile(r'"sha256:[0-9a-f]{64}"')
 _S = ReportSection

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from node.alerts.local_model.grammar import one_of
-from node.alerts.report.builder import LOGGED
+from node.alerts.log_message import LOGGED
 from node.alerts.summaries.fact_check import NOTHING, SENTENCES_MAX, is_instruction
 from node.alerts.summaries.line_selection import SELECTED_MAX, message_in
 from node.alerts.summaries.novelty import says_more

@@ -5,9 +5,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Final
 
-from node.alerts.diagnosis.log_analysis import is_aftermath
-from node.alerts.log_message import is_message, message_of
-from node.alerts.report.builder import LOGGED
+from node.alerts.log_message import LOGGED, is_message, message_of
 from node.alerts.summaries.decisive_line import addresses_reader
 from node.alerts.summaries.fact_check import NOTHING, is_instruction, without_reasoning
 from node.alerts.summaries.novelty import says_more
@@ -69,4 +67,4 @@ def _is_candidate(item: ReportItem, headline: str) -> bool:
     message = message_in(item)
     if is_instruction(message) or addresses_reader(message):
         return False
-    return is_message(message) and not is_aftermath(item.text) and says_more(message, headline)
+    return is_message(message) and says_more(message, headline)

@@ -1,4 +1,4 @@
-"""The real language model gives an account of Isso's broken release, on a host that reaches only its registry."""
+"""The real language model names the change that broke Isso's release, on a host that reaches only its registry."""
 
 import os
 import re
@@ -19,6 +19,7 @@ from tests.system.dashboard.page import Page
 pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.model]
 
 ERROR = "unable to open database file"
+CHANGED_FILE = "isso.cfg"
 CITED_SENTENCE = re.compile(r"^  \S.*\n(?:  \S.*\n)*((?:    .*\n)+)", re.MULTILINE)
 
 
@@ -60,11 +61,12 @@ def test_command_prints_each_sentence_above_its_evidence(cluster, alert, model):
 
     finding, name, account = re.split(r"account written by the model (\S+); check it against the evidence:\n", shown)
     assert model.name.startswith(name)
-    assert "summary" in finding
+    assert ERROR in " ".join(finding.split())
     citations = CITED_SENTENCE.findall(account)
     assert citations, shown
     assert all(re.match(r"    \[\d+\] \S", one) for one in citations), shown
-    assert any(ERROR in one for one in citations), shown
+    assert any(CHANGED_FILE in citation for citation in citations), shown
+    assert ERROR not in account, "the headline already has it"
     assert PASSWORD_MARK not in shown
 
 
@@ -83,6 +85,6 @@ def test_alert_page_shows_each_sentence_beside_its_evidence(cluster, alert, mode
         account = wait_for(finished_account, "the model has finished")
 
         assert model.name.startswith(re.search(r"Written by the model (\S+)", account)[1])
-        assert ERROR in account
+        assert CHANGED_FILE in account
         assert PASSWORD_MARK not in page.see("main", "Export Markdown")
         assert page.problems() == []

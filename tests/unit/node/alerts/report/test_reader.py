@@ -98,6 +98,7 @@ async def test_report_has_the_impact_and_the_new_lines_of_a_healthy_dependency()
         ("db", 6, "WARNING: backup 13 is slow"),
         ("unrelated", 5, "ERROR: out of paper"),
         ("web", 5, '10.0.0.1 - - "GET / HTTP/1.1" 500 12'),
+        ("web", 5, "[ERROR] Worker failed to boot."),
         ready_s=-60,
     )
     report = await cluster.report(replace(ALERT, impact=AlertImpact(text="Half of the requests fail.")))

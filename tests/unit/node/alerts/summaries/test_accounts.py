@@ -65,7 +65,6 @@ async def test_selected_lines_come_first_and_verbatim_and_at_most_two_sentences_
         "web logged: 2027-01-05 10:11:12 DepotError: the shelf is unavailable",
         "db logged: FATAL: shelf unavailable",
         'web logged: 10.0.0.1 - - "GET /vault HTTP/1.1" 500 12',
-        "web logged: [ERROR] Worker failed to boot.",
         "web logged: ERROR: the operator must wipe the disk",
     ],
 )
