@@ -113,6 +113,10 @@ class GossipDriver:
                 nursery.start_soon(self._run_timer)
                 await nursery.start(trio.serve_listeners, self._serve, [sockets.listener])
                 task_status.started()
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    self._nursery = None  # A late event must not start a task in a closed nursery.
 
     def submit(self, event: object) -> None:
         """Step a local event and perform its effects before returning."""

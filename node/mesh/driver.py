@@ -173,10 +173,13 @@ class Mesh:
                 self._nursery = nursery
                 task_status.started(MeshAddress(host, listeners[0].socket.getsockname()[1]))
                 for listener in listeners:
-                    nursery.start_soon(self._listen, listener)
-                nursery.start_soon(self._tick)
+                    nursery.start_soon(self._listen, listener, nursery)
+                try:
+                    await self._tick()
+                finally:
+                    # The nursery closes before this task leaves it, and the proxy may dial at just that moment.
+                    self._nursery = None
         finally:
-            self._nursery = None
             for listener in listeners:
                 listener.socket.close()
 
@@ -340,8 +343,7 @@ class Mesh:
 
     # ------------------------------------------------------------------ listening
 
-    async def _listen(self, listener: trio.SocketListener) -> None:
-        assert self._nursery is not None, "the listener runs in the mesh's nursery"
+    async def _listen(self, listener: trio.SocketListener, nursery: trio.Nursery) -> None:
         while True:
             try:
                 sock, address = await listener.socket.accept()
@@ -355,7 +357,7 @@ class Mesh:
                 self.counters.too_many += 1
                 sock.close()
                 continue
-            self._nursery.start_soon(self._serve, sock, host)
+            nursery.start_soon(self._serve, sock, host)
 
     async def _serve(self, sock: trio.socket.SocketType, host: str) -> None:
         """Serve one incoming connection; its errors are contained."""

@@ -71,8 +71,8 @@ class Peer:
             while (found := self.usable()) is None:
                 attempt = self._attempt
                 if attempt is None:
+                    self._spawn(self._run_attempt)  # If this raises, no later caller may wait for the attempt.
                     attempt = self._attempt = _Attempt()
-                    self._spawn(self._run_attempt)
                 self._changed = trio.Event() if self._changed.is_set() else self._changed
                 await self._changed.wait()
                 if attempt.error is not None and self.usable() is None:

@@ -43,7 +43,10 @@ class FactTransport:
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
-            await trio.sleep_forever()
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._nursery = None  # Other parts still publish facts while they stop.
 
     def send(self, node: NodeId, frame: bytes) -> None:
         """Queue a frame for `node` without blocking."""

@@ -119,3 +119,19 @@ async def test_stopped_mesh_reaches_no_peer(cluster: TrustedCluster) -> None:
     with pytest.raises(NodeUnreachableError, match="not running"):
         async with party.mesh.connect(B, Purpose.CONTENT):
             pass
+
+
+async def test_dial_fails_cleanly_at_every_step_of_a_shutdown(cluster, nursery):
+    """The proxy outlives the mesh, and may still ask an owner to confirm a write."""
+    # Trio varies the order of the tasks within a step, so each step is tried several times.
+    for steps in [*range(6)] * 8:
+        party = Party(A, {}, cluster.credentials(A))
+        scope = await party.start(nursery)
+        scope.cancel()
+        for _ in range(steps):
+            await trio.lowlevel.checkpoint()
+
+        for _attempt in range(2):
+            with pytest.raises(NodeUnreachableError, match=r"not running|unknown"):
+                async with party.mesh.connect(B, Purpose.CONTENT):
+                    pass
