@@ -124,7 +124,7 @@ def test_full_volume_is_named_with_its_size(node):
 
 
 def test_exceeded_memory_limit_is_to_be_raised(node):
-    alert = alert_that_says(node, "thumbs", "exceeds its memory limit of 96 MiB", "/render")
+    alert = alert_that_says(node, "thumbs", "exceeds its memory limit of 96 MiB", "requests")
     assert fixes(node, alert) == [("raise-memory", "thumbs/api")]
 
 
@@ -159,7 +159,7 @@ def test_last_seen_follows_the_errors(node):
 
 def test_alerts_are_ordered_by_impact_everywhere(node):
     by_api = " ".join(alert["id"] for alert in node.get("/v1/alerts").json()["alerts"])
-    by_status = node.cli("status").out.partition("\n! ")[2]
+    by_status = " ".join(re.findall(r"! (\S+) is degraded", node.cli("status").out))
     for text in (by_api, node.cli("alerts").good().out, by_status):
         total_failures = [text.index(f"{project}/") for project in ("billing", "cart", "uploads")]
         assert max(total_failures) < text.index("store/") < text.index("login/"), text

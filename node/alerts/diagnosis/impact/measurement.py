@@ -10,8 +10,8 @@ from node.core.traffic_report import RecentRequests, TrafficStep
 from node.monitoring.timeseries.request_rates import RECENT_S, STEP_S
 from node.monitoring.timeseries.traffic_windows import Steps, ongoing_trouble, requests_in, slow_in, window_of
 
-PAUSE_S: Final = 15
-"""Trouble that pauses for less time, as under a lock that is taken again and again, still goes on."""
+PAUSE_S: Final = 30
+"""Trouble that pauses for less time, as when a worker is killed again and again, still goes on."""
 
 
 class Traffic(msgspec.Struct, frozen=True, kw_only=True):

@@ -55,9 +55,9 @@ def assessed(*reports, **fields):
         ([[GOOD] * 9 + [BAD], [BAD] * 10], "All requests fail, on /checkout."),
         ([[BAD] * 999 + [GOOD]] * 2, "About 99% of requests fail, only on /checkout."),
         ([[GOOD] * 999 + [BAD]] * 2, "Up to 1% of requests fail, only on /checkout."),
-        ([[BAD] * 4] * 6 + [[GOOD] * 4] * 3, "No requests fail now."),
+        ([[BAD] * 4] * 6 + [[GOOD] * 4] * 6, "No requests fail now."),
         ([[SLOW] * 4, []] * 4, "All requests wait longer than 2.5s."),
-        ([[("/old", 500, 0)]] * 3 + [[GOOD] * 9] * 4 + [[BAD]] * 3, "All requests fail, on /checkout."),
+        ([[("/old", 500, 0)]] * 3 + [[GOOD] * 9] * 6 + [[BAD]] * 3, "All requests fail, on /checkout."),
         ([[(f"/{name}", 500, 0) for name in "ddccbba"]], "All requests fail, including those for /b, /c and /d."),
     ],
 )
