@@ -24,7 +24,7 @@ LOG_LINES_MAX: Final = 6
 CONTEXT_LINES: Final = 6
 """On each side of the most relevant line."""
 _SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential", re.IGNORECASE)
-_DIGEST: Final = re.compile(r'"sha256:[0-9a-f]{64}"')
+_DIGEST: Final = re.compile(r'"(?:sha256|content):[0-9a-f]{64}"')
 _S = ReportSection
 _SECTIONS: Final = {EvidenceKind.LOG: _S.LOGS, EvidenceKind.CHANGE: _S.CHANGES}
 _Entry = tuple[ReportSection, str, WallMs | None]
@@ -118,6 +118,10 @@ def _recent(revisions: Sequence[RevisionView], alert: AlertView) -> list[Revisio
 
 
 def _differences(fields: Sequence[FieldChange], redact: Redact) -> Iterator[str]:
+    if any(change.key == "source.image" for change in fields):
+        # Another image always has another digest.
+        fields = [change for change in fields if change.key != "source.digest"]
+
     for change in fields[:FIELDS_MAX]:
         key, before, after = (_safe(one, redact) for one in (change.key, change.before, change.after))
         if _SENSITIVE.search(f"{change.key} {change.before} {change.after}"):

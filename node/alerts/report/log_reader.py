@@ -61,7 +61,7 @@ class LogReader:
                 log = retried
 
         log.routine = [record for record in log.records if record.at_ms < period.routine_until_ms]
-        if len(log.routine) < len(log.records):
+        if period.routine_until_ms > 0 and len(log.routine) < len(log.records):
             log.routine += await self._archived_routine(service, period)
         return log
 
@@ -82,7 +82,7 @@ class LogReader:
 
     async def _archived_routine(self, service: ServiceId, period: LogPeriod) -> list[LogRecord]:
         """Return the last lines before the failure. They only filter out noise, so missing ones are no gap."""
-        until_ms = max(0, period.routine_until_ms - 1)
+        until_ms = period.routine_until_ms - 1
         since_ms = max(0, until_ms - BEFORE_MS)
         query = LogsQuery(service=service, since_ms=since_ms, until_ms=until_ms, limit=LOG_TAIL, redacted=True)
         log = ServiceLog()

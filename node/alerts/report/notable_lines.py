@@ -16,6 +16,9 @@ BEFORE_MS: Final = 600_000
 
 def routine_until_ms(since_ms: int, view: ServiceView, revisions: Sequence[RevisionView]) -> int:
     """Return the time up to which a service's output is routine, for an alert that began at `since_ms`."""
+    if view.is_stopped:
+        return since_ms  # The messages of a requested shutdown look alarming, but explain nothing.
+
     deployed_ms = [
         revision.created_at_ms
         for revision in revisions

@@ -43,9 +43,7 @@ name = "{name}"
 runtime = "wasm"
 module = "./crash.wat"
 """
-_LAST_WORDS: Final = (
-    "warning: settings.env is damaged at line 3\nerror: environment variable DATABASE_URL is not set\n"
-)
+_LAST_WORDS: Final = "warning: settings.env is damaged at line 3\nerror: environment variable DATABASE_URL is not set\n"
 _UNFAMILIAR_LOG: Final = (
     "INFO tax table for 2027 is absent, checkout halted\nWARNING running with development settings\n"
 )

@@ -41,6 +41,12 @@ def test_changed_file_is_named_without_its_digests():
     assert texts(found, "changes") == ["revision 2 of web changed mounts./app.cfg.content"]
 
 
+def test_new_image_is_one_change():
+    change = {"source.digest": ("a", "b"), "source.image": ("web:1", "web:2")}
+    found = report(revisions=[revision(2, 500, **change)])
+    assert texts(found, "changes") == ["revision 2 of web changed source.image from web:1 to web:2"]
+
+
 def test_evidence_is_numbered_in_the_order_of_its_sections():
     found = report([ERROR], [revision(2, 500, image=('"web:1"', '"web:2"'))])
     assert [one.number for one in found.evidence] == list(range(1, len(found.evidence) + 1))

@@ -47,7 +47,7 @@ class Cluster:
         return self.specs
 
     def service(self, service):
-        view = SimpleNamespace(allocations=[SimpleNamespace(is_ready=True, since_ms=self.ready_ms)])
+        view = SimpleNamespace(is_stopped=False, allocations=[SimpleNamespace(is_ready=True, since_ms=self.ready_ms)])
         return SimpleNamespace(spec=next(spec for spec in self.specs if spec.id == service), service=view)
 
     def history(self, service):
