@@ -83,7 +83,8 @@ def _check_reads(run, shop):
     started = run("Run a scheduled service now")
     until(lambda: "report sent" in shop.node.cli("logs", started).out, "the run has written its log")
     until(lambda: "report sent" in run("Search the logs of a project"), "the line is found")
-    until(lambda: "shop\thealthy\t3 services" in run("List the projects"), "the shop is healthy")
+    expected = {"pr-7\thealthy\t3 services", "tools\tunhealthy\t2 services, 2 unhealthy"}
+    until(lambda: expected <= set(run("List the projects").splitlines()), "the preview is healthy")
     assert run("Check whether a project is protected") == shop.failover()["protection"]["level"]
 
     events = run("List the latest events of a project").splitlines()

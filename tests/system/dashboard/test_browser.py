@@ -25,6 +25,7 @@ from tests.support.images import docker, ensure_image, remove_by_label
 from tests.support.local_cluster import Cluster, Peer
 from tests.support.oidc.provider import running_provider, sign_in_browser
 from tests.support.waiting import WaitTimeoutError, until
+from tests.system.dashboard import separate_hosts
 from tests.system.dashboard.api_examples import check_examples
 from tests.system.dashboard.page import Page
 from tests.system.dashboard.shop import LICENSE, POOL_CONFIG, Shop, unmount_pools
@@ -111,7 +112,8 @@ def bed(tmp_path_factory, endpoint):
     cluster = Cluster(directory, 0)
     for name in ("n1", "n2", "n3"):
         (directory / name).mkdir()
-        cluster.nodes.append(DockerPeer(directory / name, name=name, config=CONFIG.format(url=endpoint.url)))
+        config = CONFIG.format(url=endpoint.url)
+        cluster.nodes.append(DockerPeer(directory / name, name=name, config=config, program=separate_hosts.PROGRAM))
     with contextlib.ExitStack() as stack:
         image = ensure_image(f"orca-test-dashboard:{secrets.token_hex(6)}")
         stack.callback(docker, "rmi", "--force", image)
