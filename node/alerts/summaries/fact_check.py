@@ -78,7 +78,7 @@ def check_account(text: str, evidence: Mapping[int, str], names: Collection[str]
     dropped = 0
     for line in without_reasoning(text).split("\n"):
         sentence, cited = _parse(_BULLET.sub("", line.strip()))
-        if sentence.casefold().strip('."') == NOTHING or not says_more(sentence, known):
+        if sentence.casefold().strip('."') == NOTHING or not _is_news(sentence, known):
             continue
 
         support = _support(sentence, cited, evidence, all_names)
@@ -101,6 +101,12 @@ def without_reasoning(text: str) -> str:
 def is_instruction(text: str) -> bool:
     """Return whether `text` tells its reader or a model what to do, as a line that a client wrote may."""
     return _INSTRUCTION.search(text) is not None
+
+
+def _is_news(sentence: str, known: str) -> bool:
+    """A single new value is news too, such as the old value of a setting that the headline names."""
+    values = [*_QUOTED.findall(sentence), *re.findall(r"\d+", sentence)]
+    return says_more(sentence, known) or any(value not in known for value in values)
 
 
 def _parse(line: str) -> tuple[str, tuple[int, ...]]:

@@ -81,6 +81,16 @@ async def test_sentence_that_repeats_the_headline_or_the_impact_is_dropped(writt
     assert (account.has_nothing_to_add, account.sentences) == (True, ())
 
 
+async def test_old_value_of_the_setting_that_the_headline_blames_is_added_before_other_changes():
+    found = report(impact="The old revision 1 still serves.", changed_at_ms=4000)
+    other = ReportItem(number=3, section=ReportSection.CHANGES, text="revision 2 of web changed env.THEME")
+    found = replace(
+        found, finding="web fails, because env.MODE is invalid (“draft”).", evidence=(other, *found.evidence)
+    )
+    account = await Accounts(FakeWriter(), tuple).write(found)
+    assert texts(account.sentences) == [CHANGE]
+
+
 async def test_change_after_the_start_of_the_alert_is_not_offered_as_a_cause():
     writer = FakeWriter()
     await Accounts(writer, tuple).write(report(SEALED, changed_at_ms=6000))
