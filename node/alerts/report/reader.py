@@ -14,6 +14,8 @@ from node.alerts.report.log_reader import LogPeriod, LogReader, ServiceLog
 from node.alerts.report.markdown import markdown_of
 from node.alerts.report.metrics import NODES, REPLICAS, TRAFFIC, describe_metrics
 from node.alerts.report.notable_lines import BEFORE_MS, notable_lines, routine_until_ms
+from node.alerts.rule_engine import service_of
+from node.alerts.scheduled_runs import is_about_run
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import SeriesOf, SeriesQuery
@@ -64,7 +66,9 @@ class ReportReader:
         ]
 
         gaps = [f"node {node.name} did not respond" for node in diagnosed.silent]
-        logs = {service: ServiceLog() for service in (*services, *dependencies)}
+        # The log of a scheduled service is that of its runs, and would repeat the failed one's.
+        schedule = service_of(alert.id) if is_about_run(alert) else None
+        logs = {service: ServiceLog() for service in (*services, *dependencies) if service != schedule}
         metrics: dict[SeriesQuery, list[str]] = {query: [] for query in _series_queries(alert, services, now_ms)}
         log_reader = LogReader(self.replicas, caller, READ_S)
 
@@ -93,7 +97,7 @@ class ReportReader:
             at_ms=now_ms,
             redact=redact,
             knows_all_secrets=knows_all_secrets,
-            revisions={service: self._revisions(service) for service in logs},
+            revisions={service: self._revisions(service) for service in (*services, *dependencies)},
             logs={service: log.records for service, log in logs.items()},
             lines={service: await _lines_of(alert, service, log, redact) for service, log in logs.items()},
             metrics=tuple(line for lines in metrics.values() for line in lines),
