@@ -107,6 +107,11 @@ def _rollout_condition(service: ServiceView) -> Condition | None:
     if rollout.state is not RolloutState.PROGRESSING:
         return None
 
+    # Its alert takes a few seconds longer, and until then the count of services would contradict that of replicas.
+    updated = (replica for replica in _wanted_replicas(service) if replica.revision == rollout.revision)
+    if not service.degraded and any(map(_is_failing, updated)):
+        return Condition("updating", "Update failing", Tone.WARN)
+
     label = "Rolling back" if rollout.is_way_back else "Updating"
     if service.is_job and any(replica.phase is Phase.RUNNING for replica in service.allocations):
         label = "Running"

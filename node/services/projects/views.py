@@ -143,4 +143,4 @@ def _change(state: ClusterState, revision: RevisionRecord) -> Remark:
         return Remark(f"{text} (failed)", Tone.BAD)
     if record.rollout.state is not RolloutState.COMPLETED:
         return Remark(f"{text} (rolling out)", Tone.INFO)
-    return Remark(f"{text} (current)", Tone.GOOD)
+    return Remark(f"{text} (current)", Tone.INFO)

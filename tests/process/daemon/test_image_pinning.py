@@ -44,6 +44,23 @@ def digest(node, app):
     return node.service(app.id)["image_digest"]
 
 
+def test_preview_of_a_running_project_gets_its_image_although_the_tag_has_moved(node, app):
+    app.source("one")
+    app.build(app.image)
+    app.service(f'image = "{app.image}"', 'pull = "never"')
+    node.cli(*app.args()).good()
+    app.source("two")
+    app.build(app.image)
+
+    # A sealed preview would wait for firewall rules, which a node that shares its host may be unable to set.
+    preview = App(app.path)
+    reply = node.post(f"/v1/projects/{app.project}/previews", {"name": preview.project, "allows": ["outgoing"]})
+    assert reply.status == 202, reply.text
+    node.wait_ready(preview.id)
+    assert versions(node, preview) == ["one"]
+    node.cli("down", preview.project, "--volumes", "--yes").good()
+
+
 def test_changed_source_is_deployed_and_unchanged_source_is_not(node, app):
     repository = Repository(app.path)
     app.source("one")

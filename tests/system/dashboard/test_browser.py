@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import pwd
+import re
 import secrets
 import shutil
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ import pytest
 import trio
 from selenium.webdriver.common.keys import Keys
 
+from node.alerts.summaries.fact_check import NOTHING
 from node.app_data.pool.prerequisites import missing_prerequisite
 from orca.client import discover_node, open_client
 from orca.repl.cluster_cache import fetch_state
@@ -99,10 +101,18 @@ class Bed:
         return {(one["actor"], one["action"], one["result"]) for one in self.first.read("audit")["records"]}
 
 
+def account_of_the_change(question):
+    """Write a true sentence with markup, and a false one. The number of their evidence differs between runs."""
+    change = re.search(r"(\[\d+\]) revision 2 of shop changed", question)
+    if change is None:
+        return NOTHING
+    return f"{change[1]} Revision 2 of shop <b>changed source.command.\n{change[1]} It lost 99 disks."
+
+
 @pytest.fixture(scope="module")
 def endpoint():
     with answering() as running:
-        running.says = "[1] shop keeps <b>restarting.\n[1] It lost 99 disks."
+        running.says = account_of_the_change
         yield running
 
 
@@ -251,7 +261,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".headline", "shop")
     page.see(".card", "Evidence", "DATABASE_URL is not set", "changed source.command from", "Export Markdown")
     page.see(".card", "Log context", "DATABASE_URL is not set")
-    page.see(".cited-sentence", "shop keeps <b>restarting.", "[1]", "shop restarted")
+    page.see(".cited-sentence", "Revision 2 of shop <b>changed source.command.", "changed source.command from")
     assert "99 disks" not in page.see(".card", "Written by the model large", "Omitted 1 sentence")
     page.see(".fix", "revision 1")
     page.click("Silence")

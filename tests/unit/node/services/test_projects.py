@@ -20,7 +20,7 @@ from orca.errors import ConflictError, NotFoundError
 from orca.model.allocation import Phase
 from orca.model.conditions import service_condition, with_conditions
 from orca.model.connectivity import is_isolated, network_id
-from orca.model.core_api_view import ServicesReply
+from orca.model.core_api_view import RolloutState, ServicesReply
 from orca.model.job_derivation import one_off_of
 from orca.model.postgres import SwitchoverRequest
 from orca.model.project_view import PreviewRequest
@@ -172,7 +172,11 @@ def test_schedule_has_its_runs_and_a_next_time_unless_it_is_stopped():
 
 def test_condition_names_the_worst_that_is_true():
     healthy = released().services().services[0]
+    updating = {"ready": 0, "rollout": replace(healthy.rollout, state=RolloutState.PROGRESSING)}
+    crashed = replace(healthy.allocations[-1], phase=Phase.BACKOFF, is_ready=False)
     for changes, expected in (
+        (updating, ("updating", "Updating", False)),
+        (updating | {"allocations": (crashed,)}, ("updating", "Down", True)),
         ({}, ("healthy", "Healthy", False)),
         ({"replicas": 2}, ("degraded", "Partly ready", True)),
         ({"degraded": True}, ("degraded", "Degraded", True)),

@@ -85,7 +85,7 @@ export function errorBox(error) {
   return el(
     "div.notice.bad",
     { role: "alert" },
-    el("strong", capitalize(error.message)),
+    el("strong", withLocalTimes(capitalize(error.message))),
     error.problems?.length > 0 && el("ul", error.problems.map(problem)),
     error.hint && el("p", withCode(capitalize(error.hint))),
   );

@@ -4,7 +4,7 @@ import { get, post, projectPath } from "../app/api.js";
 import { withUserNames } from "../app/cluster.js";
 import { printable } from "../app/format.js";
 import { el } from "../app/vue.js";
-import { button, card, empty, muted, tag, time } from "./basics.js";
+import { button, card, empty, tag, time } from "./basics.js";
 import { openPlanDialog } from "./plan-dialog.js";
 import { confirmRestoreBefore } from "./restore-actions.js";
 import { table } from "./table.js";
@@ -21,7 +21,7 @@ function confirmRollback(project) {
 }
 
 function description({ number, at_ms, author, note, is_rollback, changes }) {
-  const origin = muted(time(at_ms), author && ` by ${withUserNames(author)}`);
+  const origin = el("span.muted.small", time(at_ms), author && ` by ${withUserNames(author)}`);
   return [
     el("div.row", el("strong", `Deploy ${number}`), is_rollback && tag("Rollback", "Made by a rollback or a restore"), origin),
     note && el("div.detail", printable(note)),

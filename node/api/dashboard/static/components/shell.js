@@ -29,12 +29,13 @@ function navigationLink(section) {
 function account() {
   const { actor, role, projects } = session.user;
   const scope = projects.length > 0 ? ` of ${projects.join(", ")}` : "";
-  return el("div.account", el("div", el("strong", withUserNames(actor)), el("span", role + scope)), iconButton("exit", "Sign out", signOut));
+  const name = withUserNames(actor).split(/(?=@)/).map((part) => [part, el("wbr")]);
+  return el("div.account", el("div", el("strong", name), el("span", role + scope)), iconButton("exit", "Sign out", signOut));
 }
 
 function connectedNode() {
   const status = cluster.status.data;
-  return el("span.connected-node.muted", status && ["Connected to ", el("strong", nodeName(status.observation.observer))]);
+  return el("span.connected-node.muted", status && [el("span.wide", "Connected to "), el("strong", nodeName(status.observation.observer))]);
 }
 
 const Page = component([], () => () => renderPage(route.segments));

@@ -1,7 +1,7 @@
 // The audit log: who changed what, and what was denied.
 
 import { withQuery } from "../app/api.js";
-import { withUserNames } from "../app/cluster.js";
+import { nodeName, withUserNames } from "../app/cluster.js";
 import { printable } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { route, setQuery } from "../app/router.js";
@@ -18,7 +18,7 @@ function actionCell({ action, count, result, subject, message, actor, at_ms }) {
   const outcome = badge({ label: result, tone: result === "ok" ? "good" : "warn" });
   return [
     el("div.row", el("span.mono", action), count > 1 && muted(`${count} times`), outcome),
-    el("div", printable(subject)),
+    el("div", printable(nodeName(subject))),
     message && el("div.detail", printable(message)),
     el("div.detail.narrow", actorName(actor), " · ", exactTime(at_ms)),
   ];
@@ -26,7 +26,7 @@ function actionCell({ action, count, result, subject, message, actor, at_ms }) {
 
 const COLUMNS = [
   { title: "Action", cell: actionCell },
-  { title: "Who", kind: "wide", cell: ({ actor, origin }) => [actorName(actor), el("div.detail", printable(origin))] },
+  { title: "Who", kind: "tight wide", cell: ({ actor, origin }) => [actorName(actor), el("div.muted.small", printable(origin))] },
   { title: "Time", kind: "number wide", cell: (record) => exactTime(record.at_ms) },
 ];
 
@@ -57,6 +57,6 @@ export default component([], () => {
         audit.data?.records.length === PAGE_RECORDS && button("Earlier", () => setQuery({ before: audit.data.records[0].index })),
       ],
     }),
-    card("", [el("div.toolbar", filterField("actor", "Person or token"), filterField("subject", "Project, service or node")), loaded(audit, recordTable)]),
+    card("", [el("div.toolbar", filterField("actor", "Person or token"), filterField("subject", "Project or service")), loaded(audit, recordTable)]),
   ];
 });

@@ -44,7 +44,7 @@ function rolloutCard(service) {
   const body = el(
     "div.card-body",
     el("div.row", el("strong", `Revision ${rollout.revision}`), muted("started ", time(rollout.started_at_ms))),
-    progress(service),
+    !service.schedule && progress(service),
     rollout.message && el("p", withCode(printable(rollout.message))),
     rollout.state === "awaiting" && el("div.row", actionButton(service, "promote", "primary")),
     rollout.state === "progressing" && el("div.row", actionButton(service, rollout.is_paused ? "resume" : "pause")),

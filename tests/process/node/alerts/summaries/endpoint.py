@@ -3,7 +3,7 @@
 import contextlib
 import json
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -13,11 +13,11 @@ HANG = "hang"
 class Endpoint:
     """`says` is what its model writes, `HANG`, or bytes that are the whole body; `asked` has what it was sent.
 
-    It streams text if it is asked to, and bytes that start with `data:`.
+    It streams text if it is asked to, and bytes that start with `data:`. A function gets the last message.
     """
 
     def __init__(self) -> None:
-        self.says: str | bytes = ""
+        self.says: str | bytes | Callable[[str], str] = ""
         self.status = 200
         self.rejects: dict[str, Any] = {}
         """The body of the 400 response to a request that contains the key as a JSON string."""
@@ -35,6 +35,8 @@ class Endpoint:
                     endpoint._closing.wait()
                     return
                 body, status = endpoint.says, endpoint.status
+                if callable(body):
+                    body = body(endpoint.asked[-1]["messages"][-1]["content"])
                 sent = {key: one for key, one in endpoint.asked[-1].items() if one is not False}
                 for name, error in endpoint.rejects.items():
                     if f'"{name}"' in json.dumps(sent):
