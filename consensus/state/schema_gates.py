@@ -53,3 +53,4 @@ class SchemaGate:
     HELD_OUTPUT: Final = 5  # every ingress holds streams and serves published ports, and a spec may ask for that
     KEPT_HOSTNAMES: Final = 5  # the hostnames of replicas are recorded
     ARCHITECTURES: Final = 5  # a pin lists the architectures of its image, and a spec may ask for one
+    SWITCHOVER_SUBJECTS: Final = 5  # the audit log names the project of a switchover, and not only its node

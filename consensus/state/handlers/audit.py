@@ -24,6 +24,7 @@ from consensus.state.commands import (
     ResolveAlerts,
     SilenceAlerts,
 )
+from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.sso import PutSso, PutSsoRule
 from consensus.state.handlers.results_and_validation import (
@@ -35,6 +36,7 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.own_secrets import public_id
 from consensus.state.records import AuditRecord, Outcome
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import LogIndex, ServiceId, display_name
 
 SUBJECTS_SHOWN: Final = 5
@@ -79,6 +81,12 @@ def record_audit(state: ClusterState, index: LogIndex, command: Change | AdmitNo
     if isinstance(command, RecordAuditEvent) and not outcome.error:
         _record_audit_event(state, index, command)
         return
+
+    subject = subject_of(command)
+    if isinstance(command, SwitchProject) and state.schema >= SchemaGate.SWITCHOVER_SUBJECTS:
+        node = state.nodes.get(command.node)
+        subject = f"project {command.project} to {command.node if node is None else node.name}"
+
     tag = type(command).__struct_config__.tag
     state.audit[index] = AuditRecord(
         index=index,
@@ -86,7 +94,7 @@ def record_audit(state: ClusterState, index: LogIndex, command: Change | AdmitNo
         actor=_truncate(command.actor),
         origin=_truncate(command.origin),
         action=str(tag),
-        subject=_truncate(subject_of(command)),
+        subject=_truncate(subject),
         result=outcome.error or "ok",
         message=_truncate(outcome.message),
     )

@@ -15,6 +15,7 @@ from consensus.state.commands import (
     RedeemJoinToken,
     StopService,
 )
+from consensus.state.commands.failover import SwitchProject
 from orca.model.ids import NodeId, RequestId, SecretId, ServiceId, TokenId
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster, make_spec
@@ -40,6 +41,13 @@ def test_change_records_actor_action_origin_and_result() -> None:
     assert last(cluster)[2:] == ("cordon_node", "n-1", "ok")
     ask(cluster, ChangeSettings, name="shop")
     assert last(cluster)[3] == "the cluster"
+
+
+def test_switchover_can_be_found_by_its_project():
+    cluster = Cluster()
+    cluster.state.schema = 5
+    ask(cluster, SwitchProject, project="shop", node="n-9")
+    assert last(cluster)[2:4] == ("switch_project", "project shop to n-9")
 
 
 def test_audit_names_tokens_and_secrets_and_shows_none() -> None:
