@@ -105,15 +105,17 @@ def alerts_feature(
             "alert summaries": completions.run,
             "alert snapshot": snapshot.run,
             "diagnosis history": partial(diagnoser.history.persist, context.data_path / FILE_NAME),
-            "alert evaluation": partial(
-                evaluate_after_failures,
-                context.events,
-                lambda: identity.node in state.voters(),
-                partial(queries.keep_diagnoses, INTERNAL_VIEWER),
-            ),
+            "alert evaluation": partial(_evaluate_on_voters, context, state, queries),
         },
         counters={"model_questions": model.counts},
     )
+
+
+async def _evaluate_on_voters(context: NodeContext, state: ClusterReader, queries: AlertQueries) -> None:
+    def is_voter() -> bool:
+        return context.identity.node in state.voters()
+
+    await evaluate_after_failures(context.events, is_voter, partial(queries.keep_diagnoses, INTERNAL_VIEWER))
 
 
 def _accounts(config: AiSection, local_writer: LocalWriter, cluster: ClusterServices) -> Accounts:

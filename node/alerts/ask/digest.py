@@ -139,10 +139,10 @@ def _describe(facts: Facts, incident: _Incident) -> Statement:
 
 
 def _changed(facts: Facts, period: Period | None, incidents: Sequence[_Incident]) -> list[Statement]:
-    """Return the last change before each incident, and then the period's others, each newest first."""
+    """Return the last change before each incident, the worst incident first, and then the period's other changes."""
     changes = [change for change in all_changes(facts) if change.has_author]
     suspects = [_last_change_before(incident, changes, facts) for incident in incidents]
-    found = [change for change in changes if change in suspects]
+    found = [change for change in dict.fromkeys(suspects) if change is not None]
     if period is not None:
         within = [change for change in changes if period.overlaps(change.at_ms, change.at_ms)]
         found += [change for change in within if change not in suspects]

@@ -74,6 +74,13 @@ def test_alerts_of_one_root_are_one_incident_with_the_change_before_it():
     assert found.first_step is None
 
 
+def test_change_before_the_worst_incident_is_not_displaced_by_newer_ones():
+    hours = {"worst": 5, "b": 6, "c": 7, "d": 8}
+    alerts = [alert(name, since_ms=at(hour)) for name, hour in hours.items()]
+    found = summarize(None, *alerts, events=tuple(stop(name, hour) for name, hour in hours.items()))
+    assert found.changed[0].text == "worst was stopped by ci, 5h ago."
+
+
 def test_earlier_occurrence_does_not_get_the_present_cause():
     earlier = EarlierRun(alert="error-surge:default/web", since_ms=at(1), until_ms=at(2))
     found = summarize(NIGHT, alert(since_ms=at(9), earlier=(earlier,), **DIAGNOSED))
