@@ -1,6 +1,6 @@
 """The applications of the held-out set. Do not read this file while tuning the diagnosis."""
 
-from simulations.bench.system.incidents.images import FOREIGN_ARCHITECTURE, ForeignBinary, Image
+from simulations.bench.system.incidents.images import ForeignBinary, Image
 
 SCHEMA = "CREATE TABLE visits (id serial PRIMARY KEY, patient text); INSERT INTO visits (patient) VALUES ('A. Ode');\n"
 START = ("/app/start.sh",)
@@ -181,6 +181,5 @@ IMAGES = (
         "scanner:12",
         START,
         {"/usr/bin/dash": ForeignBinary(), "start.sh": START_SCRIPT},
-        architecture=FOREIGN_ARCHITECTURE,
     ),
 )
