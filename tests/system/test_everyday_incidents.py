@@ -21,7 +21,7 @@ from tests.support.llama_model import INSTALLED_MODEL
 from tests.support.paths import ROOT
 from tests.support.waiting import WaitTimeoutError, pause, until
 
-pytestmark = pytest.mark.steps
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # the model gets only the CPU time that is left over
 INCIDENTS, IMAGES = load_set("everyday")
 TIMEOUT_S = 180
 

@@ -20,7 +20,7 @@ from tests.support.apps.failover import (
     wait_for_protection,
 )
 from tests.support.apps.images import push_app_images
-from tests.support.apps.previews import rehearse_in_preview
+from tests.support.apps.previews import preview_without_files, rehearse_in_preview
 from tests.support.apps.renames import rename_take_down_and_restore
 from tests.support.apps.restores import destroy_a_column_and_restore, lose_posts_and_restore_through_a_power_cut
 from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs
@@ -374,6 +374,10 @@ def test_restore_brings_back_posts_and_uploads_through_a_power_cut_and_is_undone
     _, blog, _ = sites
     lose_posts_and_restore_through_a_power_cut(blog)
     blog.check_integrity()
+
+
+def test_preview_from_the_dashboard_changes_only_its_own_data(cluster, sites, docs):
+    preview_without_files(docs)
 
 
 @pytest.mark.long

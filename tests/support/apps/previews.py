@@ -134,3 +134,28 @@ def rehearse_in_preview(docs):
     assert "only-in-the-preview" not in docs.stored()
     docs.visitors.wait_for_writes()
     docs.check_stored()
+
+
+def preview_without_files(docs):
+    """Start a preview as the dashboard does, with the built image and the credentials that production runs."""
+    host = docs.host
+    request = {"name": NAME, "copies_secrets": True}
+    plan = host.post(f"/v1/projects/{docs.name}/previews/plan", request)
+    assert "digest" in plan, plan
+    started = host.post(f"/v1/projects/{docs.name}/previews", {**request, "plan": plan["digest"]})
+    assert "changes" in started, started
+
+    preview = copy.copy(docs)
+    preview.name = NAME
+    uploads = set(preview.execute("web", "ls media").split())
+    assert set(docs.visitors.acknowledged) <= uploads
+
+    # The statement goes through the app's own settings, which were resolved for production.
+    statement = "alter table auth_user rename column email to rehearsed"
+    script = f"from django.db import connection; connection.cursor().execute('{statement}')"
+    preview.execute("web", f'python3 manage.py shell -c "{script}"; rm -r media/*')
+    assert (is_migrated(preview), is_migrated(docs)) == (True, False)
+
+    host.orca("down", NAME, "--volumes", "--yes").good()
+    wait_for(lambda: is_gone(docs.cluster), "the preview is removed")
+    docs.check_stored()
