@@ -111,12 +111,11 @@ class ClusterReplicas:
         found: dict[AllocationId, StatsView] = {}
 
         async def own() -> None:
-            found.update(
-                {
-                    one.allocation: one
-                    for one in await self.local.stats(selection, has_details=query.details, has_usage=query.usage)
-                }
-            )
+            try:
+                views = await self.local.stats(selection, has_details=query.details, has_usage=query.usage)
+            except NotFoundError:
+                return  # The replica was removed after it had been selected.
+            found.update({view.allocation: view for view in views})
 
         async def other(far: PeerClients, node: NodeId) -> None:
             try:

@@ -72,11 +72,9 @@ class Project:
 
     def alerts(self, include_resolved=False):
         """Return the project's alerts in the API's order, which has firing ones first."""
-        return [
-            alert
-            for alert in self.node.get(f"/v1/alerts?resolved={str(include_resolved).lower()}").json()["alerts"]
-            if (alert.get("service") or "").startswith(f"{self.name}/")
-        ]
+        reply = self.node.get(f"/v1/alerts?resolved={str(include_resolved).lower()}")
+        assert reply.status == 200, reply.text
+        return [alert for alert in reply.json()["alerts"] if (alert.get("service") or "").startswith(f"{self.name}/")]
 
     def request(self, name, path):
         """Send a request through the proxy. Return its status, or 0 if there is no response."""
