@@ -19,7 +19,10 @@ class _Recording(msgspec.Struct):
 
 
 def unseen_reports() -> dict[str, IncidentReport]:
-    """Return the reports of the 30 incidents that were not used to develop the prompts, as a real node wrote them."""
+    """Return the reports of the 30 incidents that were not used to develop the prompts.
+
+    A real node wrote them. They keep only the sections that a model reads.
+    """
     return read_json(UNSEEN_REPORTS, dict[str, IncidentReport])
 
 

@@ -159,7 +159,10 @@ def test_container_over_its_memory_limit_is_reported_with_evidence() -> None:
     done = run_demo("--break", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
     alert, spoken = json.loads(done.stdout)["alerts"]
-    assert spoken["output"] == ["error: environment variable DATABASE_URL is not set"]
+    assert spoken["output"] == [
+        "error: environment variable DATABASE_URL is not set",
+        "warning: settings.env is damaged at line 3",
+    ]
     assert alert["id"] == "out-of-memory:default/hog"
     assert "out of memory (exit code 137)" in alert["quotes"][0]
     assert alert["causes"][0]["command"] == "orca stats hog --since 1h"
