@@ -376,6 +376,7 @@ def test_restore_brings_back_posts_and_uploads_through_a_power_cut_and_is_undone
     blog.check_integrity()
 
 
+@pytest.mark.long
 def test_preview_from_the_dashboard_changes_only_its_own_data(cluster, sites, docs):
     preview_without_files(docs)
 

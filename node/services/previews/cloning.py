@@ -14,6 +14,7 @@ from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.credential_masking import ciphertexts_in
 from node.core.plan_digests import plan_digest
 from node.core.proposer import Proposer
+from node.services.previews.domains_in_env import renamed_variables
 from node.services.previews.preparation import prepare_deploy
 from orca.backup_times import format_time
 from orca.errors import ConflictError, NotAvailableError, NotFoundError
@@ -56,9 +57,15 @@ class ProjectCloner:
         if request.name == DEFAULT_PROJECT or (is_in_use(state, request.name) and not has_failed(state, request.name)):
             raise ConflictError(f"the project {request.name} already exists", hint="choose another name")
 
+        domains = {route.domain for record in records for route in record.spec.routes if route.domain}
         specs = []
+        variables: set[str] = set()
         for spec in stored:
-            revealed = await self.credentials.reveal(without_pin(spec.as_written()))
+            # Credentials are still encrypted here, so none of them is altered.
+            written = without_pin(spec.as_written())
+            renamed = renamed_variables(written, domains, request.name)
+            variables.update(renamed)
+            revealed = await self.credentials.reveal(replace(written, env={**written.env, **renamed}))
             specs.append(replace(revealed, project=request.name))
         deploy = DeployRequest(
             specs=tuple(specs),
@@ -73,7 +80,7 @@ class ProjectCloner:
         confined = prepare_deploy(state, deploy, self.proposer.clock.wall()).request.specs
         copied = _lacking_secrets(state, source, confined) if request.copies_secrets else []
         secrets = {secret_id(request.name, name): self._value(secret_id(source, name)) for name in copied}
-        text = _describe(source, request, confined, copied)
+        text = _describe(source, request, confined, copied, sorted(variables))
         digest = plan_digest(text, request.at_ms, [(record.id, record.current.revision) for record in records])
         return Clone(replace(deploy, secrets=secrets, has_secret_values=True), text, digest)
 
@@ -95,12 +102,20 @@ def _lacking_secrets(state: ClusterState, source: ProjectName, specs: tuple[Serv
 
 
 def _describe(
-    source: ProjectName, request: PreviewRequest, specs: tuple[ServiceSpec, ...], secrets: list[str]
+    source: ProjectName,
+    request: PreviewRequest,
+    specs: tuple[ServiceSpec, ...],
+    secrets: list[str],
+    variables: list[str],
 ) -> PlanText:
     when = "has now" if request.at_ms is None else f"had at {format_time(request.at_ms)}"
     lines = [f"the preview runs the present code, on a copy of the data that {source} {when}"]
     if withheld := withheld_text([allowance.value for allowance in request.allows]):
         lines.append(f"it has {withheld}")
+    if variables:
+        lines.append(f"its own domains replace those of {source} in these variables: {', '.join(variables)}")
+    if any(spec.routes for spec in specs):
+        lines.append(f"an address in its files, secrets or data stays, and may still lead visitors to {source}")
     if secrets:
         lines.append(f"it gets the present value of these secrets: {', '.join(secrets)}")
     if request.expires_s is None:

@@ -147,8 +147,9 @@ def preview_without_files(docs):
 
     preview = copy.copy(docs)
     preview.name = NAME
-    uploads = set(preview.execute("web", "ls media").split())
-    assert set(docs.visitors.acknowledged) <= uploads
+    preview.domain = f"{NAME}.{docs.domain}"
+    wait_for(lambda: preview.request("/documents").status == 200, "Django accepts the preview's domain")
+    assert set(docs.visitors.acknowledged) <= preview.stored()
 
     # The statement goes through the app's own settings, which were resolved for production.
     statement = "alter table auth_user rename column email to rehearsed"

@@ -141,6 +141,25 @@ async def test_preview_of_deployed_specs_shares_no_volume_or_network_with_its_so
     assert prepare_deploy(world.state, replace(clone.deploy, specs=from_files), world.at_ms).request.specs == specs
 
 
+@pytest.mark.parametrize(
+    ("value", "in_preview"),
+    [
+        ("https://Blog.test:8443/login", "https://pr.blog.test:8443/login"),
+        ("localhost,blog.test", "localhost,pr.blog.test"),
+        ("news@blog.test smtp.blog.test blog.test.example myblog.test", None),
+    ],
+)
+async def test_preview_gets_its_own_domain_in_variables(value, in_preview):
+    world = released()
+    app = f"{{image: app, expose: [80], environment: {{SITE: '{value}'}}, x-orca: {{domain: blog.test}}}}"
+    text = f"name: blog\nservices:\n  app: {app}\n"
+    assert not world.put(*load_text(text.encode(), filename="compose.yaml").specs).error
+
+    clone = await cloner_of(world).clone("blog", PreviewRequest(name="pr"))
+    assert clone.deploy.specs[0].env == {"SITE": in_preview or value}
+    assert any("variables: SITE" in line for line in clone.text.lines) == bool(in_preview)
+
+
 async def test_no_extra_run_starts_during_a_restore():
     world = released()
     await world.begin(before_release=0)
