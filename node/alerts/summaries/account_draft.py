@@ -63,10 +63,22 @@ class AccountDraft:
     def finish(self, problem: str = "") -> AlertProse:
         """Return the final account. `problem` says why the model did not finish."""
         account = self._account()
+        if account.note and not account.text:
+            account = self._with_cited_change(account)
+
         note = "; ".join(filter(None, (problem, account.note)))
         if not note and not account.text:
             return replace(account, note=NOTHING_TO_ADD, has_nothing_to_add=True)
         return replace(account, note=note)
+
+    def _with_cited_change(self, account: AlertProse) -> AlertProse:
+        """Add the change that a dropped sentence cited, in the report's words. Small models often misword it."""
+        for item in self._report.evidence:
+            is_cited = item.number in self._evidence and f"[{item.number}]" in self.text
+            if is_cited and item.section is ReportSection.CHANGES:
+                sentence = CitedSentence(text=item.text, evidence=(item,))
+                return replace(account, text=f"[{item.number}: {item.text}]", sentences=(sentence,))
+        return account
 
     def _account(self) -> AlertProse:
         items = {item.number: item for item in self._report.evidence}

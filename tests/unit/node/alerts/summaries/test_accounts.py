@@ -91,6 +91,12 @@ async def test_old_value_of_the_setting_that_the_headline_blames_is_added_before
     assert texts(account.sentences) == [CHANGE]
 
 
+async def test_change_that_the_model_misworded_is_shown_in_the_words_of_the_report():
+    account = await Accounts(FakeWriter("[2] Revision 2 deleted the vault."), tuple).write(report(changed_at_ms=4000))
+    assert texts(account.sentences) == [CHANGE]
+    assert "vault" not in account.text
+
+
 async def test_change_after_the_start_of_the_alert_is_not_offered_as_a_cause():
     writer = FakeWriter()
     await Accounts(writer, tuple).write(report(SEALED, changed_at_ms=6000))
