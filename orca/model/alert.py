@@ -211,7 +211,7 @@ class CauseRanking(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 class AlertProse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An account of an incident, written by `model` from the incident report. It may be wrong.
 
-    `text` has the `sentences` and their evidence on one line. `lines` are log lines that the model selected, verbatim.
+    `lines` are log lines that the model selected, verbatim. `text` joins them, the `sentences` and their evidence.
     `has_nothing_to_add` means that the model finished and found nothing beyond the headline. `note` says how much was
     omitted, or why there is no text. Only older nodes set `is_cause_unknown`, if their model could not tell the cause.
     """

@@ -88,7 +88,7 @@ def selection_prompt(headline: str, candidates: Sequence[ReportItem]) -> Prompt:
 
 
 def account_prompt(report: IncidentReport, lines: Sequence[ReportItem], characters_max: int) -> Prompt | None:
-    """Return the prompt with the selected `lines`, the changes and the impact, or None if they hold no news."""
+    """Return the prompt with the selected `lines`, the changes and the impact, or None without a line or a change."""
     changes = _earlier_changes(report)
     if not lines and not changes:
         return None

@@ -100,7 +100,7 @@ class Accounts:
         key = (writer.name, report.alert, stable_text(prompt.question))
         if key in self._texts:
             text, dropped = self._texts[key]
-            # A sentence whose figure is out of date now fails the check. Then the model writes anew.
+            # A sentence with an outdated number now fails the check. The model then writes a new account.
             if draft.check(text).dropped <= dropped:
                 draft.add(text)
                 return
