@@ -24,6 +24,8 @@ from tests.support.waiting import WaitTimeoutError, pause, until
 pytestmark = [pytest.mark.steps, pytest.mark.alone]  # the model gets only the CPU time that is left over
 INCIDENTS, IMAGES = load_set("everyday")
 TIMEOUT_S = 180
+MODEL_TIMEOUT_S = 600
+"""Eight accounts take over three minutes on two idle cores, and in a full run the unit tests share those cores."""
 
 
 def deploy(node, incident):
@@ -188,7 +190,7 @@ def test_real_model_summarizes_the_reports_without_a_network(traffic, recordings
 
     offline = ["unshare", "--map-root-user", "--net", sys.executable, "-m", "simulations.bench.summaries"]
     command = [*offline, "accounts", "--recordings", str(recordings), "--model", installed]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=280, cwd=ROOT, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=MODEL_TIMEOUT_S, cwd=ROOT, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
     sections = {section.split()[0]: section for section in re.split(r"(?m)^## ", done.stdout)[1:]}
