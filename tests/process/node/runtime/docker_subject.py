@@ -19,8 +19,8 @@ from orca.model.units import Instant, WallMs
 from tests.support.images import WEB_IMAGE, remove_by_label
 
 ENGINE_TIMEOUTS = (
-    "engine_connection.CONNECT_TIMEOUT_S",
-    "event_watch.PING_TIMEOUT_S",
+    "engine.connection.CONNECT_TIMEOUT_S",
+    "engine.event_watch.PING_TIMEOUT_S",
     "runtime.CONNECT_TIMEOUT_S",
     "runtime.INSPECT_TIMEOUT_S",
 )
