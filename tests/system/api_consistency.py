@@ -8,11 +8,9 @@ import msgspec
 
 from tests.support.node.api.endpoints import ROUTES
 
-OWN: Final = {
-    "/", "/healthz", "/metrics", "/ui", "/ui/", "/v1/gossip", "/v1/logs", "/v1/node", "/v1/openapi.json", "/v1/session",
-    "/v1/watch",
-}  # fmt: skip
-"""Routes that describe the responding node, or do not return JSON."""
+OWN: Final = {"/v1/gossip", "/v1/node", "/v1/openapi.json", "/v1/session"}
+"""Routes that describe the responding node."""
+_NOT_JSON: Final = {route.path for route in ROUTES if route.method == "GET" and route.reply_media != "application/json"}
 _ASKED_ABOUT: Final = {one.path for one in ROUTES if any(part.required for part in msgspec.structs.fields(one.query))}
 """Routes with required parameters."""
 _OUTSIDE: Final = {"/v1/backups/repository/backups"}
@@ -32,7 +30,7 @@ OF_OBSERVER: Final = {
 def reading(service: str) -> list[str]:
     """Return every path for which all nodes have the same response."""
     plain = [one.path for one in ROUTES if one.method == "GET" and "{" not in one.path and one.path not in OWN]
-    plain = [path for path in plain if path not in _ASKED_ABOUT | _OUTSIDE]
+    plain = [path for path in plain if path not in _NOT_JSON | _ASKED_ABOUT | _OUTSIDE]
     about = (f"/v1/services/default/{service}{rest}" for rest in ("", "/history", "/why", "/diagnosis"))
     return [*(path + ASKED_FULLY.get(path, "") for path in plain), *about]
 
