@@ -9,7 +9,7 @@ import msgspec
 from tests.support.node.api.endpoints import ROUTES
 
 OWN: Final = {"/v1/gossip", "/v1/node", "/v1/openapi.json", "/v1/session"}
-"""Routes that describe the responding node."""
+"""Routes that describe the responding node or the session of the caller."""
 _NOT_JSON: Final = {route.path for route in ROUTES if route.method == "GET" and route.reply_media != "application/json"}
 _ASKED_ABOUT: Final = {one.path for one in ROUTES if any(part.required for part in msgspec.structs.fields(one.query))}
 """Routes with required parameters."""
