@@ -176,6 +176,7 @@ class Agent:
             start_supervised(nursery, context.record, self._workloads.runtime_tasks())
             await self._ingress.wait_for_certificates()
             await (proxy_nursery or nursery).start(self._proxy.serve, ports.listeners, ports.tls_listeners)
+            await cluster.bootstrap_before_serving()
             await self._start_api(nursery)
             self._ingress.routes.route_webhooks(await nursery.start(self._services.webhook_listener.run))
             for feature in features:

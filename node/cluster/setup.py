@@ -1,8 +1,9 @@
 """Build and connect gossip, the mesh, Raft, PKI and secrets: the services that all other features use."""
 
 from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
+from typing import Final
 
 import trio
 
@@ -57,10 +58,13 @@ from node.mesh.stream_purpose import Purpose
 from node.mesh.tls_socket import TlsStream
 from node.store.discarded_raft_log_export import LogArchiver
 from node.store.raft_log_store import FileLogStore
+from orca.errors import OrcaError
 from orca.model.ids import NodeId
 from orca.model.node import NodeAddresses, NodeFacts
 from orca.model.units import WallMs
 from orca.version import VERSION
+
+_BOOTSTRAP_WAIT_S: Final = 30.0
 
 
 class ClusterServices:
@@ -220,6 +224,14 @@ class ClusterServices:
         self.membership.tell_node(self.local_node.facts)
         self.changes.go_live()
 
+    async def bootstrap_before_serving(self) -> None:
+        """Give a new cluster its data key and its CA, which the very first request may need.
+
+        A node must start even if its store cannot be written. The registration task then finishes the bootstrap.
+        """
+        with trio.move_on_after(_BOOTSTRAP_WAIT_S), suppress(OrcaError):
+            await self.trust.bootstrap(self._registration())
+
     def other_nodes(self) -> list[NodeId]:
         """Return the live nodes of the cluster, without this one."""
         seen = self.membership.sightings().values()
@@ -265,7 +277,7 @@ class ClusterServices:
             self.replica.observed_state_changed()
 
     async def _register(self) -> None:
-        """Bootstrap the cluster, then keep this node's record up to date: a clone may overwrite its addresses."""
+        """Finish the bootstrap, then keep this node's record up to date: a clone may overwrite its addresses."""
         await self.trust.bootstrap(self._registration())
         while True:
             heard = self.changes.decided.count

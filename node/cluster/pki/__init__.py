@@ -6,7 +6,7 @@ CA's private key, encrypted with the data key, and the data key, wrapped for eac
 can sign certificates and decrypt secrets, and the Raft log reveals nothing.
 
 **Bootstrap** (`bootstrap`). The first `orca up` generates these keys and a gossip key in one local write, then commits
-them to the state step by step. It resumes after a crash.
+them to the state step by step, before the API opens. It resumes after a crash.
 
 **Join** (`join_protocol`, `join_client`). `orca-join/1` on the mesh port. The member presents its CA first. Before
 sending anything, the joiner checks the CA against its token and the member's certificate against the CA. The member

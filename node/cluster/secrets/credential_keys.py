@@ -74,7 +74,7 @@ class CredentialKeys:
 
     async def current(self) -> int:
         """Return the version for new values, after creating or fetching its key. Raises NotAvailableError."""
-        with trio.move_on_after(_CATCH_UP_S):  # a new cluster accepts requests just before it has a data key
+        with trio.move_on_after(_CATCH_UP_S):  # a node that has just joined may not have the state yet
             while not self._data_keys.newest:  # noqa: ASYNC110
                 await trio.sleep(_CATCH_UP_POLL_S)
         version = self._data_keys.newest

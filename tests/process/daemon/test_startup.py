@@ -12,6 +12,7 @@ import pytest
 from consensus.log_store_interface import Entry, LogWrite
 from node.api.openapi import make_document
 from orca.model.ids import LogIndex
+from tests.process.daemon import slow_commits
 from tests.support.daemon import Node, running_node
 from tests.support.node.api.endpoints import ROUTES
 from tests.support.ports import free_port
@@ -28,6 +29,13 @@ def test_second_node_on_a_data_directory_is_rejected(wasm_node: Node) -> None:
     assert str(wasm_node.data) in done.err
     assert "Traceback" not in done.err
     assert wasm_node.answers()
+
+
+def test_first_requests_to_a_new_cluster_can_use_its_data_key_and_its_ca() -> None:
+    with running_node(needs_docker=False, program=slow_commits.PROGRAM) as node:
+        node.cli("secrets", "set", "KEY", stdin=b"hunter2-value").good()
+        node.cli("token", "create").good()
+        assert node.log.index("cluster CA created") < node.log.index("node is up")
 
 
 def test_cluster_is_restored_from_one_backup_file_after_losing_all_hosts(wasm_node: Node) -> None:
