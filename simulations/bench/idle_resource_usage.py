@@ -1,8 +1,7 @@
 """Measure the memory and CPU use of an idle node: `python -m simulations.bench.idle_resource_usage`.
 
 The node is measured empty, then with two WebAssembly and two container services. The baseline is a sleeping interpreter
-that has imported a node's essential dependencies. Goals: at most 80 MB and 0.5% of a core. Development tools inflate
-memory use, because structlog imports rich if it is installed.
+that has imported a node's essential dependencies. Goals: at most 80 MB and 0.5% of a core.
 """
 
 import hashlib
