@@ -54,3 +54,7 @@ class SchemaGate:
     KEPT_HOSTNAMES: Final = 5  # the hostnames of replicas are recorded
     ARCHITECTURES: Final = 5  # a pin lists the architectures of its image, and a spec may ask for one
     SWITCHOVER_SUBJECTS: Final = 5  # the audit log names the project of a switchover, and not only its node
+
+    SSO_SUBJECTS: Final = 6  # a user of single sign-on is identified by the provider's subject, and not by a name
+    DATA_SUBJECTS: Final = 6  # the audit log names the source of a preview and the time of a restore
+    TEAM_PREVIEWS: Final = 6  # a project limit can cover previews, and names that match a pattern
