@@ -597,7 +597,7 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     means that a rebalancing round is in progress, and `moved_at_ms` is when one last started, advanced or ended.
     `backup_recipient` is the age public key that backups are encrypted to, if any. `upgraded_at_ms` (schema 3) is when
     the schema was last raised. For `is_drill` (schema 4), see `consensus.state.drill`. `sso` (schema 5) is None while
-    single sign-on is off.
+    single sign-on is off. `dashboard_domain` (schema 6) is the name under which every ingress serves the API, if any.
     """
 
     name: str = ""
@@ -611,6 +611,7 @@ class ClusterSettings(Record, frozen=True, kw_only=True):
     upgraded_at_ms: WallMs = WallMs(0)
     is_drill: bool = False
     sso: SsoSettings | None = None
+    dashboard_domain: str = ""
 
 
 class Outcome(Record, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ class Identity(NamedTuple):
     name: str
     email: str
     groups: tuple[str, ...]
+    subject: str
 
     @property
     def principals(self) -> list[str]:
@@ -27,7 +28,8 @@ def identity_of(id_token: Mapping[str, Any], userinfo: Mapping[str, Any], groups
     claims = {**userinfo, **id_token}
     # Both claims come from one source, or the verification of one address could vouch for another.
     email = _verified_email(id_token if "email_verified" in id_token else userinfo)
-    return Identity(name=email or _unique_name(claims), email=email, groups=_groups(claims.get(groups_claim)))
+    groups = _groups(claims.get(groups_claim))
+    return Identity(name=email or _unique_name(claims), email=email, groups=groups, subject=id_token["sub"])
 
 
 def _verified_email(claims: Mapping[str, Any]) -> str:

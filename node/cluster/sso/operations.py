@@ -15,12 +15,12 @@ from consensus.state.handlers.sso import PRINCIPALS_MAX
 from consensus.state.sso_access import access_for
 from node.api.auth_throttle import FailureLimiter
 from node.cluster.secrets.encryption_interface import Vault
+from node.cluster.sso.denial import no_access_error
 from node.cluster.sso.identity import Identity
 from node.cluster.sso.validation import checked_settings
 from node.core.proposer import Proposer, Stamp
 from node.core.state_freshness import StateReader
 from orca.errors import (
-    ForbiddenError,
     InvalidRequestError,
     NotAvailableError,
     NotFoundError,
@@ -46,7 +46,6 @@ from orca.model.sso import (
 CONCURRENT_MAX: Final = 32
 BURST: Final = 100
 """Requests per address. A sign-in takes two, and a whole team may share the address of a proxy."""
-GROUPS_SHOWN: Final = 10
 
 
 class SingleSignOn:
@@ -108,7 +107,8 @@ class SingleSignOn:
         settings = self._settings_for(redirect_uri)
         from node.cluster.sso import provider
 
-        attempt = provider.Attempt(settings, redirect_uri, secrets.token_hex(SECRET_BYTES))
+        secret = secrets.token_hex(SECRET_BYTES)
+        attempt = provider.Attempt(settings, redirect_uri, secret, frozenset(self.proposer.state.sso_rules))
         with self._admitted(origin):
             url = await provider.authorization_url(attempt)
         return AuthorizationReply(url=url, state=attempt.derive("state"), secret=attempt.secret)
@@ -118,7 +118,7 @@ class SingleSignOn:
         settings = self._settings_for(request.redirect_uri)
         from node.cluster.sso import provider
 
-        attempt = provider.Attempt(settings, request.redirect_uri, request.secret)
+        attempt = provider.Attempt(settings, request.redirect_uri, request.secret, frozenset(self.proposer.state.sso_rules))
         with self._admitted(origin):
             if request.state != attempt.derive("state"):
                 raise UnauthorizedError("this response belongs to another sign-in", hint="sign in again")
@@ -140,7 +140,7 @@ class SingleSignOn:
         if access is None:
             if identity.name in state.sso_users:  # the provider has taken their groups away
                 await self.proposer.commit(RevokeSsoUser(**stamp, user=identity.name))
-            raise _no_access(identity, settings)
+            raise no_access_error(identity, settings, state.sso_rules)
 
         # Groups without a rule are kept as far as they fit, so that a user can be moved from one rule to another.
         principals = [principal for principal in identity.principals if len(principal) <= NAME_MAX]
@@ -188,18 +188,3 @@ class SingleSignOn:
             yield
         finally:
             self._in_progress -= 1
-
-
-def _no_access(identity: Identity, settings: SsoSettings) -> ForbiddenError:
-    """Say what the provider has reported, which is what an admin needs to write a rule."""
-    address = "a verified address" if identity.email else "no verified address"
-    groups = f"no groups in the claim {settings.groups_claim!r}"
-    if identity.groups:
-        groups = "membership of " + ", ".join(map(repr, identity.groups[:GROUPS_SHOWN]))
-    if len(identity.groups) > GROUPS_SHOWN:
-        groups += ", among others"
-
-    return ForbiddenError(
-        f"no rule gives {identity.name} access to this cluster: the provider reports {address} and {groups}",
-        hint="an admin can add a rule with `orca sso allow`",
-    )

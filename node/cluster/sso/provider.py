@@ -68,6 +68,8 @@ class Attempt(NamedTuple):
     settings: SsoSettings
     redirect_uri: str
     secret: str
+    rule_principals: frozenset[str] = frozenset()
+    """The groups and addresses that have a rule. They decide which claims the sign-in needs."""
 
     def derive(self, purpose: str) -> str:
         """Return the `state`, `nonce` or `verifier`. None reveals another, and all change with the provider."""
