@@ -8,5 +8,6 @@ way has to understand what its earlier builds said; what was never released may 
 `api/` and `exports/` are written by `interfaces.py`, and `clients/` by `client_types.py`. `command_lines.txt` has
 command lines that were accepted when each command still had the options of all its subcommands.
 
-`state/`, `pools/` and `wal/` have what a release stored. `orca/docs/contributing.md` says how to record each.
+`state/`, `pools/`, `journals/`, `redis/` and `wal/` have what a release stored. `orca/docs/contributing.md` says how to
+record each.
 """

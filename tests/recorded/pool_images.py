@@ -1,8 +1,10 @@
-"""Record two pools, as root: `PYTHONPATH=CHECKOUT python -P tests/recorded/pool_images.py DIRECTORY`.
+"""Record two pools, as root: `PYTHONPATH=CHECKOUT python -P tests/recorded/pool_images.py pools|journals DIRECTORY`.
 
-An owner writes four versions of a volume, pins two and sends all to a standby. `images.tar.xz` has both pool
-directories. `records/` has a copy of the JSON files in them, for tests that cannot mount. `contents.json` has the files
-of each version, and what the records meant to the release.
+For `pools`, an owner writes four versions of a volume, pins two and sends all to a standby. For `journals`, it writes
+five, and the standby confirms the last three from its journal and stops before it has applied them.
+
+`images.tar.xz` has both pool directories. `records/` has a copy of the JSON files and the journal in them, for tests
+that cannot mount. `contents.json` has the files of each version, and what the records meant to the release.
 """
 
 import hashlib
@@ -72,9 +74,9 @@ class Pair:
             stream = ChunkStream(FrameStream(connection), "owner", TIMEOUT_S)
             await self.receiver.serve(read_offer(await stream.receive(), "owner"), stream)
 
-    async def confirm(self):
+    async def confirm(self, *, may_journal=False):
         """Wait until the standby has everything that was written."""
-        ticket = self.sender.shipping.take_ticket(trio.current_time())
+        ticket = self.sender.shipping.take_ticket(trio.current_time(), may_journal=may_journal)
         await self.sender.wait_until(lambda: self.sender.shipping.is_confirmed(ticket))
 
     async def ask(self, query):
@@ -169,14 +171,35 @@ async def fill_pools(directory, target):
                 await pair.ask(FindSnapshot(group="g1", at_ms=versions[0]["at_ms"]))
 
     await standby.set_snapshot_aside(standby.record.history.snapshots[0], "were left behind by a takeover")
-    for store in (owner, standby):
+    return {"versions": versions, "records": await save_records((owner, standby), target)}
+
+
+async def fill_journal(directory, target):
+    owner, standby = await create_stores(directory)
+    await owner.make_live(NO_SNAPSHOT)
+    volume = owner.live / entry_name(owner.record.group.volumes[0])
+    versions = []
+    async with shipping(owner, standby, START_MS) as pair:
+        for number in range(1, 6):
+            pair.now_ms = START_MS + number
+            write_version(volume, number)
+            # A standby uses its journal only once it has applied an increment.
+            await pair.confirm(may_journal=number > 2)
+            versions.append({"snapshot": msgspec.to_builtins(owner.record.newest), "files": describe_files(owner.live)})
+
+    assert len(pair.receiver.journal.pending(standby.record)) == 3, "the standby caught up; retry on an idle machine"
+    return {"versions": versions, "records": await save_records((owner, standby), target)}
+
+
+async def save_records(stores, target):
+    """Copy the records and journals to `target`, and return what the records mean."""
+    for store in stores:
         await store.collect_garbage()
-        for path in store.pool.root.glob("*/*.json"):
+        for path in (*store.pool.root.glob("*/*.json"), *store.pool.root.glob("*/journal")):
             copy = target / "records" / store.record.node / path.relative_to(store.pool.root)
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(path, copy)
-    records = {store.record.node: msgspec.to_builtins(store.record) for store in (owner, standby)}
-    return {"versions": versions, "records": records}
+    return {store.record.node: msgspec.to_builtins(store.record) for store in stores}
 
 
 def unmount(directory):
@@ -186,12 +209,13 @@ def unmount(directory):
             subprocess.run(["umount", directory / node / "mnt"], check=True)
 
 
-def main(target):
+def main(kind, target):
+    fill = {"pools": fill_pools, "journals": fill_journal}[kind]
     target.mkdir(parents=True)
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch)
         try:
-            contents = trio.run(fill_pools, directory, target)
+            contents = trio.run(fill, directory, target)
         finally:
             unmount(directory)
         for image in directory.glob("*/pool.img"):
@@ -201,4 +225,4 @@ def main(target):
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(sys.argv[1], Path(sys.argv[2]))

@@ -35,6 +35,8 @@ from orca.model.node import NodeFacts
 
 PEERS: Final = Path(__file__).parent / "peers"
 POOLS: Final = Path(__file__).parent / "pools"
+JOURNALS: Final = Path(__file__).parent / "journals"
+REDIS: Final = Path(__file__).parent / "redis"
 PEER: Final = NodeId("n-1")
 """Who said what is recorded."""
 _REPLIES: Final = (StatusReply, ServicesReply, EventsReply, NodesReply, ChangeReply)

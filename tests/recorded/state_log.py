@@ -1,7 +1,7 @@
 """Print a Raft log with snapshots along the way: `PYTHONPATH=CHECKOUT python -P tests/recorded/state_log.py`.
 
 The log comes from the release's own scheduler and planners. It has releases, a switchover, a backup repository,
-restores from a snapshot and from WAL, a preview, encrypted credentials and a takeover.
+restores from a snapshot and from WAL, a preview, encrypted credentials, single sign-on and a takeover.
 """
 
 import sys
@@ -10,23 +10,42 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.state.commands import encode_command
+from consensus.state.commands import CreateApiToken, CreateJoinToken, CreateWebhook, encode_command
 from consensus.state.commands.backups import RecordRepositoryStatus, SetBackupRepository
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, RestoreProject
 from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
+from consensus.state.commands.sso import PutSso, PutSsoRule, RevokeSsoUser, SignIn
 from consensus.state.repository_records import ItemStatus, RepositorySettings, RepositoryStatus
 from consensus.state.snapshot import encode_snapshot
+from node.cluster.sso.identity import identity_of
+from orca.model.api_token import SECRET_BYTES, SESSION_ID_PREFIX, make_api_token
 from orca.model.failover import FailoverSpec, HistorySpec, SnapshotId
 from orca.model.restore import SourceKind, VolumeSource
+from orca.model.roles_and_ca_states import ApiRole
 from orca.model.route_rules import RouteRules
 from orca.model.spec import RouteSpec
+from orca.model.sso import SsoRule, SsoSettings
 from tests.recorded.recordings import Piece, meaning
 from tests.support.consensus.scheduler.failover_world import app
 from tests.unit.node.services.test_previews import World
 
 FAILOVER = FailoverSpec(hold_timeout_s=20.0, history=HistorySpec(keep_s=7200.0, bytes_max=2**30))
+SSO = SsoSettings(
+    issuer="https://id.example", client_id="orca", dashboard_urls=("https://orca.example",), scopes=("groups",)
+)
+RULES = (
+    SsoRule(principal="group:ops", role=ApiRole.ADMIN),
+    SsoRule(principal="group:shop", role=ApiRole.DEPLOYER, projects=("shop",)),
+    SsoRule(principal="email:support@example.com", role=ApiRole.VIEWER),
+)
+CLAIMS = {
+    "admin": {"sub": "1", "email": "admin@example.com", "email_verified": True, "groups": ["ops", "staff"]},
+    "deployer": {"sub": "2", "email": "dev@example.com", "preferred_username": "dev", "groups": ["shop"]},
+    "viewer": {"sub": "3", "email": "support@example.com", "email_verified": True},
+    "revoked": {"sub": "4", "email": "former@example.com", "email_verified": True, "groups": ["ops"]},
+}
 
 
 class RecordingWorld(World):
@@ -42,6 +61,10 @@ class RecordingWorld(World):
         name = f"{self.index} {type(command).__name__}"
         self.pieces.append(Piece(kind="command", name=name, data=encode_command(command).hex(), means=meaning(command)))
         return outcome
+
+    def order_as(self, user, command, /, **fields):
+        stamp = self._stamp() | {"actor": f"sso:{user}"}
+        self.apply(command(**stamp, **fields))
 
     def record_snapshot(self, name):
         snapshot = encode_snapshot(self.state)
@@ -95,6 +118,42 @@ def encrypt_credentials(world):
     world.apply(EncryptRevisions(at_ms=world.at_ms, service="shop/db", revisions=(new,)))
 
 
+def token_fields(token_id):
+    """Return the ID and hash of a token whose secret is all zeros."""
+    return {"token": token_id, "secret_hash": make_api_token(token_id, bytes(SECRET_BYTES)).secret_hash}
+
+
+def sign_in(world, account):
+    """Open a session, and return the name that the release gives its user."""
+    identity = identity_of(CLAIMS[account], {}, SSO.groups_claim)
+    session = token_fields(f"{SESSION_ID_PREFIX}{world.index:08}")
+    principals = tuple(identity.principals)
+    world.order_as(identity.name, SignIn, issuer=SSO.issuer, user=identity.name, principals=principals, **session)
+    return identity.name
+
+
+def use_single_sign_on(world):
+    world.order(PutSso, settings=SSO, key_version=1, ciphertext=b"s" * 40)
+    for rule in RULES:
+        world.order(PutSsoRule, rule=rule)
+    users = {account: sign_in(world, account) for account in CLAIMS}
+    sign_in(world, "admin")
+
+    hook = {
+        "project": "shop",
+        "repository": "https://git.example/shop",
+        "domain": "shop.example",
+        "secret": "shop/token",
+    }
+    world.order_as(users["deployer"], CreateWebhook, webhook="deployer", branch="main", projects=("shop",), **hook)
+    for account in ("admin", "revoked"):
+        user = users[account]
+        world.order_as(user, CreateWebhook, webhook=account, branch=account, **hook)
+        world.order_as(user, CreateApiToken, name=f"ci-{account}", role=ApiRole.ADMIN, **token_fields(f"api{account}"))
+        world.order_as(user, CreateJoinToken, expires_at_ms=world.at_ms + 3_600_000, **token_fields(f"join{account}"))
+    world.order_as(users["admin"], RevokeSsoUser, user=users["revoked"])
+
+
 def lose_owner(world):
     former = world.group.owner
     world.lose(world.state.nodes[former].name)
@@ -127,6 +186,9 @@ async def record():
     world.order(CancelRestore, project="shop")
     world.run()
     world.order(ForgetReplacedData, project="shop")
+
+    use_single_sign_on(world)
+    world.record_snapshot("signed in")
     lose_owner(world)
     world.record_snapshot("taken over")
     return world.pieces

@@ -14,10 +14,11 @@ from node.app_data.history.retention import thinned
 from node.app_data.pool.member_store import directory_of, read_record
 from node.app_data.pool.set_aside import SetAsideArea, entry_name
 from node.app_data.replication.journal import Journal
+from node.app_data.replication.journal_file import JournalFile
 from node.app_data.replication.record_changes import parent_for
 from orca.model.failover import SnapshotId
 from tests.recorded.pool_images import NODES
-from tests.recorded.recordings import POOLS, covers, meaning
+from tests.recorded.recordings import JOURNALS, POOLS, covers, meaning
 
 DAY_MS = 86_400_000
 
@@ -78,3 +79,13 @@ def test_data_that_was_set_aside_is_still_reported(recording, tmp_path):
     (note,) = SetAsideArea(tmp_path, ids=None).unreported()
     assert (note.name, note.reason) == ("aside1", "were left behind by a takeover")
     assert [entry_name(volume) for volume in note.volumes] == ["data"]
+
+
+@pytest.mark.parametrize("recording", sorted(JOURNALS.iterdir()), ids=lambda path: path.name)
+def test_journal_continues_the_newest_snapshot_without_a_gap(recording):
+    record = record_of(recording, "standby")
+    increments = JournalFile(recording / "records/standby/shop-g1", record.group.id).read()
+    pending = Journal(increments).pending(record)
+
+    assert record.newest == SnapshotId(1, 2)
+    assert [(increment.parent.number, increment.snapshot.number) for increment in pending] == [(2, 3), (3, 4), (4, 5)]

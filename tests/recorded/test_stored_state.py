@@ -9,6 +9,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import decode_command
 from consensus.state.commands.base import SCHEMA
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
+from consensus.state.sso_access import access_of
 from tests.recorded.recordings import READERS, covers, load, meaning
 from tests.recorded.state_fields import stored_fields
 
@@ -81,6 +82,20 @@ def test_group_still_knows_its_takeover_and_the_data_that_was_set_aside(log):
     assert (len(group.ancestors), group.takeover.is_planned) == (2, False)
     assert group.takeover.failed_at_ms == group.takeover.data_at_ms + 9000
     assert (group.settings.history.keep_s, group.hold.timeout_s) == (7200, 20)
+
+
+@pytest.mark.parametrize("release", [release for release in LOGS if ("state", "signed in") in LOGS[release]])
+def test_users_still_have_their_sessions_webhooks_and_tokens(release):
+    state = decode_snapshot(LOGS[release]["state", "signed in"].content)
+    sessions = [token for token in state.api_tokens.values() if token.user]
+    assert [session.role.value for session in sessions] == ["admin", "deployer", "viewer", "admin"]
+    for session in sessions:
+        assert access_of(state, session.user) == (session.role, session.projects)
+
+    assert {hook.id for hook in state.webhooks.values() if not hook.is_disabled} == {"admin", "deployer"}
+    assert state.webhooks["deployer"].created_by == "sso:dev~d4735e3a265e"
+    assert state.api_tokens["apiadmin"].created_by == "sso:admin@example.com"
+    assert state.join_tokens["joinadmin"].created_by == "sso:admin@example.com"
 
 
 @pytest.mark.parametrize("release", LOGS)

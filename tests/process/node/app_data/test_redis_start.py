@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from node.app_data.redis.container import with_append_only_file
 from orca.model.spec import ContainerImage
+from tests.recorded.recordings import REDIS
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.waiting import until
 
@@ -82,6 +83,17 @@ def test_write_after_the_last_dump_survives_a_kill_although_the_dump_looks_newer
         server.age_append_only_file()
     with server.running(since_ms=2 if is_redeployed else 1):
         assert server.ask("get", "late") == ["yes"]
+
+
+@pytest.mark.parametrize("archive", sorted(REDIS.iterdir()), ids=lambda path: path.name)
+@pytest.mark.parametrize(("has_marker", "keys"), [(True, ["early", "late"]), (False, ["early"])])
+def test_marker_of_a_release_keeps_its_append_only_file_in_use(server, archive, has_marker, keys):
+    subprocess.run(["tar", "-xf", archive, "-C", server.directory], check=True)
+    if not has_marker:  # the control, which shows that nothing else saves the last write
+        (server.directory / ".orca-append-only").unlink()
+
+    with server.running(since_ms=1_700_000_000_000):
+        assert sorted(server.ask("keys", "*")) == keys
 
 
 def test_server_that_is_configured_not_to_persist_is_left_alone(server):

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import trio
 
 from node.app_data.history.rpc import FindSnapshot
 from node.app_data.pool import btrfs, subvolumes
@@ -12,10 +13,11 @@ from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool.member_store import RECORD, MemberStore, read_record
 from node.app_data.pool.prerequisites import missing_prerequisite
 from node.app_data.pool.set_aside import SetAsideArea
+from node.app_data.replication.receiver import Receiver
 from node.core.clock_and_ids import SystemIds
 from orca.model.failover import SnapshotId
 from tests.recorded.pool_images import NODES, POOL_BYTES, STEP_MS, describe_files, shipping, unmount, write_version
-from tests.recorded.recordings import POOLS
+from tests.recorded.recordings import JOURNALS, POOLS
 
 pytestmark = pytest.mark.skipif(
     bool(missing_prerequisite()) or not Path("/dev/loop-control").exists(), reason="needs root, btrfs and loop devices"
@@ -92,8 +94,7 @@ async def test_owner_finds_an_old_snapshot_and_sends_the_next_as_an_increment(di
         assert_has_history(store, versions)
 
 
-async def test_standby_takes_over_with_the_newest_data_and_its_history(directory, versions):
-    standby = await open_store(directory / "standby")
+async def take_over(standby):
     group = standby.record.group
     elected = group.revised(owner="standby", epoch=group.version + 1, mount="", ancestors=(standby.record.position,))
 
@@ -101,5 +102,29 @@ async def test_standby_takes_over_with_the_newest_data_and_its_history(directory
     await standby.make_live(standby.record.live_source(standby.pool.mount))
     await standby.collect_garbage()
 
+
+async def test_standby_takes_over_with_the_newest_data_and_its_history(directory, versions):
+    standby = await open_store(directory / "standby")
+
+    await take_over(standby)
+
     assert describe_files(standby.live) == versions[-1]["files"]
     assert_has_history(standby, versions)
+
+
+@pytest.mark.parametrize("recording", sorted(JOURNALS.iterdir()), ids=lambda path: path.name)
+async def test_standby_replays_its_whole_journal_and_takes_over_with_every_confirmed_write(directory, versions):
+    standby = await open_store(directory / "standby")
+    await standby.collect_garbage()
+    assert describe_files(standby.path_of(standby.record.newest)) == versions[1]["files"]
+
+    receiver = Receiver(standby, lambda: None)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(receiver.run)
+        await receiver.replay()
+        nursery.cancel_scope.cancel()
+    assert (receiver.journal.failure, standby.record.damage) == ("", "")
+    assert standby.record.newest == SnapshotId(*versions[-1]["snapshot"])
+
+    await take_over(standby)
+    assert describe_files(standby.live) == versions[-1]["files"]
