@@ -126,6 +126,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     api_tokens: dict[TokenId, ApiTokenRecord] = {}
     sso_rules: dict[str, SsoRule] = {}
     sso_users: dict[str, SsoUserRecord] = {}
+    former_sso_users: dict[str, SsoUserRecord] = {}
     authorities: dict[str, AuthorityRecord] = {}
     data_keys: dict[int, DataKeyRecord] = {}
     secrets: dict[SecretId, SecretRecord] = {}
@@ -327,6 +328,14 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             assert any(principal in self.sso_rules for principal in user.principals), f"no rule admits {name}"
         for token in self.api_tokens.values():
             assert not token.user or token.user in self.sso_users, f"session {token.id} has outlived its user"
+
+        assert self.schema > 5 or not self.former_sso_users, "former users need schema 6"
+        users = [*self.sso_users.items(), *self.former_sso_users.items()]
+        names = [name for present, user in users for name in (present, *user.former_names)]
+        assert len(names) == len(set(names)), "two users share a name"
+        for table in (self.api_tokens, self.join_tokens, self.webhooks):
+            for record in table.values():
+                assert not record.owner or record.owner in names, f"{record.id} has outlived its owner"
 
     def _check_trust(self) -> None:
         for version, key in self.data_keys.items():

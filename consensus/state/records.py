@@ -362,7 +362,7 @@ class Redemption(Record, frozen=True, kw_only=True):
 
 
 class JoinTokenRecord(Record, frozen=True, kw_only=True):
-    """A join token. Only the SHA-256 of its secret is stored."""
+    """A join token. Only the SHA-256 of its secret is stored. For `owner` (schema 6), see `sso_users`."""
 
     id: TokenId
     secret_hash: bytes
@@ -373,12 +373,13 @@ class JoinTokenRecord(Record, frozen=True, kw_only=True):
     created_by: str
     note: str = ""
     redeemed: tuple[Redemption, ...] = ()
+    owner: str = ""
 
 
 class ApiTokenRecord(Record, frozen=True, kw_only=True):
     """An API token. Only the SHA-256 of its secret is stored. Empty `projects` means all.
 
-    With `user` (schema 5), it is a session of single sign-on.
+    With `user` (schema 5), it is a session of single sign-on. For `owner` (schema 6), see `sso_users`.
     """
 
     id: TokenId
@@ -390,6 +391,7 @@ class ApiTokenRecord(Record, frozen=True, kw_only=True):
     projects: tuple[ProjectName, ...] = ()
     expires_at_ms: WallMs | None = None
     user: str = ""
+    owner: str = ""
 
     def is_expired(self, now_ms: WallMs) -> bool:
         """Return whether the token's lifetime is over."""
@@ -400,10 +402,14 @@ class SsoUserRecord(Record, frozen=True, kw_only=True):
     """A user of single sign-on, with the address and groups of their last sign-in.
 
     It outlasts their sessions, because their webhooks and approvals must not end when they sign out.
+    For `issuer`, `subject` and `former_names` (schema 6), see `sso_users`.
     """
 
     principals: tuple[str, ...]
     signed_in_at_ms: WallMs
+    issuer: str = ""
+    subject: str = ""
+    former_names: tuple[str, ...] = ()
 
 
 class AuthorityRecord(Record, frozen=True, kw_only=True):
@@ -635,7 +641,7 @@ class WebhookRecord(Record, frozen=True, kw_only=True):
 
     The webhook arrives at `domain` and is authenticated with `secret`. Nodes fetch the branch with `credentials`. It
     has its creator's permissions: `projects`, or all if empty. `commit` is the last one deployed. `is_disabled`
-    means that the token that created it was revoked (schema 2).
+    means that its creator has lost access (schema 2). For `owner` (schema 6), see `sso_users`.
     """
 
     id: WebhookId
@@ -651,6 +657,7 @@ class WebhookRecord(Record, frozen=True, kw_only=True):
     prune: bool = False
     commit: str = ""
     is_disabled: bool = False
+    owner: str = ""
 
 
 class BackupClaim(Record, frozen=True, kw_only=True):

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from consensus.state.cluster import ClusterState
+from consensus.state.sso_users import present_name
 from orca.model.ids import ProjectName
 from orca.model.roles_and_ca_states import ApiRole
 
@@ -35,8 +36,15 @@ def access_for(state: ClusterState, principals: Iterable[str]) -> Access | None:
 
 def access_of(state: ClusterState, user: str) -> Access | None:
     """Return what the present rules grant to `user`, given the groups of their last sign-in."""
-    record = state.sso_users.get(user)
+    # Revisions, and requests that are in progress, still have the name from before a change of address.
+    record = state.sso_users.get(present_name(state, user) or user)
     return None if record is None else access_for(state, record.principals)
+
+
+def is_admin(state: ClusterState, user: str) -> bool:
+    """Return whether the present rules make `user` an admin."""
+    access = access_of(state, user)
+    return access is not None and access.role is ApiRole.ADMIN
 
 
 def may_deploy(state: ClusterState, user: str, projects: tuple[ProjectName, ...]) -> bool:

@@ -18,6 +18,7 @@ _REMEDIES: Final = {
     "secrets set": "omit --file to store it",
     "secrets import": "save it to a file and import that",
     "registry login": "pass --username and --password-stdin to use it",
+    "sso set": "pass --new-secret if it is the client secret",
     "alerts notify add": "pass - as the file or address to use it",
     "alerts rules set": "pass - as the file or address to use it",
     "shell": "omit -c to run it",

@@ -25,6 +25,7 @@ _ROWS_BY_GROUP = {
         ("context", "cluster.contexts", "Save clusters and switch between them."),
         ("login", "cluster.login", "Sign in to a cluster with single sign-on."),
         ("logout", "cluster.login", "End the session from `orca login`."),
+        ("whoami", "cluster.login", "Show your name, role and projects in the cluster."),
         ("sso", "cluster.sso", "Set up single sign-on, and decide who may sign in."),
         ("shell", "shell", "Start an interactive shell with completion."),
     ),
@@ -108,7 +109,7 @@ HOST_COMMANDS = frozenset(("init", "up", "join", "system", "demo", "context", "g
 READ_ONLY_COMMANDS = frozenset(
     (
         *("status", "ls", "ps", "inspect", "export", "why", "routes", "ask", "logs", "stats", "events", "history"),
-        *("audit", "doctor", "version"),
+        *("audit", "doctor", "version", "whoami"),
     )
 )
 """Commands that are read-only with any arguments, and therefore safe to retry."""

@@ -22,6 +22,10 @@ class WebhookCalls(CallGroup):
         """Deploy the branch now if it has changed."""
         return await self._call("POST", f"{_path(webhook)}/run", WebhooksReply, is_write=True)
 
+    async def enable(self, webhook: WebhookId) -> WebhooksReply:
+        """Enable a disabled webhook, which then belongs to the caller."""
+        return await self._write("POST", f"{_path(webhook)}/enable", WebhooksReply)
+
     async def remove(self, webhook: WebhookId) -> WebhooksReply:
         """Remove a webhook."""
         return await self._write("DELETE", _path(webhook), WebhooksReply)

@@ -1,5 +1,6 @@
 """Single sign-on with OpenID Connect: its settings, its access rules and its API bodies."""
 
+import enum
 import re
 from typing import Annotated, Final
 
@@ -26,8 +27,9 @@ _Url = Annotated[str, Meta(max_length=1000)]
 class SsoSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The provider, and how the cluster is registered there.
 
-    `dashboard_urls` are the origins to which the provider may send a browser back. `scopes` are requested besides
-    `openid`, `email` and `profile`. `ca_pem` replaces the system's trust store for connections to the provider.
+    `dashboard_urls` are the origins to which the provider may send a browser back, besides the dashboard's domain.
+    `scopes` are requested besides `openid`, `email` and `profile`. `ca_pem` replaces the system's trust store for
+    connections to the provider.
     """
 
     issuer: _Url
@@ -38,10 +40,10 @@ class SsoSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     ca_pem: Annotated[str, Meta(max_length=64 * 1024)] = ""
     session_ttl_s: int = SESSION_TTL_S
 
-    @property
-    def redirect_uris(self) -> tuple[str, ...]:
-        """The redirect URIs to register at the provider. No other is ever used."""
-        return (*(url + DASHBOARD_REDIRECT_PATH for url in self.dashboard_urls), CLI_REDIRECT_URI)
+
+def redirect_uris_of(dashboard_urls: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the redirect URIs to register at the provider. No other is ever used."""
+    return (*(url + DASHBOARD_REDIRECT_PATH for url in dashboard_urls), CLI_REDIRECT_URI)
 
 
 class SsoRule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -52,11 +54,15 @@ class SsoRule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     projects: Annotated[tuple[ProjectName, ...], Meta(max_length=100)] = ()
 
 
-class SsoSettingsRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Replaces the settings. `client_secret` is empty for a public client, and is never returned."""
+class SsoSettingsRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """Replaces the settings. `client_secret` is empty for a public client, and is never returned.
+
+    With `keeps_secret`, it must be empty, and the stored secret stays. The issuer cannot change then.
+    """
 
     settings: SsoSettings
     client_secret: Annotated[str, Meta(max_length=4096)]
+    keeps_secret: bool = False
     request_id: RequestId | None = None
 
 
@@ -68,22 +74,71 @@ class SsoRuleRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
 
 class SsoUserView(msgspec.Struct, frozen=True, kw_only=True):
-    """A user who has signed in, with the number of sessions that are still valid."""
+    """A user who has signed in, with the number of sessions that are still valid.
+
+    `subject` is their ID at the provider. It is empty if they last signed in before the upgrade to 0.5.0.
+    """
 
     name: str
     role: ApiRole
     projects: tuple[ProjectName, ...]
     signed_in_at_ms: WallMs
     sessions: int
+    id: str = ""
+    subject: str = ""
+    former_names: tuple[str, ...] = ()
+
+
+class FormerUserView(msgspec.Struct, frozen=True, kw_only=True):
+    """A user who was revoked or has lost their rule, but still has credentials."""
+
+    name: str
+    id: str
+    subject: str
+
+
+class CredentialKind(enum.Enum):
+    """A means of access. A `node` has joined with the user's join token."""
+
+    SESSION = "session"
+    API_TOKEN = "api_token"  # noqa: S105 - a kind
+    JOIN_TOKEN = "join_token"  # noqa: S105 - a kind
+    WEBHOOK = "webhook"
+    NODE = "node"
+
+
+class SsoCredential(msgspec.Struct, frozen=True, kw_only=True):
+    """Something that gives `user` access. `created_by` is that user, or a token that goes back to them."""
+
+    kind: CredentialKind
+    id: str
+    name: str
+    user: str
+    created_by: str
 
 
 class SsoReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of single sign-on. `settings` is null while it is off."""
+    """The state of single sign-on. `settings` is null while it is off.
+
+    `credentials` omits sessions. `dashboard_urls` and `redirect_uris` include the dashboard's domain. After a change or
+    its dry run, `ended` has what stops working, and `remaining` what those who lose access or the admin role keep.
+    """
 
     observation: Observation
     settings: SsoSettings | None
     rules: tuple[SsoRule, ...]
     users: tuple[SsoUserView, ...]
+    former_users: tuple[FormerUserView, ...] = ()
+    credentials: tuple[SsoCredential, ...] = ()
+    dashboard_urls: tuple[str, ...] = ()
+    redirect_uris: tuple[str, ...] = ()
+    ended: tuple[SsoCredential, ...] = ()
+    remaining: tuple[SsoCredential, ...] = ()
+
+    @property
+    def lists_credentials(self) -> bool:
+        """Whether the node lists credentials and has dry runs. One before 0.5.0 sends no `redirect_uris` either."""
+        return bool(self.redirect_uris)
 
 
 class SignInOptionsReply(msgspec.Struct, frozen=True, kw_only=True):

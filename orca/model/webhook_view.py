@@ -26,7 +26,8 @@ def webhook_secret(project: ProjectName, webhook: WebhookId) -> SecretId:
 class WebhookView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Deploys a branch of `repository` to `project` when the Git host calls `address`.
 
-    `commit` is the last deployed commit. `is_disabled` means that the token that created it was revoked.
+    `commit` is the last deployed commit. `is_disabled` means that `created_by`, who created or last enabled it, has
+    lost access.
     """
 
     id: WebhookId

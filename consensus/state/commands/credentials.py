@@ -175,6 +175,15 @@ class SettleWebhook(Change, frozen=True, kw_only=True, tag="settle_webhook"):
     commit: str
 
 
+class EnableWebhook(Change, frozen=True, kw_only=True, tag="enable_webhook"):
+    """Enable a disabled webhook, limited to `projects`. The actor takes the place of its creator."""
+
+    since: ClassVar[int] = 6
+
+    webhook: WebhookId
+    projects: tuple[ProjectName, ...] = ()
+
+
 class RemoveWebhook(Change, frozen=True, kw_only=True, tag="remove_webhook"):
     """Remove a webhook."""
 
@@ -186,7 +195,7 @@ AuthorityCommand: TypeAlias = PutAuthority | PutIngressAuthority | SetSigningAut
 SecretCommand: TypeAlias = (
     PutDataKey | WrapDataKey | DropDataKey | PutSecrets | ReencryptSecrets | DeleteSecrets | MoveSecret
 )
-WebhookCommand: TypeAlias = CreateWebhook | SettleWebhook | RemoveWebhook
+WebhookCommand: TypeAlias = CreateWebhook | SettleWebhook | EnableWebhook | RemoveWebhook
 
 
 if not TYPE_CHECKING:

@@ -40,23 +40,30 @@ class RemoveSsoRule(Change, frozen=True, kw_only=True, tag="remove_sso_rule"):
 
 
 class SignIn(Change, frozen=True, kw_only=True, tag="sign_in"):
-    """Open a session for a user whom `issuer` has authenticated. The rules decide its rights when it is applied."""
+    """Open a session for a user whom `issuer` has authenticated. The rules decide its rights when it is applied.
+
+    `user` is their label, from which `consensus.state.sso_users` derives their name.
+    """
 
     since: ClassVar[int] = 5
+    fields_since: ClassVar[dict[str, int]] = {"subject": 6}
 
     issuer: str
     user: str
     principals: tuple[str, ...]
     token: TokenId
     secret_hash: bytes
+    subject: str = ""
 
 
 class RevokeSsoUser(Change, frozen=True, kw_only=True, tag="revoke_sso_user"):
-    """End a user's sessions and disable their webhooks."""
+    """End a user's sessions and disable their webhooks. With `ends_all`, also end everything else that they own."""
 
     since: ClassVar[int] = 5
+    fields_since: ClassVar[dict[str, int]] = {"ends_all": 6}
 
     user: str
+    ends_all: bool = False
 
 
 SsoCommand: TypeAlias = PutSso | RemoveSso | PutSsoRule | RemoveSsoRule | SignIn | RevokeSsoUser

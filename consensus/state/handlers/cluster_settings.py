@@ -20,6 +20,7 @@ from consensus.state.handlers.volumes import adopt_volumes
 from consensus.state.host_ties import adopt_homes
 from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.sso_users import adopt_owners
 from orca.model.ids import StateRevision
 
 VOTERS_MAX: Final = 7
@@ -102,6 +103,7 @@ def _raise_schema(state: ClusterState, at: StateRevision, command: RaiseSchema) 
     if lag:
         raise CommandRejected("conflict", f"not every node supports schema {command.to}: {lag}")
     adopt_approvals(state, command.to)
+    adopt_owners(state, command.to)
     state.schema = command.to
     adopt_volumes(state)
     if state.schema >= SchemaGate.HOST_HOMES:

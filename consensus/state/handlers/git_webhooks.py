@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import CreateWebhook, RemoveWebhook, SettleWebhook, WebhookCommand
+from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     TEXT_MAX,
@@ -18,6 +19,7 @@ from consensus.state.handlers.results_and_validation import (
 from consensus.state.records import WebhookRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_access import may_deploy
+from consensus.state.sso_users import owner_for
 from orca.model.ids import StateRevision
 
 WEBHOOKS_MAX: Final = 1_000
@@ -31,6 +33,8 @@ def apply_webhook(state: ClusterState, at: StateRevision, command: WebhookComman
         case SettleWebhook():
             check_text("the commit", command.commit)
             state.webhooks[command.webhook] = msgspec.structs.replace(_known(state, command), commit=command.commit)
+        case EnableWebhook():
+            _enable(state, command)
         case RemoveWebhook():
             del state.webhooks[_known(state, command).id]
         case _:
@@ -47,7 +51,7 @@ def disable_webhooks(state: ClusterState, token_name: str) -> None:
         state.webhooks[hook.id] = msgspec.structs.replace(hook, is_disabled=True)
 
 
-def _is_by_revoked_token(state: ClusterState, command: CreateWebhook) -> bool:
+def _is_by_revoked_token(state: ClusterState, command: CreateWebhook | EnableWebhook) -> bool:
     """Return whether the creator's access was revoked while its request was in progress."""
     kind, _, name = command.actor.partition(":")
     if kind == "sso":
@@ -59,7 +63,7 @@ def _is_by_revoked_token(state: ClusterState, command: CreateWebhook) -> bool:
     )
 
 
-def _known(state: ClusterState, command: SettleWebhook | RemoveWebhook) -> WebhookRecord:
+def _known(state: ClusterState, command: SettleWebhook | EnableWebhook | RemoveWebhook) -> WebhookRecord:
     found = state.webhooks.get(command.webhook)
     if found is None:
         raise CommandRejected("not_found", f"there is no webhook {command.webhook[:80]!r}")
@@ -94,4 +98,23 @@ def _create(state: ClusterState, command: CreateWebhook) -> None:
         prune=command.prune,
         created_at_ms=command.at_ms,
         created_by=command.actor,
+        owner=owner_for(state, command.actor),
+    )
+
+
+def _enable(state: ClusterState, command: EnableWebhook) -> None:
+    hook = _known(state, command)
+    for project in command.projects:
+        check_text("a project", project)
+    if _is_by_revoked_token(state, command):
+        raise CommandRejected("forbidden", f"{command.actor} was revoked")
+    if not hook.is_disabled:
+        raise CommandRejected("conflict", f"webhook {hook.id} is already enabled")
+
+    state.webhooks[hook.id] = msgspec.structs.replace(
+        hook,
+        is_disabled=False,
+        projects=command.projects,
+        created_by=command.actor,
+        owner=owner_for(state, command.actor),
     )

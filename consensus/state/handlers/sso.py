@@ -18,7 +18,9 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.records import ApiTokenRecord, SsoUserRecord
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_access import Access, access_for, access_of, may_deploy
+from consensus.state.sso_users import name_for, present_name, prune_former_users, remove_user, store_user, stored_names
 from orca.model.ids import StateRevision
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.secrets import SSO_CLIENT_SECRET
@@ -49,12 +51,12 @@ def apply_sso(state: ClusterState, at: StateRevision, command: SsoCommand) -> Ha
         case SignIn():
             _sign_in(state, command)
         case RevokeSsoUser():
-            if state.sso_users.pop(command.user, None) is None:
-                raise CommandRejected("not_found", f"there is no user {command.user[:80]!r}; see `orca sso`")
+            _revoke(state, command)
         case _:
             assert_never(command)
 
     _withdraw_lost_access(state, command.at_ms)
+    prune_former_users(state)
     touch(state, at)
     return NOTHING
 
@@ -72,7 +74,7 @@ def _put_settings(state: ClusterState, at: StateRevision, command: PutSso) -> No
 
     former = state.settings.sso
     if former is not None and (former.issuer, former.groups_claim) != (settings.issuer, settings.groups_claim):
-        state.sso_users.clear()  # their groups come from a source that is no longer trusted
+        _remove_all_users(state)  # their groups come from a source that is no longer trusted
     state.settings = replace(state.settings, sso=settings)
 
 
@@ -81,7 +83,29 @@ def _turn_off(state: ClusterState) -> None:
         raise CommandRejected("not_found", "single sign-on is already off")
     state.settings = replace(state.settings, sso=None)
     state.secrets.pop(SSO_CLIENT_SECRET, None)
-    state.sso_users.clear()
+    _remove_all_users(state)
+
+
+def _remove_all_users(state: ClusterState) -> None:
+    for name in list(state.sso_users):
+        remove_user(state, name)
+
+
+def _revoke(state: ClusterState, command: RevokeSsoUser) -> None:
+    name = present_name(state, command.user)
+    if name is None:
+        raise CommandRejected("not_found", f"there is no user {command.user[:80]!r}; see `orca sso`")
+
+    if name in state.sso_users:
+        remove_user(state, name)
+    if not command.ends_all:
+        return
+
+    state.api_tokens = {key: token for key, token in state.api_tokens.items() if token.owner != name}
+    state.join_tokens = {key: token for key, token in state.join_tokens.items() if token.owner != name}
+    for hook in list(state.webhooks.values()):
+        if hook.owner == name:
+            state.webhooks[hook.id] = replace(hook, is_disabled=True)
 
 
 def _put_rule(state: ClusterState, rule: SsoRule) -> None:
@@ -103,14 +127,11 @@ def _sign_in(state: ClusterState, command: SignIn) -> None:
     if settings is None or settings.issuer != command.issuer or access is None:
         raise CommandRejected("forbidden", "the settings of single sign-on have just changed; sign in again")
 
-    if command.user not in state.sso_users:
-        _make_room_for_user(state, command.at_ms)
-    state.sso_users[command.user] = SsoUserRecord(principals=command.principals, signed_in_at_ms=command.at_ms)
-
+    name = _admit_user(state, command)
     state.api_tokens[command.token] = ApiTokenRecord(
         id=command.token,
         name=command.token,
-        user=command.user,
+        user=name,
         secret_hash=command.secret_hash,
         role=access.role,
         projects=access.projects,
@@ -118,12 +139,33 @@ def _sign_in(state: ClusterState, command: SignIn) -> None:
         created_by=command.actor,
         expires_at_ms=WallMs(command.at_ms + settings.session_ttl_s * 1000),
     )
-    oldest_first = [token.id for token in state.api_tokens.values() if token.user == command.user]
+    oldest_first = [token.id for token in state.api_tokens.values() if token.user == name]
     for surplus in oldest_first[:-SESSIONS_PER_USER_MAX]:
         del state.api_tokens[surplus]
 
 
+def _admit_user(state: ClusterState, command: SignIn) -> str:
+    """Add or update the user, and return their name."""
+    stored = stored_names(state, command.issuer, command.subject, command.user)
+    name = name_for(state, command.issuer, command.subject, command.user)
+    if present_name(state, name) not in (None, *stored):
+        raise CommandRejected("conflict", f"another user is called {name}; an admin can run `orca sso revoke`")
+    if state.sso_users.keys().isdisjoint(stored):
+        _make_room_for_user(state, command.at_ms)
+
+    user = SsoUserRecord(principals=command.principals, signed_in_at_ms=command.at_ms)
+    if state.schema >= SchemaGate.SSO_SUBJECTS:
+        store_user(state, name, replace(user, issuer=command.issuer, subject=command.subject), stored)
+    else:
+        state.sso_users[name] = user
+    return name
+
+
 def _check_sign_in(state: ClusterState, command: SignIn) -> None:
+    if state.schema >= SchemaGate.SSO_SUBJECTS and not command.subject:
+        raise CommandRejected("forbidden", "the cluster has just been upgraded; sign in again")
+
+    check_text("the user's subject", command.subject, may_be_empty=True)
     check_text("the user's name", command.user)
     check_text("the token ID", command.token)
     check_hash(f"token {command.token}", command.secret_hash)
@@ -145,7 +187,7 @@ def _make_room_for_user(state: ClusterState, now_ms: WallMs) -> None:
     creators = {hook.created_by for hook in state.webhooks.values()}
     idle = [user for user in state.sso_users if user not in signed_in and f"sso:{user}" not in creators]
     if idle:
-        del state.sso_users[min(idle, key=lambda user: state.sso_users[user].signed_in_at_ms)]
+        remove_user(state, min(idle, key=lambda user: state.sso_users[user].signed_in_at_ms))
     check_capacity("signed-in users", len(state.sso_users), USERS_MAX, "an admin can run `orca sso revoke`")
 
 
@@ -154,7 +196,7 @@ def _withdraw_lost_access(state: ClusterState, now_ms: WallMs) -> None:
     granted = {user: access_of(state, user) for user in state.sso_users}
     for user, access in granted.items():
         if access is None:
-            del state.sso_users[user]
+            remove_user(state, user)
 
     # A session ends instead of changing its rights, because its open streams were authorized with the old ones.
     sessions = [token for token in state.api_tokens.values() if token.user]

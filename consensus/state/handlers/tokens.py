@@ -28,6 +28,9 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records import ApiTokenRecord, JoinTokenRecord, Redemption
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.sso_access import is_admin
+from consensus.state.sso_users import owner_for, token_of
 from orca.model.api_token import SESSION_ID_PREFIX
 from orca.model.ids import StateRevision, TokenId
 from orca.model.roles_and_ca_states import ApiRole
@@ -71,6 +74,17 @@ def _check_new(state: ClusterState, command: CreateJoinToken | CreateApiToken) -
         if command.expires_at_ms <= command.at_ms:
             raise CommandRejected("invalid_request", "the token would already be expired; choose a later expiry")
 
+    # Otherwise a request that was in progress during a revocation would leave a new token behind.
+    if state.schema >= SchemaGate.SSO_SUBJECTS and _is_revoked(state, command.actor):
+        raise CommandRejected("forbidden", f"{command.actor} was revoked")
+
+
+def _is_revoked(state: ClusterState, actor: str) -> bool:
+    kind, _, name = actor.partition(":")
+    if kind == "sso":
+        return not is_admin(state, name)
+    return kind == "token" and token_of(state, actor) is None
+
 
 def _create_join_token(state: ClusterState, command: CreateJoinToken) -> None:
     _check_new(state, command)
@@ -91,6 +105,7 @@ def _create_join_token(state: ClusterState, command: CreateJoinToken) -> None:
         created_at_ms=command.at_ms,
         created_by=command.actor,
         note=command.note,
+        owner=owner_for(state, command.actor),
     )
     state.join_tokens = kept
 
@@ -125,6 +140,7 @@ def _create_api_token(state: ClusterState, command: CreateApiToken) -> None:
         created_by=command.actor,
         projects=tuple(sorted(dict.fromkeys(command.projects))),
         expires_at_ms=command.expires_at_ms,
+        owner=owner_for(state, command.actor),
     )
     state.api_tokens = kept
 

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from consensus.state.commands.sso import PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser
+from consensus.state.commands.sso import PutSsoRule, RemoveSso, RemoveSsoRule
 from node.api.permissions import ADMIN, PUBLIC, VIEWER, Permission, Scope
 from node.api.query_param_types import ReadQuery, RevokeQuery
 from node.api.routing import CHANGE_ERRORS, Call, NoBody, NoQuery, route
@@ -16,6 +16,7 @@ from node.cluster.endpoints.secrets import forward_to_member
 from node.cluster.secrets import SecretControl
 from node.cluster.sso.operations import SingleSignOn
 from node.cluster.sso.validation import checked_principal
+from node.cluster.sso.views import dashboard_urls
 from orca.errors import (
     ForbiddenError,
     InvalidRequestError,
@@ -35,10 +36,29 @@ from orca.model.sso import (
     SsoSettingsRequest,
 )
 
-_VARIABLES: Final = {"principal": "`group:NAME` or `email:ADDRESS`", "user": "the user's name"}
+_VARIABLES: Final = {"principal": "`group:NAME` or `email:ADDRESS`", "user": "the user's ID or name"}
 _route: Final = partial(route, tag="access", variables=_VARIABLES)
 _change: Final = partial(_route, errors=CHANGE_ERRORS)
 _admin: Final = partial(Permission, ADMIN, Scope.CLUSTER)
+_DryRun = Annotated[bool, Meta(description="Only return what the change would do")]
+
+
+class ChangeQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Query parameters of a change whose request ID is in its body."""
+
+    dry_run: _DryRun = False
+
+
+class RemovalQuery(RevokeQuery, frozen=True):
+    """Query parameters of a change without a body."""
+
+    dry_run: _DryRun = False
+
+
+class UserRemovalQuery(RemovalQuery, frozen=True):
+    """Query parameters of the revocation of a user."""
+
+    all: Annotated[bool, Meta(description="Also end their API tokens and join tokens, and all that those made")] = False
 
 
 class AuthorizationQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,41 +80,49 @@ class SsoEndpoints:
         return self.sso.describe()
 
     @_change("PUT", "/v1/sso", _admin(action="put_sso"), summary="Turn single sign-on on, or replace its settings")
-    async def put_sso(self, call: Call[NoQuery, SsoSettingsRequest]) -> SsoReply:
-        if reply := await forward_to_member(call, self.secrets, lambda member: member.about_sso.configure(call.body)):
+    async def put_sso(self, call: Call[ChangeQuery, SsoSettingsRequest]) -> SsoReply:
+        is_dry_run = call.query.dry_run
+        reply = await forward_to_member(
+            call, self.secrets, lambda member: member.about_sso.configure(call.body, is_dry_run=is_dry_run)
+        )
+        if reply is not None:
             return reply
-        return await self.sso.configure(call.body, self.sso.proposer.stamp(call.author, call.body.request_id))
+
+        stamp = self.sso.proposer.stamp(call.author, call.body.request_id)
+        return await self.sso.configure(call.body, stamp, is_dry_run=is_dry_run)
 
     @_change("DELETE", "/v1/sso", _admin(action="remove_sso"), summary="Turn single sign-on off, and revoke its users")
-    async def remove_sso(self, call: Call[RevokeQuery, NoBody]) -> SsoReply:
+    async def remove_sso(self, call: Call[RemovalQuery, NoBody]) -> SsoReply:
         stamp = self.sso.proposer.stamp(call.author, call.query.request_id)
-        return await self.sso.change(RemoveSso(**stamp))
+        return await self.sso.change(RemoveSso(**stamp), is_dry_run=call.query.dry_run)
 
     @_change("POST", "/v1/sso/rules", _admin(action="put_sso_rule"), summary="Grant a role to a group or an address")
-    async def put_sso_rule(self, call: Call[NoQuery, SsoRuleRequest]) -> SsoReply:
+    async def put_sso_rule(self, call: Call[ChangeQuery, SsoRuleRequest]) -> SsoReply:
         stamp = self.sso.proposer.stamp(call.author, call.body.request_id)
         rule = msgspec.structs.replace(call.body.rule, principal=checked_principal(call.body.rule.principal))
-        return await self.sso.change(PutSsoRule(**stamp, rule=rule))
+        return await self.sso.change(PutSsoRule(**stamp, rule=rule), is_dry_run=call.query.dry_run)
 
     @_change("DELETE", "/v1/sso/rules/{principal}", _admin(action="remove_sso_rule"), summary="Remove a sign-in rule")
-    async def remove_sso_rule(self, call: Call[RevokeQuery, NoBody]) -> SsoReply:
+    async def remove_sso_rule(self, call: Call[RemovalQuery, NoBody]) -> SsoReply:
         stamp = self.sso.proposer.stamp(call.author, call.query.request_id)
-        return await self.sso.change(RemoveSsoRule(**stamp, principal=checked_principal(call.path["principal"])))
+        command = RemoveSsoRule(**stamp, principal=checked_principal(call.path["principal"]))
+        return await self.sso.change(command, is_dry_run=call.query.dry_run)
 
     @_change(
         "DELETE",
         "/v1/sso/users/{user}",
         _admin(action="revoke_sso_user"),
-        summary="End a user's sessions and disable their webhooks",
+        summary="End a user's sessions, disable their webhooks, and list or end their tokens",
     )
-    async def revoke_sso_user(self, call: Call[RevokeQuery, NoBody]) -> SsoReply:
+    async def revoke_sso_user(self, call: Call[UserRemovalQuery, NoBody]) -> SsoReply:
         stamp = self.sso.proposer.stamp(call.author, call.query.request_id)
-        return await self.sso.change(RevokeSsoUser(**stamp, user=call.path["user"].removeprefix("sso:").lower()))
+        user = call.path["user"].removeprefix("sso:").lower()
+        return await self.sso.revoke(user, stamp, ends_all=call.query.all, is_dry_run=call.query.dry_run)
 
     @_route("GET", "/v1/sso/options", PUBLIC, summary="List the addresses at which the dashboard has single sign-on")
     async def get_sign_in_options(self, _call: Call[NoQuery, NoBody]) -> SignInOptionsReply:
-        settings = self.sso.proposer.state.settings.sso
-        return SignInOptionsReply(dashboard_urls=() if settings is None else settings.dashboard_urls)
+        state = self.sso.proposer.state
+        return SignInOptionsReply(dashboard_urls=() if state.settings.sso is None else dashboard_urls(state))
 
     @_route(
         "GET",
@@ -117,7 +145,8 @@ class SsoEndpoints:
     )
     async def finish_sign_in(self, call: Call[NoQuery, SignInRequest]) -> SignInReply:
         settings, identity = await self.sso.authenticate(call.body, call.caller.origin)
-        call.caller = msgspec.structs.replace(call.caller, actor=f"sso:{identity.name}")  # a denial names the user
+        actor = self.sso.actor_of(settings, identity)
+        call.caller = msgspec.structs.replace(call.caller, actor=actor)  # a denial names the user
         return await self.sso.open_session(settings, identity, call.caller.origin)
 
     @_change(

@@ -96,6 +96,21 @@ class WebhookEndpoints:
         return msgspec.structs.replace(reply, webhooks=tuple(one for one in reply.webhooks if one.id == webhook))
 
     @_route(
+        "POST",
+        "/v1/webhooks/{webhook}/enable",
+        Permission(DEPLOYER, Scope.LOOKUP, action="enable_webhook"),
+        summary="Enable a disabled webhook, with the same URL and secret and at most the caller's rights",
+        errors=(InvalidRequestError, *CHANGE_ERRORS),
+    )
+    async def enable_webhook(self, call: Call[EndQuery, NoBody]) -> WebhooksReply:
+        caller = call.caller
+        await self.reader.catch_up()  # its new limits are derived from its present ones
+        hook = self.webhooks.find(WebhookId(call.path["webhook"]), caller.can_access)
+        if caller.projects:
+            self.webhooks.check_domain(hook.domain, caller.can_access)
+        return await self.webhooks.enable(hook, caller.projects, call.query.request_id, by=call.author)
+
+    @_route(
         "DELETE",
         "/v1/webhooks/{webhook}",
         Permission(DEPLOYER, Scope.LOOKUP, action="remove_webhook"),

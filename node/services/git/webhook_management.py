@@ -3,8 +3,10 @@
 from collections.abc import Callable
 
 import trio
+from msgspec.structs import replace
 
 from consensus.state.commands import CreateWebhook, RemoveWebhook
+from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.own_secrets import is_own_name, own_secret_message, stored_id
 from consensus.state.records import WebhookRecord
 from node.core.proposer import Proposer
@@ -57,14 +59,18 @@ class WebhookService:
                 f"the secret is too short: it must have at least {SECRET_CHARACTERS_MIN} characters"
             )
         check_source(request.repository, request.branch)
+        self.check_domain(request.domain, sees)
+
+    def check_domain(self, domain: str, sees: CanAccess) -> None:
+        """Raise InvalidRequestError unless one of the caller's projects serves `domain`."""
         specs = [one.spec for one in self._proposer.state.services.values()]
         served = {route.domain for spec in specs for route in spec.routes}
         own = {route.domain for spec in specs if sees(spec.project) for route in spec.routes}
-        answering = request.domain if request.domain in served else f"*.{request.domain.partition('.')[2]}"
+        answering = domain if domain in served else f"*.{domain.partition('.')[2]}"
         if answering not in own:
             there = ", ".join(sorted(filter(None, own))) or "none"
             raise InvalidRequestError(
-                f"none of your services has the domain {request.domain[:200]!r}; webhooks are served over HTTPS "
+                f"none of your services has the domain {domain[:200]!r}; webhooks are served over HTTPS "
                 f"only on a service's domain: {there}"
             )
 
@@ -123,6 +129,20 @@ class WebhookService:
         )
         return self._reply(self._proposer.state.webhooks.get(webhook, made))
 
+    async def enable(
+        self, hook: WebhookRecord, projects: tuple[ProjectName, ...], request_id: RequestId | None, *, by: Author
+    ) -> WebhooksReply:
+        """Enable a webhook. `projects` are the caller's. Raises ConflictError if it is not disabled."""
+        # Its own limits stay too. Otherwise an admin would give the whole cluster to whoever can push to its branch.
+        limits = hook.projects or projects
+        if hook.projects and projects:
+            shared = set(hook.projects) & set(projects)
+            limits = tuple(sorted(shared | {hook.project}))
+
+        command = EnableWebhook(**self._proposer.stamp(by, request_id), webhook=hook.id, projects=limits)
+        await self._proposer.commit(command)
+        return self._reply(replace(hook, is_disabled=False, created_by=by.actor))
+
     async def remove(self, webhook: WebhookId, request_id: RequestId | None, *, by: Author) -> WebhooksReply:
         """Remove a webhook. Raises NotFoundError."""
         known = self._proposer.state.webhooks.get(webhook)
@@ -142,7 +162,7 @@ def check_enabled(webhook: WebhookRecord) -> None:
     if webhook.is_disabled:
         raise ForbiddenError(
             f"webhook {webhook.id} is disabled because the API token or user that created it was revoked",
-            hint=f"run `orca webhook rm {webhook.id}`, create it again, and enter its new secret on the Git host",
+            hint=f"run `orca webhook enable {webhook.id}`",
         )
 
 

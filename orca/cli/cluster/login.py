@@ -1,4 +1,4 @@
-"""`orca login` and `orca logout`: a session of single sign-on, saved as the token of a context."""
+"""`orca login`, `logout` and `whoami`. A session of single sign-on is saved as the token of a context."""
 
 import os
 import sys
@@ -87,6 +87,24 @@ async def logout_command(session: Session) -> None:
             hint="it stays valid until it expires, or until an admin revokes it with `orca token revoke`",
         ) from error
     session.console.result({"signed_out": session.context}, f"signed out of {session.context}")
+
+
+@subcommand("whoami", examples=["orca whoami", "orca whoami --context prod --json"])
+async def whoami_command(session: Session) -> None:
+    """Show the caller as the cluster sees it."""
+    from orca.cli.output.text_layout import clean
+
+    async with session.client() as client:
+        reply = await client.about_sso.identity()
+
+    console = session.console
+    if console.as_json:
+        context = session.context or None
+        console.data({"actor": reply.actor, "role": reply.role, "projects": reply.projects, "context": context})
+        return
+
+    where = f", in context {session.context}" if session.context else ""
+    console.line(clean(f"{reply.actor}, {reply.role.value} of {', '.join(reply.projects) or 'all projects'}{where}"))
 
 
 def _saved_context(session: Session) -> "SavedContext":

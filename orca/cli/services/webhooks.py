@@ -94,6 +94,23 @@ async def _run(session: Session, name: str) -> None:
     session.console.result(reply, f"triggered {name}; it deploys if the branch has changed (see `orca events`)")
 
 
+@webhook_command.subcommand("enable", argument("name"), examples=["orca webhook enable shop"])
+async def _enable(session: Session, name: str) -> None:
+    """Enable a disabled webhook, with the same URL and secret.
+
+    It then belongs to you, and is limited to the projects that both you and its creator could deploy.
+    """
+    from orca.cli.output.text_layout import clean
+    from orca.model.ids import WebhookId
+
+    async with session.client() as client:
+        reply = await client.about_webhooks.enable(WebhookId(name))
+
+    (hook,) = reply.webhooks
+    text = f"enabled webhook {name}: whoever can push to {hook.branch} of {hook.repository} deploys {hook.project}"
+    session.console.result(reply, clean(text))
+
+
 @webhook_command.subcommand("rm", argument("name"), confirm="Remove webhook {name}?", examples=["orca webhook rm shop"])
 async def _rm(session: Session, name: str) -> None:
     """Remove a webhook. Its services keep running."""
@@ -132,4 +149,4 @@ def _show(reply: "WebhooksReply", console: "Console") -> None:
     console.table(columns, rows)
     for one in reply.webhooks:
         if one.is_disabled:
-            console.note(f"{one.id} is disabled because {one.created_by} was revoked; remove it and create it again")
+            console.note(f"{one.id} is disabled because {one.created_by} lost access; see `orca webhook enable`")

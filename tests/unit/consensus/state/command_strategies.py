@@ -105,6 +105,7 @@ from consensus.state.commands.backups import (
     RecordRestoreProgress,
     SetBackupRepository,
 )
+from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
@@ -421,6 +422,7 @@ OF_TRUST: list[Drawn] = [
         **STAMP,
     ),
     st.builds(SettleWebhook, webhook=WEBHOOKS, commit=TEXTS, **STAMP),
+    st.builds(EnableWebhook, webhook=WEBHOOKS, projects=few(TEXTS), **STAMP),
     st.builds(RemoveWebhook, webhook=WEBHOOKS, **STAMP),
 ]
 ALERTS = few(mostly(st.sampled_from(["crash-loop:default/web", "node-failed:b"]), "", "x" * 1001))
@@ -547,9 +549,16 @@ OF_GROUP: list[Drawn] = [
     st.builds(PutSsoRule, rule=st.builds(SsoRule, principal=SSO_GROUPS, projects=few(PROJECTS)), **STAMP),
     st.builds(RemoveSsoRule, principal=SSO_GROUPS, **STAMP),
     st.builds(
-        SignIn, issuer=ISSUERS, user=TEXTS, principals=few(SSO_GROUPS), token=TOKENS, secret_hash=HASHES, **STAMP
+        SignIn,
+        issuer=ISSUERS,
+        subject=st.sampled_from(["", "1", "2"]),
+        user=TEXTS,
+        principals=few(SSO_GROUPS),
+        token=TOKENS,
+        secret_hash=HASHES,
+        **STAMP,
     ),
-    st.builds(RevokeSsoUser, user=TEXTS, **STAMP),
+    st.builds(RevokeSsoUser, user=TEXTS, ends_all=st.booleans(), **STAMP),
     st.builds(RemoveZone, zone=DOMAINS, **STAMP),
     st.builds(AdoptDomain, pattern=DOMAINS, **STAMP),
     st.builds(ReportZone, zone=DOMAINS, version=st.integers(0, 30), failure=TEXTS, at_ms=TIMES),

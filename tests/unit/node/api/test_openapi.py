@@ -94,7 +94,7 @@ EXPECTED_ROUTES = {
     "POST /v1/backups/repository/verify",
     "GET /v1/git/{project}/info/refs", "POST /v1/git/{project}/git-receive-pack",
     "GET /v1/webhooks", "PUT /v1/webhooks/{webhook}", "POST /v1/webhooks/{webhook}/run",
-    "DELETE /v1/webhooks/{webhook}",
+    "POST /v1/webhooks/{webhook}/enable", "DELETE /v1/webhooks/{webhook}",
     "POST /v1/volumes/{project}/{name}/backup", "PUT /v1/volumes/{project}/{name}",
     "DELETE /v1/volumes/{project}/{name}", "POST /v1/volumes/{project}/{name}/promote",
     "POST /v1/volumes/{project}/{name}/move", "POST /v1/volumes/{project}/{name}/move/cancel",
