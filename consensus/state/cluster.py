@@ -119,6 +119,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     former_services: dict[ProjectName, tuple[FormerService, ...]] = {}
     project_copies: dict[ProjectName, PreviewRecord] = {}
     expired_copies: dict[ProjectName, WallMs] = {}
+    independent_projects: dict[ProjectName, WallMs] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
     retired_subnets: dict[str, NodeId] = {}
@@ -226,6 +227,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         assert self.schema > 4 or not self.expired_copies, "the names of expired previews need schema 5"
         assert self.schema > 4 or not self.former_services, "former services need schema 5"
         assert self.schema > 4 or not self.data_settings, "data settings need schema 5"
+        assert self.schema > 5 or not self.independent_projects, "independent projects need schema 6"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"
