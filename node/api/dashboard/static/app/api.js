@@ -87,7 +87,8 @@ export const get = (path) => request("GET", path);
 
 // A change has a request ID, which makes the node apply it only once, even if it is retried.
 const withRequestId = (fields) => ({ ...fields, request_id: crypto.getRandomValues(new Uint32Array(4)).join("-") });
-const change = (method, path, fields) => request(method, path, { body: JSON.stringify(withRequestId(fields)), type: "application/json" });
+const change = (method, path, fields) =>
+  request(method, path, { body: JSON.stringify(withRequestId(fields)), type: "application/json" });
 
 export const post = (path, fields) => change("POST", path, fields);
 export const put = (path, fields) => change("PUT", path, fields);

@@ -13,7 +13,8 @@ export const findNode = (id) => cluster.nodes.value.find((node) => node.id === i
 export const nodeName = (id) => findNode(id)?.name ?? id;
 export const failoverOf = (project) => cluster.status.data?.failover?.find((one) => one.project === project);
 export const failoverOfService = ({ id }) => cluster.status.data?.failover?.find((one) => one.services.includes(id));
-export const servicesOfAlert = (alert) => [...new Set([alert.root_service, alert.service, ...(alert.affected ?? [])])].filter(Boolean);
+export const servicesOfAlert = (alert) =>
+  [...new Set([alert.root_service, alert.service, ...(alert.affected ?? [])])].filter(Boolean);
 
 /** Keep `cluster` up to date for the lifetime of the calling component. */
 export function useCluster() {
@@ -32,7 +33,11 @@ export function useCluster() {
 
 /** List the services, each with its `runs`, newest first. */
 function listServices() {
-  const all = (cluster.status.data?.services ?? []).map((service) => ({ ...service, failover: failoverOfService(service), health: service.condition }));
+  const all = (cluster.status.data?.services ?? []).map((service) => ({
+    ...service,
+    failover: failoverOfService(service),
+    health: service.condition,
+  }));
   const byOwner = Map.groupBy(all, (service) => service.run_of);
   return (byOwner.get(null) ?? []).map((service) => {
     const runs = (byOwner.get(service.id) ?? []).toSorted((a, b) => b.rollout.started_at_ms - a.rollout.started_at_ms);
@@ -54,7 +59,8 @@ export function withUserNames(text) {
 function listNodes() {
   const nodes = new Map();
   const merge = (id, name, fields) => {
-    if (!nodes.has(id)) nodes.set(id, { id, name, state: "unknown", role: "none", availability: "active", replicas: [] });
+    if (!nodes.has(id))
+      nodes.set(id, { id, name, state: "unknown", role: "none", availability: "active", replicas: [] });
     Object.assign(nodes.get(id), fields);
   };
   for (const { facts, availability } of cluster.status.data?.nodes ?? []) {

@@ -64,7 +64,8 @@ export function instantOf(text, zone) {
 
 export const number = (value) => String(Math.abs(value) >= 100 ? Math.round(value) : Number(value.toPrecision(3)));
 export const percent = (share) => `${Number((share * 100).toFixed(share < 0.1 ? 1 : 0))}%`;
-export const cpu = (milli) => (milli >= 1000 ? count(Number(number(milli / 1000)), "core") : `${Number(milli.toFixed(1))}m`);
+export const cpu = (milli) =>
+  milli >= 1000 ? count(Number(number(milli / 1000)), "core") : `${Number(milli.toFixed(1))}m`;
 export const latency = (seconds) => (seconds >= 1 ? `${number(seconds)} s` : `${number(seconds * 1000)} ms`);
 
 export function bytes(value) {
@@ -83,5 +84,8 @@ export function printable(text) {
 /** Return whether `text` contains every word of `search`, ignoring case. */
 export function matches(text, search = "") {
   const lower = text.toLowerCase();
-  return search.toLowerCase().split(/\s+/).every((word) => lower.includes(word));
+  return search
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => lower.includes(word));
 }

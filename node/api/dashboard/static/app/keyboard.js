@@ -12,7 +12,13 @@ export function showShortcuts(sections) {
     [["t"], "Switch theme"],
     [["?"], "Show this list"],
   ];
-  const row = ([keys, text]) => [el("dt", keys.map((key) => el("kbd", key))), el("dd", text)];
+  const row = ([keys, text]) => [
+    el(
+      "dt",
+      keys.map((key) => el("kbd", key)),
+    ),
+    el("dd", text),
+  ];
   openDialog({ title: "Keyboard shortcuts", body: () => el("dl.facts", rows.map(row)) });
 }
 

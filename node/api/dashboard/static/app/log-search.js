@@ -24,17 +24,29 @@ export function useLogSearch() {
     const records = [];
     Object.assign(result, { isBusy: true, error: null });
     try {
-      for await (const batch of streamLines(withQuery("/v1/logs", { ...parameters, history: true, until_ms, limit }), signal)) {
+      for await (const batch of streamLines(
+        withQuery("/v1/logs", { ...parameters, history: true, until_ms, limit }),
+        signal,
+      )) {
         records.push(...batch.map((record) => ({ ...record, text: printable(record.text), key: nextKey++ })));
       }
     } catch (error) {
-      if (!signal.aborted) Object.assign(result, { isBusy: false, error: "status" in error ? error : { message: "the search was interrupted" } });
+      if (!signal.aborted)
+        Object.assign(result, {
+          isBusy: false,
+          error: "status" in error ? error : { message: "the search was interrupted" },
+        });
       return;
     }
     if (signal.aborted) return;
     const lines = records.filter((record) => !isGap(record));
     const gaps = new Map([...result.gaps, ...records.filter(isGap)].map((gap) => [gap.text, gap]));
-    Object.assign(result, { lines: [...lines, ...newer], gaps: [...gaps.values()], isBusy: false, hasOlder: lines.length >= limit });
+    Object.assign(result, {
+      lines: [...lines, ...newer],
+      gaps: [...gaps.values()],
+      isBusy: false,
+      hasOlder: lines.length >= limit,
+    });
   }
 
   function search(wanted) {

@@ -28,7 +28,8 @@ export const UNITS = {
 const rangeS = () => Number(RANGES.find(([key]) => key === route.query.range)?.[0]) || DEFAULT_RANGE_S;
 
 /** Poll the series that match `query` over the time range in the URL. */
-export const useSeries = (query) => usePoll(() => withQuery("/v1/series", { ...query, since_s: rangeS(), points: 150 }), 5000);
+export const useSeries = (query) =>
+  usePoll(() => withQuery("/v1/series", { ...query, since_s: rangeS(), points: 150 }), 5000);
 
 export function rangeOf(reply) {
   const toS = reply.observation.at_ms / 1000;
@@ -52,11 +53,23 @@ export function linesOf(series, labelOf, combine = (a, b) => a + b) {
 
 /** Return a function that gives a node's current `{ cpu, memory, disk }` shares, which project-limited users cannot read. */
 export function useNodeUsage() {
-  const query = { of: "nodes", since_s: 20, points: 2, figure: ["node_cpu_share", "node_memory_share", "disk_free_share"] };
+  const query = {
+    of: "nodes",
+    since_s: 20,
+    points: 2,
+    figure: ["node_cpu_share", "node_memory_share", "disk_free_share"],
+  };
   const poll = usePoll(() => hasAllProjects() && withQuery("/v1/series", query), 5000);
-  const latest = (node, figure) => seriesOf(poll.data ?? {}, figure).find((one) => one.node === node)?.points.at(-1)[1];
+  const latest = (node, figure) =>
+    seriesOf(poll.data ?? {}, figure)
+      .find((one) => one.node === node)
+      ?.points.at(-1)[1];
   return (node) => {
     const free = latest(node, "disk_free_share");
-    return { cpu: latest(node, "node_cpu_share"), memory: latest(node, "node_memory_share"), disk: free === undefined ? free : 1 - free };
+    return {
+      cpu: latest(node, "node_cpu_share"),
+      memory: latest(node, "node_memory_share"),
+      disk: free === undefined ? free : 1 - free,
+    };
   };
 }

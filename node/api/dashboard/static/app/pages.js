@@ -9,7 +9,11 @@ const LoadFailure = component(["id"], () => {
 });
 
 function lazy(name) {
-  const load = () => import(`../pages/${name}.js`).then((module) => module.default, () => LoadFailure);
+  const load = () =>
+    import(`../pages/${name}.js`).then(
+      (module) => module.default,
+      () => LoadFailure,
+    );
   return window.Vue.defineAsyncComponent(load);
 }
 

@@ -6,7 +6,11 @@
 {
   const KEY = "orca.reloads";
   const RELOADS_PER_MINUTE = 5;
-  const isReachable = () => fetch("/healthz").then((response) => response.ok, () => false);
+  const isReachable = () =>
+    fetch("/healthz").then(
+      (response) => response.ok,
+      () => false,
+    );
 
   window.recoverFromLoadFailure = async () => {
     const recent = JSON.parse(sessionStorage.getItem(KEY) ?? "[]").filter((at) => Date.now() - at < 60_000);
@@ -21,5 +25,9 @@
     }
   };
 
-  addEventListener("error", ({ target }) => target.matches?.("script, link[rel=stylesheet]") && window.recoverFromLoadFailure(), true);
+  addEventListener(
+    "error",
+    ({ target }) => target.matches?.("script, link[rel=stylesheet]") && window.recoverFromLoadFailure(),
+    true,
+  );
 }

@@ -32,7 +32,8 @@ export function replaceLocation(link) {
 
 export const setQuery = (changes) => replaceLocation(withQuery(`#${route.path}`, { ...route.query, ...changes }));
 
-export const serviceLink = (id, tab = "", query = {}) => withQuery(`#/services/${encodeId(id)}${tab && `/${tab}`}`, query);
+export const serviceLink = (id, tab = "", query = {}) =>
+  withQuery(`#/services/${encodeId(id)}${tab && `/${tab}`}`, query);
 export const projectLink = (name) => `#/projects/${encodeURIComponent(name)}`;
 export const logsLink = (query) => withQuery("#/logs", query);
 export const nodeLink = (id) => `#/nodes/${encodeURIComponent(id)}`;

@@ -48,7 +48,8 @@ export async function signOut() {
   try {
     if (hasSecret()) await request("DELETE", hasSsoSecret() ? "/v1/sso/session" : "/v1/session");
   } catch (error) {
-    if (error.status !== 401) notice = `this browser is signed out, but the session could not be revoked: ${error.message}`;
+    if (error.status !== 401)
+      notice = `this browser is signed out, but the session could not be revoked: ${error.message}`;
   }
   Object.assign(session, { user: null, notice });
 }

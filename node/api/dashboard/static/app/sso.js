@@ -35,5 +35,9 @@ export async function finishSignIn() {
   }
 
   const fields = { redirect_uri: redirectUri, secret: attempt.secret, state: response.state, code: response.code };
-  return request("POST", "/v1/sso/session", { body: JSON.stringify(fields), type: "application/json", credential: null });
+  return request("POST", "/v1/sso/session", {
+    body: JSON.stringify(fields),
+    type: "application/json",
+    credential: null,
+  });
 }

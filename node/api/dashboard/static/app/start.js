@@ -1,7 +1,9 @@
 // Starts the application, or explains why it cannot start.
 
 async function explain() {
-  const { error } = await fetch("/ui/lib/vue.js").then((response) => response.json()).catch(() => ({}));
+  const { error } = await fetch("/ui/lib/vue.js")
+    .then((response) => response.json())
+    .catch(() => ({}));
   const reason = error ? `${error.message}; ${error.hint}` : "its files did not load; reload the page";
   document.getElementById("app").textContent = `Cannot start: ${reason}.`;
 }

@@ -18,7 +18,10 @@ const acknowledge = (alert, reason) => post("/v1/alerts/ack", { alerts: [alert.i
 export function confirmAcknowledge(alert) {
   openDialog({
     title: "Acknowledge this alert?",
-    body: () => [el("p", "Others see that you are working on it."), field("Note (optional)", el("input", { name: "reason" }))],
+    body: () => [
+      el("p", "Others see that you are working on it."),
+      field("Note (optional)", el("input", { name: "reason" })),
+    ],
     confirm: "Acknowledge",
     done: "Alert acknowledged",
     run: ({ reason }) => acknowledge(alert, reason),
@@ -32,7 +35,14 @@ export function confirmSilence(alert) {
     body: () => [
       el("p", "No notifications are sent for ", el("strong", alertTitle(alert)), ". The alert stays visible."),
       field("Reason", el("input", { name: "reason", required: true })),
-      field("Duration", el("select", { name: "ttl" }, DURATIONS.map(([value, text]) => el("option", { value }, text)))),
+      field(
+        "Duration",
+        el(
+          "select",
+          { name: "ttl" },
+          DURATIONS.map(([value, text]) => el("option", { value }, text)),
+        ),
+      ),
     ],
     confirm: "Silence",
     done: "Alert silenced",

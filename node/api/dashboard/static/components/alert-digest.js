@@ -29,7 +29,8 @@ export function useDigest() {
 
 /** Only advice is shown `withCode`. The other statements quote paths and settings, which must stay text. */
 function section(title, statements, format = withUserNames) {
-  const line = ({ text, citation }) => el("p", format(printable(text)), " ", citation.kind === "alert" && link(alertLink(citation.text), "View"));
+  const line = ({ text, citation }) =>
+    el("p", format(printable(text)), " ", citation.kind === "alert" && link(alertLink(citation.text), "View"));
   return statements.length > 0 && el("li", el("strong", title), statements.map(line));
 }
 

@@ -8,7 +8,13 @@ import { el } from "../app/vue.js";
 import { MANUAL_SECTIONS } from "../lib/manual.js";
 import { badge, muted, tag, time, withCode, withManualLinks } from "./basics.js";
 
-const RULE_TITLES = { "copy-failed": "Replica failed", "slow-answers": "Slow responses", "certificate-ends": "Certificate expiring", "part-failed": "Component failed", own: "Custom rule" };
+const RULE_TITLES = {
+  "copy-failed": "Replica failed",
+  "slow-answers": "Slow responses",
+  "certificate-ends": "Certificate expiring",
+  "part-failed": "Component failed",
+  own: "Custom rule",
+};
 
 export const ruleTitle = (rule) => RULE_TITLES[rule] ?? capitalize(rule.replaceAll("-", " ")).replace(/^Gpu/, "GPU");
 export const alertTitle = (alert) => `${ruleTitle(alert.rule)}: ${serviceName(alert.subject)}`;
@@ -42,10 +48,17 @@ export function alertList(alerts) {
     el(
       "li",
       { key: `${alert.id}:${alert.since_ms}`, class: alertTone(alert) },
-      el("div.row", el("a.name", { href: alertLink(alert.id, alert.state === "resolved" && alert.since_ms) }, alertTitle(alert)), alertBadges(alert), el("span.push", muted(time(alert.since_ms)))),
+      el(
+        "div.row",
+        el("a.name", { href: alertLink(alert.id, alert.state === "resolved" && alert.since_ms) }, alertTitle(alert)),
+        alertBadges(alert),
+        el("span.push", muted(time(alert.since_ms))),
+      ),
       alertImpact(alert),
       alertSummary(alert),
-      alert.state === "firing" && MANUAL_SECTIONS[alert.rule] && el("p", muted("Manual: ", withManualLinks(MANUAL_SECTIONS[alert.rule]))),
+      alert.state === "firing" &&
+        MANUAL_SECTIONS[alert.rule] &&
+        el("p", muted("Manual: ", withManualLinks(MANUAL_SECTIONS[alert.rule]))),
     );
   return el("ul.alert-list", alerts.map(item));
 }

@@ -6,24 +6,43 @@ import { button } from "./basics.js";
 import { openDialog } from "./dialog.js";
 
 /** Wait without a time limit: the duration depends on the amount of data. */
-const perform = (action, options) => request("POST", `/v1/backups/repository/${action}`, { signal: new AbortController().signal, ...options });
+const perform = (action, options) =>
+  request("POST", `/v1/backups/repository/${action}`, { signal: new AbortController().signal, ...options });
 
 async function backUp() {
   const { made, repository } = await perform("backups");
-  if (!made?.is_complete) throw new Error(`the backup is incomplete: ${repository?.failure || "not everything was stored"}`);
+  if (!made?.is_complete)
+    throw new Error(`the backup is incomplete: ${repository?.failure || "not everything was stored"}`);
 }
 
 async function verify() {
   const { verifications } = await perform("verify", { body: "{}", type: "application/json" });
-  const problems = verifications.filter(({ failure }) => failure).map(({ subject, failure }) => ({ key: subject, message: failure }));
+  const problems = verifications
+    .filter(({ failure }) => failure)
+    .map(({ subject, failure }) => ({ key: subject, message: failure }));
   if (problems.length > 0) throw Object.assign(new Error("the verification failed"), { problems });
 }
 
 const explain = (text) => () => el("p", text, " This can take minutes; keep this tab open.");
-const BACK_UP = { title: "Back up now?", body: explain("The cluster state, volumes and built images are stored in the repository."), confirm: "Back up", done: "Backup complete", run: backUp };
-const VERIFY = { title: "Verify the latest backup?", body: explain("It is restored into scratch volumes, and its services start in isolation."), confirm: "Verify", done: "Backup verified", run: verify };
+const BACK_UP = {
+  title: "Back up now?",
+  body: explain("The cluster state, volumes and built images are stored in the repository."),
+  confirm: "Back up",
+  done: "Backup complete",
+  run: backUp,
+};
+const VERIFY = {
+  title: "Verify the latest backup?",
+  body: explain("It is restored into scratch volumes, and its services start in isolation."),
+  confirm: "Verify",
+  done: "Backup verified",
+  run: verify,
+};
 
 export const backupActions = (repository) => [
-  button("Verify", () => openDialog(VERIFY), { role: "admin", disabled: !repository.backup && "There is no backup yet" }),
+  button("Verify", () => openDialog(VERIFY), {
+    role: "admin",
+    disabled: !repository.backup && "There is no backup yet",
+  }),
   button("Back up now", () => openDialog(BACK_UP), { role: "admin", kind: "primary" }),
 ];

@@ -27,10 +27,12 @@ function manualLink(reference) {
 }
 
 /** Show text with each reference to the manual as a link to this node's own copy of the page. */
-export const withManualLinks = (text) => text.split(MANUAL_REFERENCE).map((part, index) => (index % 2 ? manualLink(part) : part));
+export const withManualLinks = (text) =>
+  text.split(MANUAL_REFERENCE).map((part, index) => (index % 2 ? manualLink(part) : part));
 
 /** Show text in which the node marks commands with backticks. */
-export const withCode = (text) => text.split(/`([^`]+)`/).flatMap((part, index) => (index % 2 ? el("code", part) : withManualLinks(part)));
+export const withCode = (text) =>
+  text.split(/`([^`]+)`/).flatMap((part, index) => (index % 2 ? el("code", part) : withManualLinks(part)));
 
 /** A time in the browser's zone. Its tooltip has it in UTC, as the CLI shows and accepts it. */
 export function exactTime(atMs) {
@@ -39,10 +41,12 @@ export function exactTime(atMs) {
 }
 
 const UTC_TIME = /(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)/;
-const withLocalTimes = (text) => text.split(UTC_TIME).map((part, index) => (index % 2 && Date.parse(part) ? exactTime(Date.parse(part)) : part));
+const withLocalTimes = (text) =>
+  text.split(UTC_TIME).map((part, index) => (index % 2 && Date.parse(part) ? exactTime(Date.parse(part)) : part));
 
 /** Show a text that the node wrote. Its times appear in the browser's zone, except in commands. */
-export const nodeText = (text) => withCode(printable(text)).flatMap((part) => (typeof part === "string" ? withLocalTimes(part) : part));
+export const nodeText = (text) =>
+  withCode(printable(text)).flatMap((part) => (typeof part === "string" ? withLocalTimes(part) : part));
 
 export function pageHeader({ title, parent, status, subtitle, actions }) {
   return el(
@@ -64,13 +68,20 @@ export function card(title, content, aside) {
 /** A list of `[name, value]` pairs. Pairs without a value are omitted. */
 export function facts(pairs) {
   const shown = pairs.filter(([, value]) => (Array.isArray(value) ? value.length > 0 : value || value === 0));
-  return el("dl.facts", shown.map(([name, value]) => [el("dt", name), el("dd", value)]));
+  return el(
+    "dl.facts",
+    shown.map(([name, value]) => [el("dt", name), el("dd", value)]),
+  );
 }
 
 /** A button. It is disabled, with the reason as its tooltip, if the user lacks `role` or `disabled` is set. */
 export function button(label, onClick, { role = "viewer", kind = "", disabled = "" } = {}) {
   const reason = denial(role) || disabled;
-  return el("button.button", { type: "button", class: kind, disabled: Boolean(reason), title: reason || null, onClick }, label);
+  return el(
+    "button.button",
+    { type: "button", class: kind, disabled: Boolean(reason), title: reason || null, onClick },
+    label,
+  );
 }
 
 export function meter(share, label) {
@@ -81,7 +92,13 @@ export function meter(share, label) {
 
 export function errorBox(error) {
   const problem = ({ line, key, message, allowed }) =>
-    el("li", line > 0 && `Line ${line}: `, key && [el("code", key), " "], message, allowed && muted(` (expected: ${allowed})`));
+    el(
+      "li",
+      line > 0 && `Line ${line}: `,
+      key && [el("code", key), " "],
+      message,
+      allowed && muted(` (expected: ${allowed})`),
+    );
   return el(
     "div.notice.bad",
     { role: "alert" },

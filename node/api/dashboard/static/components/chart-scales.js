@@ -20,10 +20,17 @@ export function valueTicks(top, isBinary) {
 export function timeTicks({ fromS, toS }, countMax) {
   const leastS = (toS - fromS) / countMax;
   const stepS = TIME_STEPS_S.find((step) => step >= leastS) ?? Math.ceil(leastS / DAY_S) * DAY_S;
-  const format = new Intl.DateTimeFormat("en-GB", stepS >= DAY_S ? { month: "short", day: "numeric" } : { timeStyle: "short" });
+  const format = new Intl.DateTimeFormat(
+    "en-GB",
+    stepS >= DAY_S ? { month: "short", day: "numeric" } : { timeStyle: "short" },
+  );
   const offsetS = (atS) => new Date(atS * 1000).getTimezoneOffset() * 60;
   const ticks = [];
-  for (let localS = Math.ceil((fromS - offsetS(fromS)) / stepS) * stepS; localS <= toS - offsetS(toS); localS += stepS) {
+  for (
+    let localS = Math.ceil((fromS - offsetS(fromS)) / stepS) * stepS;
+    localS <= toS - offsetS(toS);
+    localS += stepS
+  ) {
     const atS = localS + offsetS(localS + offsetS(localS));
     ticks.push({ atS, label: format.format(atS * 1000) });
   }

@@ -18,7 +18,12 @@ export const ConnectionStatus = component([], () => () => {
       : ageMs() > STALE_MS
         ? ["Stale", "warn"]
         : ["Live", "good"];
-  return el("span.connection", el("span.dot", { class: tone }), label, data && el("span.muted", `updated ${duration(ageMs())} ago`));
+  return el(
+    "span.connection",
+    el("span.dot", { class: tone }),
+    label,
+    data && el("span.muted", `updated ${duration(ageMs())} ago`),
+  );
 });
 
 function problem() {
@@ -33,4 +38,7 @@ function problem() {
   return data.observation.age_ms > STALE_MS ? `${node} has not heard from the leader. ${age}` : "";
 }
 
-export const ConnectionBanner = component([], () => () => problem() ? el("div.banner", { role: "status" }, problem()) : null);
+export const ConnectionBanner = component(
+  [],
+  () => () => (problem() ? el("div.banner", { role: "status" }, problem()) : null),
+);

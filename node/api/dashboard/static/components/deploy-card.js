@@ -23,7 +23,12 @@ function confirmRollback(project) {
 function description({ number, at_ms, author, note, is_rollback, changes }) {
   const origin = el("span.muted.small", time(at_ms), author && ` by ${withUserNames(author)}`);
   return [
-    el("div.row", el("strong", `Deploy ${number}`), is_rollback && tag("Rollback", "Made by a rollback or a restore"), origin),
+    el(
+      "div.row",
+      el("strong", `Deploy ${number}`),
+      is_rollback && tag("Rollback", "Made by a rollback or a restore"),
+      origin,
+    ),
     note && el("div.detail", printable(note)),
     changes.map(({ text, tone }) => el("div.event.small", el("span.dot", { class: tone }), printable(text))),
   ];
@@ -31,11 +36,19 @@ function description({ number, at_ms, author, note, is_rollback, changes }) {
 
 export function deployCard({ project, deploys }) {
   const options = { role: "deployer", kind: "small" };
-  const restoreButton = ({ number }) => number > 1 && button("Restore to before", () => confirmRestoreBefore(project.name, number), options);
+  const restoreButton = ({ number }) =>
+    number > 1 && button("Restore to before", () => confirmRestoreBefore(project.name, number), options);
   const columns = [
     { title: "Deploy", cell: description },
     { title: "", kind: "number", cell: restoreButton },
   ];
-  const list = table(columns, deploys, empty("No deploys on record"), { pageSize: 5, rowKey: (deploy) => deploy.number });
-  return card("Deploys", list, button("Roll back", () => confirmRollback(project.name), options));
+  const list = table(columns, deploys, empty("No deploys on record"), {
+    pageSize: 5,
+    rowKey: (deploy) => deploy.number,
+  });
+  return card(
+    "Deploys",
+    list,
+    button("Roll back", () => confirmRollback(project.name), options),
+  );
 }

@@ -19,25 +19,50 @@ const ACTIONS = {
 const EXAMPLE = '[[service]]\nname = "web"\nimage = "nginx:1.27"\nreplicas = 2\nport = 80\ndomain = "web.localhost"';
 
 function submit(path, { text, type, project, options }) {
-  return request("POST", withQuery(path, { ...options, project: type !== JSON_TYPE && project.trim() }), { body: text, type });
+  return request("POST", withQuery(path, { ...options, project: type !== JSON_TYPE && project.trim() }), {
+    body: text,
+    type,
+  });
 }
 
 export function servicePlan({ service, action, fields, placements, replaces_copies, stops_first }) {
   const placement = ({ node, node_name, copies, reason }) =>
-    node ? el("li", `Places ${count(copies, "replica")} on ${node_name || node}`) : el("li.problem", `Cannot place ${count(copies, "replica")}: ${reason}`);
+    node
+      ? el("li", `Places ${count(copies, "replica")} on ${node_name || node}`)
+      : el("li.problem", `Cannot place ${count(copies, "replica")}: ${reason}`);
   const effects = [
-    replaces_copies && el("li", stops_first ? "Stops each running replica before starting its replacement" : "Replaces the running replicas"),
+    replaces_copies &&
+      el(
+        "li",
+        stops_first ? "Stops each running replica before starting its replacement" : "Replaces the running replicas",
+      ),
     ...placements.map(placement),
   ].filter(Boolean);
   return el(
     "div.plan",
-    el("div.card-body", el("div.row", el("strong", serviceName(service)), badge(ACTIONS[action])), effects.length > 0 && el("ul.effects", effects)),
+    el(
+      "div.card-body",
+      el("div.row", el("strong", serviceName(service)), badge(ACTIONS[action])),
+      effects.length > 0 && el("ul.effects", effects),
+    ),
     fields.length > 0 && diff(fields),
   );
 }
 
-function failoverPlan({ project, was_on, is_on, entering, leaving, stops, members, concerns, is_history_only, protection }) {
-  const room = ({ node_name, is_owner, room_bytes }) => `${node_name} (${is_owner ? "owner" : "standby"}) has room for ${bytes(room_bytes)}`;
+function failoverPlan({
+  project,
+  was_on,
+  is_on,
+  entering,
+  leaving,
+  stops,
+  members,
+  concerns,
+  is_history_only,
+  protection,
+}) {
+  const room = ({ node_name, is_owner, room_bytes }) =>
+    `${node_name} (${is_owner ? "owner" : "standby"}) has room for ${bytes(room_bytes)}`;
   const effects = [
     entering.length > 0 && el("li", `Moves ${entering.join(", ")} into the pool; ${members.map(room).join(", ")}`),
     leaving.length > 0 && el("li", `Moves ${leaving.join(", ")} out of the pool, without standbys`),
@@ -45,14 +70,25 @@ function failoverPlan({ project, was_on, is_on, entering, leaving, stops, member
     ...concerns.map((text) => el("li.problem", withCode(capitalize(text)))),
   ].filter(Boolean);
   const turn = was_on !== is_on && badge({ label: is_on ? "Turn on" : "Turn off", tone: is_on ? "good" : "warn" });
-  const title = el("div.row", el("strong", `${is_history_only && !was_on ? "History" : "Failover"} of ${project}`), turn, protection && badge(protectionHealth(protection)));
-  return (turn || protection || effects.length > 0) && el("div.plan", el("div.card-body", title, el("ul.effects", effects)));
+  const title = el(
+    "div.row",
+    el("strong", `${is_history_only && !was_on ? "History" : "Failover"} of ${project}`),
+    turn,
+    protection && badge(protectionHealth(protection)),
+  );
+  return (
+    (turn || protection || effects.length > 0) && el("div.plan", el("div.card-body", title, el("ul.effects", effects)))
+  );
 }
 
 function confirmDeploy(source, changes, afterDeploy) {
   openDialog({
     title: `Deploy ${count(changes.length, "service")}?`,
-    body: () => el("ul.effects", changes.map(({ service, action }) => el("li", `${ACTIONS[action].label} ${serviceName(service)}`))),
+    body: () =>
+      el(
+        "ul.effects",
+        changes.map(({ service, action }) => el("li", `${ACTIONS[action].label} ${serviceName(service)}`)),
+      ),
     confirm: "Deploy",
     done: "Deploy started",
     run: async () => {
@@ -94,17 +130,30 @@ export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props)
         onInput: (event) => (draft.text = event.target.value),
         onKeydown: (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && !disabled && preview(),
       }),
-      el("footer.pager", el("span.muted", "For builds and local files, use ", el("code", "orca deploy")), button("Preview plan", preview, { kind: result.value?.plan ? "" : "primary", disabled })),
+      el(
+        "footer.pager",
+        el("span.muted", "For builds and local files, use ", el("code", "orca deploy")),
+        button("Preview plan", preview, { kind: result.value?.plan ? "" : "primary", disabled }),
+      ),
     ]);
   }
 
   function planCard() {
     const { plan, source, error } = result.value ?? {};
     const isStale = error?.status === 409 && draft.options?.ticket > 0;
-    if (error) return card("Plan", [errorBox(error), isStale && notice("info", "To start from the current spec, discard this edit and edit again.")]);
-    if (!plan) return card("Plan", isPlanning.value ? empty("Planning…") : empty("No plan yet", "Preview the plan to see what would change."));
+    if (error)
+      return card("Plan", [
+        errorBox(error),
+        isStale && notice("info", "To start from the current spec, discard this edit and edit again."),
+      ]);
+    if (!plan)
+      return card(
+        "Plan",
+        isPlanning.value ? empty("Planning…") : empty("No plan yet", "Preview the plan to see what would change."),
+      );
     const changes = plan.services.filter(({ action }) => action !== "nothing");
-    const disabled = (plan.refusal && "The cluster would reject this deploy") || (changes.length === 0 && "Nothing would change");
+    const disabled =
+      (plan.refusal && "The cluster would reject this deploy") || (changes.length === 0 && "Nothing would change");
     return card("Plan", [
       plan.refusal && errorBox({ message: plan.refusal }),
       plan.warnings.map((warning) => notice("warn", withCode(capitalize(warning)))),
@@ -113,7 +162,11 @@ export const DeployForm = component(["draft", "toolbar", "afterDeploy"], (props)
       el(
         "footer.pager",
         el("span.muted", `${count(changes.length, "service")} to change`),
-        button("Deploy", () => confirmDeploy(source, changes, props.afterDeploy), { role: "deployer", kind: "primary", disabled }),
+        button("Deploy", () => confirmDeploy(source, changes, props.afterDeploy), {
+          role: "deployer",
+          kind: "primary",
+          disabled,
+        }),
       ),
     ]);
   }

@@ -58,9 +58,14 @@ const Dialog = component(["options"], ({ options }) => {
     if (step) return el("button.button.primary", { key: "step", disabled: step.isBusy || isBusy.value }, step.label);
 
     // A double click, or a second Enter in a field, must not confirm a plan that nobody has read.
-    const isAccidental = (event) => event.detail > 1 || (event.detail === 0 && document.activeElement.matches("input, select"));
+    const isAccidental = (event) =>
+      event.detail > 1 || (event.detail === 0 && document.activeElement.matches("input, select"));
     const onClick = (event) => options.firstStep && isAccidental(event) && event.preventDefault();
-    return el("button.button", { key: "confirm", class: options.isDestructive ? "danger" : "primary", disabled: isBusy.value, onClick }, options.confirm);
+    return el(
+      "button.button",
+      { key: "confirm", class: options.isDestructive ? "danger" : "primary", disabled: isBusy.value, onClick },
+      options.confirm,
+    );
   }
 
   return () =>

@@ -11,7 +11,11 @@ import { empty, link, linkToService, none, time } from "./basics.js";
 import { table } from "./table.js";
 
 function message({ severity, message: text }) {
-  const dot = el("span.dot", { class: SEVERITY_TONES[severity] ?? "muted", role: "img", "aria-label": severity ?? "info" });
+  const dot = el("span.dot", {
+    class: SEVERITY_TONES[severity] ?? "muted",
+    role: "img",
+    "aria-label": severity ?? "info",
+  });
   return el("span.event", dot, el("span", printable(withUserNames(text))));
 }
 
@@ -27,5 +31,7 @@ const COLUMNS = [
 export const useEvents = (query) => usePoll(() => withQuery("/v1/events", { everywhere: true, ...query() }), 3000);
 
 export function eventTable(events) {
-  return table(COLUMNS, events.toReversed(), empty("No events"), { rowKey: (event) => `${event.node}:${event.sequence}` });
+  return table(COLUMNS, events.toReversed(), empty("No events"), {
+    rowKey: (event) => `${event.node}:${event.sequence}`,
+  });
 }

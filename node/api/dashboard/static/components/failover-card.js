@@ -11,12 +11,20 @@ import { table } from "./table.js";
 
 const COLUMNS = [
   { title: "Node", cell: (holder) => link(nodeLink(holder.node), holder.node_name) },
-  { title: "Role", cell: (holder) => [badge(holder.role), holder.problem && el("div.detail", printable(holder.problem))] },
+  {
+    title: "Role",
+    cell: (holder) => [badge(holder.role), holder.problem && el("div.detail", printable(holder.problem))],
+  },
   { title: "Confirms responses", kind: "wide", cell: (holder) => (holder.is_synchronous ? "Yes" : none()) },
-  { title: "Snapshot writes a day", kind: "number wide", cell: (holder) => (holder.daily_write_bytes ? bytes(holder.daily_write_bytes) : none()) },
+  {
+    title: "Snapshot writes a day",
+    kind: "number wide",
+    cell: (holder) => (holder.daily_write_bytes ? bytes(holder.daily_write_bytes) : none()),
+  },
 ];
 
-export const failoverNotices = ({ remarks }) => remarks.map(({ text, tone }) => notice(tone, nodeText(capitalize(text))));
+export const failoverNotices = ({ remarks }) =>
+  remarks.map(({ text, tone }) => notice(tone, nodeText(capitalize(text))));
 
 function confirmSwitchover({ project, owner, standbys, is_history_only }) {
   // A project with only history has no standbys, and is copied to its new owner first.
@@ -48,8 +56,16 @@ export function failoverCard({ failover, holders, last_takeover }) {
     ["In progress", capitalize(printable(failover.change))],
     ["Last takeover", last_takeover && nodeText(last_takeover)],
   ]);
-  const content = [failoverNotices(failover), table(COLUMNS, holders, null, { rowKey: (holder) => holder.node }), el("div.card-body", details)];
+  const content = [
+    failoverNotices(failover),
+    table(COLUMNS, holders, null, { rowKey: (holder) => holder.node }),
+    el("div.card-body", details),
+  ];
   const disabled = failover.volumes.length === 0 && "There are no volumes in the pool";
-  const switchButton = button("Switch over", () => confirmSwitchover(failover), { role: "admin", kind: "small", disabled });
+  const switchButton = button("Switch over", () => confirmSwitchover(failover), {
+    role: "admin",
+    kind: "small",
+    disabled,
+  });
   return card("Protection", content, el("div.row", badge(failover.condition), switchButton));
 }

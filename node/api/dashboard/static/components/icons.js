@@ -23,4 +23,5 @@ const PATHS = {
   exit: "M10 4H5v16h5M15 8l4 4-4 4M19 12H9",
 };
 
-export const icon = (name) => el("svg.icon", { viewBox: "0 0 24 24", "aria-hidden": "true" }, el("path", { d: PATHS[name] }));
+export const icon = (name) =>
+  el("svg.icon", { viewBox: "0 0 24 24", "aria-hidden": "true" }, el("path", { d: PATHS[name] }));

@@ -7,7 +7,13 @@ import { el, shallowReactive, watch } from "../app/vue.js";
 import { button, card, errorBox, muted, notice, tag, time } from "./basics.js";
 
 const RECONNECT_MS = 2000;
-const SECTION_TAGS = { symptoms: "Symptom", changes: "Change", observations: "Observed", logs: "Log", metrics: "Metric" };
+const SECTION_TAGS = {
+  symptoms: "Symptom",
+  changes: "Change",
+  observations: "Observed",
+  logs: "Log",
+  metrics: "Metric",
+};
 // The page has the current impact, which the one in this snapshot could contradict.
 const SHOWN_ELSEWHERE = ["impact", "timeline", "log-context"];
 const isLog = ({ section }) => section.startsWith("log");
@@ -19,10 +25,21 @@ const number = (item) => el("span.citation", `[${item.number}]`);
  * cites the report's numbers. It is replaced when the incident changes, or by `refresh`.
  */
 export function useReport(current) {
-  const state = shallowReactive({ report: null, account: null, isComplete: false, error: null, round: 0, refresh: () => state.round++ });
+  const state = shallowReactive({
+    report: null,
+    account: null,
+    isComplete: false,
+    error: null,
+    round: 0,
+    refresh: () => state.round++,
+  });
 
   async function load(id, signal) {
-    Object.assign(state, { account: null, isComplete: false, error: null }, state.report?.alert !== id && { report: null });
+    Object.assign(
+      state,
+      { account: null, isComplete: false, error: null },
+      state.report?.alert !== id && { report: null },
+    );
     try {
       for await (const updates of streamLines(withQuery("/v1/alerts/account", { alert: id }), signal)) {
         for (const { report = state.report, account = null } of updates) Object.assign(state, { report, account });
@@ -36,7 +53,8 @@ export function useReport(current) {
     if (!signal.aborted) state.isComplete = true;
   }
 
-  const version = (alert) => alert && JSON.stringify([state.round, alert.id, alert.state, alert.causes?.[0]?.cause, alert.timeline?.length]);
+  const version = (alert) =>
+    alert && JSON.stringify([state.round, alert.id, alert.state, alert.causes?.[0]?.cause, alert.timeline?.length]);
   function restart(_version, _previous, onCleanup) {
     const controller = new AbortController();
     onCleanup(() => controller.abort());
@@ -49,14 +67,19 @@ export function useReport(current) {
 
 export function accountCard({ account, isComplete }) {
   if (!account) return null;
-  const cited = (item) => el("p.cited", number(item), el("span", { class: { mono: isLog(item) } }, multiline(item.text)));
+  const cited = (item) =>
+    el("p.cited", number(item), el("span", { class: { mono: isLog(item) } }, multiline(item.text)));
   const selected = account.lines ?? [];
   const lines = selected.map((item) => el("li.selected-line", cited(item)));
 
   // A selected line is on the card already, so a sentence refers to it only by its number.
   const isNew = (item) => !selected.some((line) => line.number === item.number);
   const sentences = (account.sentences ?? []).map(({ text, evidence }) =>
-    el("li.cited-sentence", el("p", printable(text), " ", evidence.map(number)), evidence.some(isNew) && el("div", evidence.filter(isNew).map(cited))),
+    el(
+      "li.cited-sentence",
+      el("p", printable(text), " ", evidence.map(number)),
+      evidence.some(isNew) && el("div", evidence.filter(isNew).map(cited)),
+    ),
   );
   const list = el(
     "ul.items",
@@ -67,19 +90,34 @@ export function accountCard({ account, isComplete }) {
     account.note && el("li.muted", capitalize(printable(account.note))),
     !isComplete && el("li.muted", "The model is writing…"),
   );
-  return card("Account", list, el("span.row", muted("Check it against the evidence"), el("span.tag.model", `Written by the model ${account.model}`)));
+  return card(
+    "Account",
+    list,
+    el(
+      "span.row",
+      muted("Check it against the evidence"),
+      el("span.tag.model", `Written by the model ${account.model}`),
+    ),
+  );
 }
 
 function download({ alert, markdown }) {
   const href = URL.createObjectURL(new Blob([markdown], { type: "text/markdown" }));
-  Object.assign(document.createElement("a"), { href, download: `incident-${alert.replace(/[^\w.-]/g, "-")}.md` }).click();
+  Object.assign(document.createElement("a"), {
+    href,
+    download: `incident-${alert.replace(/[^\w.-]/g, "-")}.md`,
+  }).click();
   URL.revokeObjectURL(href);
 }
 
 /** `steps` are a report's items or, without numbers, an alert's timeline. */
 export function timelineCard(steps) {
   const item = (step) =>
-    el("li", el("time.muted", { title: dateTime(step.at_ms) }, dayAndTime(step.at_ms)), el("span", withUserNames(printable(step.text)), " ", step.number && number(step)));
+    el(
+      "li",
+      el("time.muted", { title: dateTime(step.at_ms) }, dayAndTime(step.at_ms)),
+      el("span", withUserNames(printable(step.text)), " ", step.number && number(step)),
+    );
   return steps.length > 0 && card("Timeline", el("ol.items.timeline", steps.map(item)));
 }
 
@@ -87,9 +125,18 @@ export function reportCards({ report, error, refresh }, logsLink) {
   const inSection = (name) => report.evidence.filter(({ section }) => section === name);
   const others = report.evidence.filter(({ section }) => !SHOWN_ELSEWHERE.includes(section));
   const item = (one) =>
-    el("li.evidence", el("span.row", number(one), tag(SECTION_TAGS[one.section] ?? capitalize(one.section))), el("span", { class: { mono: isLog(one) } }, printable(one.text)));
+    el(
+      "li.evidence",
+      el("span.row", number(one), tag(SECTION_TAGS[one.section] ?? capitalize(one.section))),
+      el("span", { class: { mono: isLog(one) } }, printable(one.text)),
+    );
   const gaps = (report.gaps ?? []).map((gap) => el("li", notice("warn", capitalize(printable(gap)))));
-  const actions = el("span.row", muted(time(report.at_ms)), button("Refresh", refresh), button("Export Markdown", () => download(report)));
+  const actions = el(
+    "span.row",
+    muted(time(report.at_ms)),
+    button("Refresh", refresh),
+    button("Export Markdown", () => download(report)),
+  );
   const context = inSection("log-context").map((one) => el("pre.code", number(one), " ", multiline(one.text)));
   return [
     error && errorBox(error),

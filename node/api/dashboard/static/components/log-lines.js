@@ -21,8 +21,14 @@ export const LogLine = component(["line", "pattern", "isDetailed"], (props) => (
     "div.log-line",
     { class: { stderr: line.stream === "stderr", gap: line.stream === "orca", detailed: isDetailed } },
     el("time", { title: dateTime(line.at_ms) }, (isDetailed ? dayAndTime : clockTime)(line.at_ms)),
-    el("span.source", { class: `series-${line.slot % 8}` }, isDetailed || !line.allocation ? source(line) : replicaName(line)),
-    isDetailed && line.revision && el("span.revision", { title: "This replica was replaced" }, `revision ${line.revision}`),
+    el(
+      "span.source",
+      { class: `series-${line.slot % 8}` },
+      isDetailed || !line.allocation ? source(line) : replicaName(line),
+    ),
+    isDetailed &&
+      line.revision &&
+      el("span.revision", { title: "This replica was replaced" }, `revision ${line.revision}`),
     el("span.text", highlight(line.text, pattern)),
   );
 });

@@ -1,7 +1,7 @@
 // A node with its role, load and replicas.
 
 import { count, duration, replicaName, serviceName } from "../app/format.js";
-import { URGENCY, nodeHealth, replicaHealth } from "../app/health.js";
+import { nodeHealth, replicaHealth, URGENCY } from "../app/health.js";
 import { nodeLink, serviceLink } from "../app/router.js";
 import { el } from "../app/vue.js";
 import { badge, link, meter, muted, tag } from "./basics.js";
@@ -13,7 +13,11 @@ export const roleTag = (node) => el("span.tag", { class: { accent: node.role ===
 
 function chip({ replica, health }) {
   const title = `${serviceName(replica.service)}: ${health.label}`;
-  return el("a.chip", { key: replica.id, class: health.tone, href: serviceLink(replica.service), title }, replicaName(replica));
+  return el(
+    "a.chip",
+    { key: replica.id, class: health.tone, href: serviceLink(replica.service), title },
+    replicaName(replica),
+  );
 }
 
 export function nodeCard(node, usage) {
@@ -25,8 +29,21 @@ export function nodeCard(node, usage) {
   return el(
     "article.node-card",
     { key: node.id },
-    el("div.row", el("a.name", { href: nodeLink(node.id) }, node.name), roleTag(node), gpus > 0 && tag(count(gpus, "GPU")), el("span.push", badge(nodeHealth(node)))),
-    isAlive && usage.cpu !== undefined && el("div.meters", meter(usage.cpu, "CPU"), meter(usage.memory ?? 0, "Memory"), usage.disk !== undefined && meter(usage.disk, "Disk")),
+    el(
+      "div.row",
+      el("a.name", { href: nodeLink(node.id) }, node.name),
+      roleTag(node),
+      gpus > 0 && tag(count(gpus, "GPU")),
+      el("span.push", badge(nodeHealth(node))),
+    ),
+    isAlive &&
+      usage.cpu !== undefined &&
+      el(
+        "div.meters",
+        meter(usage.cpu, "CPU"),
+        meter(usage.memory ?? 0, "Memory"),
+        usage.disk !== undefined && meter(usage.disk, "Disk"),
+      ),
     !isAlive && node.member && muted(`${nodeHealth(node).label} for ${duration(node.member.state_age_ms)}`),
     el(
       "div.chips",

@@ -29,7 +29,12 @@ export const LossOverview = component([], () => {
     VERDICT,
     { title: "Prediction", cell: (loss) => capitalize(loss.summary) },
   ];
-  return () => card("If a node is lost", loaded(poll, (reply) => table(columns, reply.nodes)), muted("Open a node for the fixes"));
+  return () =>
+    card(
+      "If a node is lost",
+      loaded(poll, (reply) => table(columns, reply.nodes)),
+      muted("Open a node for the fixes"),
+    );
 });
 
 export const LossDetails = component(["id"], (props) => {

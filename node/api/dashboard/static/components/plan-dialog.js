@@ -22,7 +22,16 @@ function planText({ effect, columns, rows, lines, warnings }) {
  * - `plan(request)` fetches its plan, which `details(plan)` may add to, and `apply(request)` carries it out.
  * - With `asksFirst`, the plan waits until the user has filled in the form.
  */
-export function openPlanDialog({ choices: initial = {}, form, request = (chosen) => chosen, plan, details, apply, asksFirst, ...options }) {
+export function openPlanDialog({
+  choices: initial = {},
+  form,
+  request = (chosen) => chosen,
+  plan,
+  details,
+  apply,
+  asksFirst,
+  ...options
+}) {
   const choices = reactive({ ...initial });
   const shown = shallowReactive({ choices: "", request: null, plan: null, error: null, isLoading: false });
   // A plan for other choices than those in the form must be neither shown nor confirmed.
@@ -66,7 +75,12 @@ export function openPlanDialog({ choices: initial = {}, form, request = (chosen)
 
 /** An input that edits `choices[name]`. */
 export function choiceInput(choices, name, attributes) {
-  return el("input", { name, value: choices[name], onInput: (event) => (choices[name] = event.target.value), ...attributes });
+  return el("input", {
+    name,
+    value: choices[name],
+    onInput: (event) => (choices[name] = event.target.value),
+    ...attributes,
+  });
 }
 
 export function choiceCheckbox(choices, name, label) {
@@ -75,5 +89,8 @@ export function choiceCheckbox(choices, name, label) {
 }
 
 export function choiceSelect(choices, name, label, options) {
-  return field(label, select(label, options, choices[name], (value) => (choices[name] = value)));
+  return field(
+    label,
+    select(label, options, choices[name], (value) => (choices[name] = value)),
+  );
 }

@@ -7,7 +7,8 @@ import { badge, card, link, none } from "./basics.js";
 import { table } from "./table.js";
 
 function role(member, primary) {
-  if (member.role === "primary") return member.node === primary ? { label: "Primary", tone: "good" } : { label: "Former primary", tone: "warn" };
+  if (member.role === "primary")
+    return member.node === primary ? { label: "Primary", tone: "good" } : { label: "Former primary", tone: "warn" };
   return { label: capitalize(member.role), tone: member.lag_bytes === null ? "warn" : "info" };
 }
 
@@ -24,9 +25,16 @@ function protection({ accepts_writes, can_fail_over }) {
 export function postgresCard(postgres) {
   const columns = [
     { title: "Node", cell: (one) => link(nodeLink(one.node), one.node_name) },
-    { title: "Role", cell: (one) => [badge(role(one, postgres.primary)), one.problem && el("div.detail", printable(one.problem))] },
+    {
+      title: "Role",
+      cell: (one) => [badge(role(one, postgres.primary)), one.problem && el("div.detail", printable(one.problem))],
+    },
     { title: "Confirms commits", kind: "wide", cell: (one) => (one.is_synchronous ? "Yes" : none()) },
     { title: "Lag", kind: "number", cell: lag },
   ];
-  return card("Postgres replication", table(columns, postgres.members, null, { rowKey: (one) => one.node }), badge(protection(postgres)));
+  return card(
+    "Postgres replication",
+    table(columns, postgres.members, null, { rowKey: (one) => one.node }),
+    badge(protection(postgres)),
+  );
 }

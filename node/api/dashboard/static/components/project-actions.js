@@ -8,8 +8,18 @@ import { button } from "./basics.js";
 import { openDialog } from "./dialog.js";
 
 const ACTIONS = {
-  restart: { label: "Restart", done: "Restarting", text: "The replicas of these services are replaced:", applies: (one) => !one.is_stopped && !one.schedule },
-  stop: { label: "Stop", done: "Stopping", text: "These services stop, and keep their volumes:", applies: (one) => !one.is_stopped },
+  restart: {
+    label: "Restart",
+    done: "Restarting",
+    text: "The replicas of these services are replaced:",
+    applies: (one) => !one.is_stopped && !one.schedule,
+  },
+  stop: {
+    label: "Stop",
+    done: "Stopping",
+    text: "These services stop, and keep their volumes:",
+    applies: (one) => !one.is_stopped,
+  },
   start: { label: "Start", done: "Starting", text: "These services start again:", applies: (one) => one.is_stopped },
 };
 
@@ -26,7 +36,8 @@ async function changeEach(pending, action, total) {
       ({ message, hint }) => problems.push({ key: service.name, message: hint ? `${message}; ${hint}` : message }),
     );
   }
-  if (problems.length > 0) throw Object.assign(new Error(`cannot ${action} ${problems.length} of ${count(total, "service")}`), { problems });
+  if (problems.length > 0)
+    throw Object.assign(new Error(`cannot ${action} ${problems.length} of ${count(total, "service")}`), { problems });
 }
 
 function actionButton(project, services, action) {
@@ -43,13 +54,20 @@ function actionButton(project, services, action) {
       run: () => changeEach(pending, action, chosen.length),
     });
   }
-  return button(`${label} all`, confirm, { role: "deployer", disabled: chosen.length === 0 && `No service to ${action}` });
+  return button(`${label} all`, confirm, {
+    role: "deployer",
+    disabled: chosen.length === 0 && `No service to ${action}`,
+  });
 }
 
 function confirmRemove(project, services) {
   openDialog({
     title: `Remove project ${project}?`,
-    body: () => [el("p", "All its services are removed, with their routes and revision history:"), names(services), el("p", "This cannot be undone. Volumes and secrets are kept.")],
+    body: () => [
+      el("p", "All its services are removed, with their routes and revision history:"),
+      names(services),
+      el("p", "This cannot be undone. Volumes and secrets are kept."),
+    ],
     confirm: "Remove",
     done: `Removed project ${project}`,
     isDestructive: true,

@@ -2,14 +2,15 @@
 
 import { isWanted, nodeName } from "../app/cluster.js";
 import { bytes, cpu, duration, printable, replicaName } from "../app/format.js";
-import { URGENCY, replicaHealth } from "../app/health.js";
+import { replicaHealth, URGENCY } from "../app/health.js";
 import { nodeLink, serviceLink } from "../app/router.js";
 import { denial } from "../app/session.js";
 import { el } from "../app/vue.js";
 import { badge, empty, link, linkToService, none, time } from "./basics.js";
 import { table } from "./table.js";
 
-export const canExec = (replica) => replica.runtime !== "wasm" && replica.phase === "running" && replica.silent_ms === null;
+export const canExec = (replica) =>
+  replica.runtime !== "wasm" && replica.phase === "running" && replica.silent_ms === null;
 
 function status(replica) {
   const detail =
@@ -30,7 +31,8 @@ function usageColumns(stats) {
     title,
     kind: "number wide",
     sort: (replica) => usage.get(replica.id)?.[name] ?? -1,
-    cell: (replica) => (replica.phase === "running" && usage.has(replica.id) ? format(usage.get(replica.id)[name]) : none()),
+    cell: (replica) =>
+      replica.phase === "running" && usage.has(replica.id) ? format(usage.get(replica.id)[name]) : none(),
   });
   return [column("CPU", "cpu_milli", cpu), column("Memory", "memory_bytes", bytes)];
 }
@@ -38,7 +40,11 @@ function usageColumns(stats) {
 /** With `stats`, the table is for one service and shows nodes and usage. Without, it shows each replica's service. */
 export function replicaTable(replicas, stats) {
   const owner = stats
-    ? { title: "Node", sort: (one) => nodeName(one.node), cell: (one) => link(nodeLink(one.node), one.node_name || nodeName(one.node)) }
+    ? {
+        title: "Node",
+        sort: (one) => nodeName(one.node),
+        cell: (one) => link(nodeLink(one.node), one.node_name || nodeName(one.node)),
+      }
     : { title: "Service", kind: "wide", sort: (one) => one.service, cell: (one) => linkToService(one.service) };
   const columns = [
     { title: "Replica", sort: replicaName, cell: (one) => el("strong", { title: one.id }, replicaName(one)) },
@@ -50,5 +56,10 @@ export function replicaTable(replicas, stats) {
     { title: "Started", kind: "wide", sort: (one) => one.started_at_ms ?? 0, cell: (one) => time(one.started_at_ms) },
     { title: "", kind: "number", cell: shortcuts },
   ];
-  return table(columns, replicas.toSorted((a, b) => isWanted(b) - isWanted(a)), empty("No replicas"), { pageSize: 25 });
+  return table(
+    columns,
+    replicas.toSorted((a, b) => isWanted(b) - isWanted(a)),
+    empty("No replicas"),
+    { pageSize: 25 },
+  );
 }

@@ -1,7 +1,7 @@
 // The dialogs that restore a project, and that undo or cancel a restore.
 
 import { post, projectPath } from "../app/api.js";
-import { LOCAL_ZONE, instantOf, zonedTime } from "../app/format.js";
+import { instantOf, LOCAL_ZONE, zonedTime } from "../app/format.js";
 import { el } from "../app/vue.js";
 import { field, openDialog } from "./dialog.js";
 import { choiceCheckbox, choiceInput, choiceSelect, openPlanDialog } from "./plan-dialog.js";
@@ -32,11 +32,17 @@ function openRestore(project, options) {
 /** Restore a snapshot or a backup. Its exact instant is sent, because snapshots can be less than a second apart. */
 export function confirmRestoreOf(project, { at_ms, backup }) {
   const target = backup ? { backup } : { at_ms };
-  openRestore(project, { title: `Restore ${project} to ${zonedTime(at_ms)}?`, choices: { ...KEEP_NOTHING, ...target } });
+  openRestore(project, {
+    title: `Restore ${project} to ${zonedTime(at_ms)}?`,
+    choices: { ...KEEP_NOTHING, ...target },
+  });
 }
 
 export function confirmRestoreBefore(project, deploy) {
-  openRestore(project, { title: `Restore ${project} to before deploy ${deploy}?`, choices: { ...KEEP_NOTHING, before_release: deploy } });
+  openRestore(project, {
+    title: `Restore ${project} to before deploy ${deploy}?`,
+    choices: { ...KEEP_NOTHING, before_release: deploy },
+  });
 }
 
 export function confirmRestoreToTime(project) {
@@ -46,7 +52,10 @@ export function confirmRestoreToTime(project) {
     title: `Restore ${project} to a time`,
     asksFirst: true,
     choices: { ...KEEP_NOTHING, time: "", zone: LOCAL_ZONE },
-    form: (choices) => [el("div.columns", field("Time", timeInput(choices)), choiceSelect(choices, "zone", "Time zone", zones)), keepOptions(choices)],
+    form: (choices) => [
+      el("div.columns", field("Time", timeInput(choices)), choiceSelect(choices, "zone", "Time zone", zones)),
+      keepOptions(choices),
+    ],
     request: ({ time, zone, ...kept }) => ({ ...kept, at_ms: instantOf(time, zone) }),
   });
 }

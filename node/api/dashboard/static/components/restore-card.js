@@ -2,7 +2,7 @@
 
 import { projectPath } from "../app/api.js";
 import { withUserNames } from "../app/cluster.js";
-import { LOCAL_ZONE, capitalize, duration, nodeNow, zonedTime } from "../app/format.js";
+import { capitalize, duration, LOCAL_ZONE, nodeNow, zonedTime } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { denial } from "../app/session.js";
 import { component, el, h } from "../app/vue.js";
@@ -39,7 +39,11 @@ const Timeline = component(["project", "points", "deploys"], (props) => () => {
       disabled: Boolean(denial("deployer")),
       onClick: () => confirmRestoreOf(props.project, point),
     });
-  const deployMark = (deploy) => el("span.mark.deploy", { style: position(ageOf(deploy)), title: `Deploy ${deploy.number}, ${zonedTime(deploy.at_ms)}` });
+  const deployMark = (deploy) =>
+    el("span.mark.deploy", {
+      style: position(ageOf(deploy)),
+      title: `Deploy ${deploy.number}, ${zonedTime(deploy.at_ms)}`,
+    });
   const tick = (ageMs) => el("span.tick", { style: position(ageMs) }, ageMs ? `−${duration(ageMs)}` : "now");
 
   const deploys = props.deploys.filter((deploy) => ageOf(deploy) <= spanMs);
@@ -58,7 +62,10 @@ function pointTable(project, points) {
     button("Restore", () => confirmRestoreOf(project, point), SMALL_ACTION),
   ];
   const columns = [
-    { title: "Data of", cell: (point) => [exactTime(point.at_ms), point.note && el("div.detail", capitalize(point.note))] },
+    {
+      title: "Data of",
+      cell: (point) => [exactTime(point.at_ms), point.note && el("div.detail", capitalize(point.note))],
+    },
     { title: "Age", kind: "number wide", cell: (point) => time(point.at_ms) },
     { title: "", kind: "number", cell: (point) => el("div.row.end", actions(point)) },
   ];
@@ -76,15 +83,26 @@ export const RestoreCard = component(["project", "deploys"], (props) => {
   function content() {
     const sources = Object.entries(polls);
     const points = sources.flatMap(([kind, poll]) => poll.data?.[kind] ?? []).sort((a, b) => b.at_ms - a.at_ms);
-    const problems = sources.filter(([, poll]) => poll.error).map(([kind, poll]) => notice("warn", `Cannot list the ${kind}: ${poll.error.message}`));
+    const problems = sources
+      .filter(([, poll]) => poll.error)
+      .map(([kind, poll]) => notice("warn", `Cannot list the ${kind}: ${poll.error.message}`));
 
-    if (points.length > 0) return [problems, h(Timeline, { project, points, deploys: props.deploys }), pointTable(project, points)];
+    if (points.length > 0)
+      return [problems, h(Timeline, { project, points, deploys: props.deploys }), pointTable(project, points)];
     if (problems.length > 0) return problems;
     if (sources.some(([, poll]) => !poll.data)) return el("div.empty", { "aria-busy": "true" }, "Loading…");
-    return empty("No snapshots or backups", withCode("Deploy with `x-orca: {history: true}`, or set up backups. See orca/docs/restore.md"));
+    return empty(
+      "No snapshots or backups",
+      withCode("Deploy with `x-orca: {history: true}`, or set up backups. See orca/docs/restore.md"),
+    );
   }
 
-  return () => card("Restorable times", content(), button("Restore to a time", () => confirmRestoreToTime(project), SMALL_ACTION));
+  return () =>
+    card(
+      "Restorable times",
+      content(),
+      button("Restore to a time", () => confirmRestoreToTime(project), SMALL_ACTION),
+    );
 });
 
 /** The last restore, for as long as it runs or can be undone, or if it has failed. */
@@ -93,7 +111,11 @@ export function restoreNotice({ project, restore, undo_until_ms }) {
   if (!(isRunning || undo_until_ms || restore?.failure)) return null;
 
   const canUndo = !isRunning && undo_until_ms;
-  const text = el("div", el("p", nodeText(capitalize(withUserNames(restore.text)))), canUndo && muted("The replaced data is kept until ", exactTime(undo_until_ms)));
+  const text = el(
+    "div",
+    el("p", nodeText(capitalize(withUserNames(restore.text)))),
+    canUndo && muted("The replaced data is kept until ", exactTime(undo_until_ms)),
+  );
   return notice(
     restore.failure ? "bad" : "info",
     el(

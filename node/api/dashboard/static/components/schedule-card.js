@@ -11,16 +11,27 @@ import { table } from "./table.js";
 
 const COLUMNS = [
   { title: "Started", cell: (run) => exactTime(run.started_at_ms) },
-  { title: "Result", cell: (run) => [badge(run.condition), Boolean(run.exit_code) && el("div.detail", `Exit code ${run.exit_code}`)] },
+  {
+    title: "Result",
+    cell: (run) => [badge(run.condition), Boolean(run.exit_code) && el("div.detail", `Exit code ${run.exit_code}`)],
+  },
   { title: "Started by", kind: "wide", cell: (run) => withUserNames(run.author) },
-  { title: "Took", kind: "number wide", cell: (run) => (run.ended_at_ms ? duration(run.ended_at_ms - run.started_at_ms) : none()) },
+  {
+    title: "Took",
+    kind: "number wide",
+    cell: (run) => (run.ended_at_ms ? duration(run.ended_at_ms - run.started_at_ms) : none()),
+  },
   { title: "", kind: "number", cell: (run) => link(serviceLink(run.service, "logs"), "Log") },
 ];
 
 function confirmRun(service) {
   openDialog({
     title: `Run ${serviceName(service)} now?`,
-    body: () => el("p", "This starts an extra run, even if the schedule is suspended. It waits for one that is still going, unless the schedule allows them to overlap."),
+    body: () =>
+      el(
+        "p",
+        "This starts an extra run, even if the schedule is suspended. It waits for one that is still going, unless the schedule allows them to overlap.",
+      ),
     confirm: "Run now",
     done: `Starting a run of ${serviceName(service)}`,
     run: () => post(servicePath(service, "/run")),

@@ -14,7 +14,18 @@ const projectOf = (secret) => secret.id.split("/")[0];
 const nameOf = (secret) => secret.id.split("/")[1];
 
 // Not a password field, which would drop the line breaks of a pasted key.
-const valueField = () => field("Value", el("textarea.secret", { name: "value", required: true, rows: 3, spellcheck: false, autocomplete: "off", autocapitalize: "off" }));
+const valueField = () =>
+  field(
+    "Value",
+    el("textarea.secret", {
+      name: "value",
+      required: true,
+      rows: 3,
+      spellcheck: false,
+      autocomplete: "off",
+      autocapitalize: "off",
+    }),
+  );
 
 function store(id, value) {
   const binary = Array.from(new TextEncoder().encode(value), (byte) => String.fromCharCode(byte)).join("");
@@ -26,7 +37,10 @@ function confirmAdd(initial) {
     title: "Add a secret",
     body: () => [
       field("Name", el("input", { name: "name", required: true, autocomplete: "off" })),
-      field(hasAllProjects() ? "Project (empty for all projects)" : "Project", el("input", { name: "project", required: !hasAllProjects(), "^value": initial })),
+      field(
+        hasAllProjects() ? "Project (empty for all projects)" : "Project",
+        el("input", { name: "project", required: !hasAllProjects(), "^value": initial }),
+      ),
       valueField(),
     ],
     confirm: "Add",
@@ -34,7 +48,8 @@ function confirmAdd(initial) {
     run: async ({ project, name, value }) => {
       const id = `${project.trim()}/${name.trim()}`;
       const { secrets } = await get("/v1/secrets");
-      if (secrets.some((one) => one.id === id)) throw new Error(`the secret ${id} already exists; use Change to replace its value`);
+      if (secrets.some((one) => one.id === id))
+        throw new Error(`the secret ${id} already exists; use Change to replace its value`);
       await store(id, value);
     },
   });
@@ -43,7 +58,10 @@ function confirmAdd(initial) {
 function confirmChange({ id, users = [] }) {
   openDialog({
     title: `Change ${id}`,
-    body: () => [users.length > 0 && el("p", `A new value is rolled out to ${users.map(serviceName).join(", ")}.`), valueField()],
+    body: () => [
+      users.length > 0 && el("p", `A new value is rolled out to ${users.map(serviceName).join(", ")}.`),
+      valueField(),
+    ],
     confirm: "Change",
     done: `Saved ${id}`,
     run: ({ value }) => store(id, value),
@@ -66,15 +84,28 @@ function actions(secret) {
   return [
     button("Change", () => confirmChange(secret), { role: "deployer", kind: "small", disabled }),
     " ",
-    button("Delete", () => confirmDelete(secret), { role: "deployer", kind: "small caution", disabled: disabled || (secret.users && "A service uses it") }),
+    button("Delete", () => confirmDelete(secret), {
+      role: "deployer",
+      kind: "small caution",
+      disabled: disabled || (secret.users && "A service uses it"),
+    }),
   ];
 }
 
 const COLUMNS = [
   { title: "Secret", sort: nameOf, cell: (one) => el("strong", nameOf(one)) },
-  { title: "Project", sort: projectOf, cell: (one) => (projectOf(one) ? link(projectLink(projectOf(one)), projectOf(one)) : tag("All projects")) },
+  {
+    title: "Project",
+    sort: projectOf,
+    cell: (one) => (projectOf(one) ? link(projectLink(projectOf(one)), projectOf(one)) : tag("All projects")),
+  },
   { title: "Used by", kind: "wide", cell: (one) => one.users?.map((id) => el("div", linkToService(id))) ?? muted("–") },
-  { title: "Changed", kind: "wide", sort: (one) => -one.updated_at_ms, cell: (one) => [time(one.updated_at_ms), one.updated_by && muted(` by ${withUserNames(one.updated_by)}`)] },
+  {
+    title: "Changed",
+    kind: "wide",
+    sort: (one) => -one.updated_at_ms,
+    cell: (one) => [time(one.updated_at_ms), one.updated_by && muted(` by ${withUserNames(one.updated_by)}`)],
+  },
   { title: "", kind: "number", cell: actions },
 ];
 

@@ -8,11 +8,25 @@ import { button } from "./basics.js";
 import { field, openDialog } from "./dialog.js";
 
 const ACTIONS = {
-  restart: { label: "Restart", text: "All replicas are replaced in a new rollout.", done: "Restarting", isDestructive: true },
-  stop: { label: "Stop", text: "All replicas stop. The service and its volumes are kept.", done: "Stopping", isDestructive: true },
+  restart: {
+    label: "Restart",
+    text: "All replicas are replaced in a new rollout.",
+    done: "Restarting",
+    isDestructive: true,
+  },
+  stop: {
+    label: "Stop",
+    text: "All replicas stop. The service and its volumes are kept.",
+    done: "Stopping",
+    isDestructive: true,
+  },
   start: { label: "Start", text: "The service's replicas start again.", done: "Starting" },
   promote: { label: "Promote", text: "The new revision takes all traffic and replaces the old one.", done: "Promoted" },
-  pause: { label: "Pause", text: "No more replicas are replaced until you resume the rollout.", done: "Paused the rollout of" },
+  pause: {
+    label: "Pause",
+    text: "No more replicas are replaced until you resume the rollout.",
+    done: "Paused the rollout of",
+  },
   resume: { label: "Resume", text: "The rollout continues.", done: "Resumed the rollout of" },
 };
 
@@ -21,7 +35,14 @@ export function actionButton(service, action, kind = "") {
   const { label, text, done, isDestructive } = ACTIONS[action];
   const name = serviceName(service.id);
   const run = () => post(servicePath(service.id, `/${action}`));
-  const options = { title: `${label} ${name}?`, body: () => el("p", text), confirm: label, done: `${done} ${name}`, isDestructive, run };
+  const options = {
+    title: `${label} ${name}?`,
+    body: () => el("p", text),
+    confirm: label,
+    done: `${done} ${name}`,
+    isDestructive,
+    run,
+  };
   return button(label, () => openDialog(options), { role: "deployer", kind });
 }
 
@@ -69,7 +90,10 @@ export function serviceActions(service) {
   const role = "deployer";
   const disabled = service.earlier_revisions.length === 0 && "There is no earlier revision";
   return [
-    button("Scale", () => confirmScale(service), { role, disabled: service.postgres && "Change postgres.standbys and deploy" }),
+    button("Scale", () => confirmScale(service), {
+      role,
+      disabled: service.postgres && "Change postgres.standbys and deploy",
+    }),
     actionButton(service, "restart"),
     button("Roll back", () => confirmRollback(service.id), { role, disabled }),
     actionButton(service, service.is_stopped ? "start" : "stop"),

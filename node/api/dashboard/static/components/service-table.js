@@ -9,10 +9,13 @@ import { table } from "./table.js";
 
 export const routeText = (route) => `${route.domain ?? "*"}${route.path ?? "/"}`;
 const alertRank = (service) => service.alert_rank || Number.MAX_SAFE_INTEGER;
-export const byUrgency = (services) => services.toSorted((a, b) => URGENCY[a.health.tone] - URGENCY[b.health.tone] || alertRank(a) - alertRank(b));
+export const byUrgency = (services) =>
+  services.toSorted((a, b) => URGENCY[a.health.tone] - URGENCY[b.health.tone] || alertRank(a) - alertRank(b));
 
 function status(service) {
-  const detail = printable(service.blocked || service.postgres?.problem || service.failover?.problem || service.diagnosis || "");
+  const detail = printable(
+    service.blocked || service.postgres?.problem || service.failover?.problem || service.diagnosis || "",
+  );
   return [badge(service.health), detail && el("div.detail.clamp.wide", { title: detail }, detail)];
 }
 
@@ -22,7 +25,11 @@ const expanded = ref(new Set());
 function name({ id, runs = [] }) {
   const toggle = () => expanded.value.delete(id) || expanded.value.add(id);
   const label = expanded.value.has(id) ? "Show the last run" : `Show ${count(runs.length, "run")}`;
-  return el("div.row", el("a.name", { href: serviceLink(id) }, serviceName(id)), runs.length > 1 && button(label, toggle, { kind: "small" }));
+  return el(
+    "div.row",
+    el("a.name", { href: serviceLink(id) }, serviceName(id)),
+    runs.length > 1 && button(label, toggle, { kind: "small" }),
+  );
 }
 
 const shownRuns = ({ id, runs }) => (expanded.value.has(id) ? runs : runs.slice(0, 1));
@@ -30,9 +37,23 @@ const shownRuns = ({ id, runs }) => (expanded.value.has(id) ? runs : runs.slice(
 const COLUMNS = [
   { title: "Service", sort: (one) => one.id, cell: name },
   { title: "Status", sort: (one) => URGENCY[one.health.tone], cell: status },
-  { title: "Ready", kind: "number", sort: (one) => one.ready, cell: (one) => (one.schedule || one.is_job ? none() : `${one.ready}/${one.replicas}`) },
-  { title: "Image", kind: "wide", sort: (one) => one.workload, cell: (one) => el("span.mono.clamp", { title: one.workload }, one.workload) },
-  { title: "Routes", kind: "wide", cell: (one) => (one.routes.length > 0 ? el("span.clamp", one.routes.map(routeText).join(", ")) : none()) },
+  {
+    title: "Ready",
+    kind: "number",
+    sort: (one) => one.ready,
+    cell: (one) => (one.schedule || one.is_job ? none() : `${one.ready}/${one.replicas}`),
+  },
+  {
+    title: "Image",
+    kind: "wide",
+    sort: (one) => one.workload,
+    cell: (one) => el("span.mono.clamp", { title: one.workload }, one.workload),
+  },
+  {
+    title: "Routes",
+    kind: "wide",
+    cell: (one) => (one.routes.length > 0 ? el("span.clamp", one.routes.map(routeText).join(", ")) : none()),
+  },
   { title: "Restarts", kind: "number wide", sort: (one) => one.restarts, cell: (one) => one.restarts },
   { title: "Updated", kind: "number wide", sort: (one) => -one.updated_at_ms, cell: (one) => time(one.updated_at_ms) },
 ];

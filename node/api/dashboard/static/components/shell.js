@@ -2,7 +2,7 @@
 
 import { cluster, nodeName, useCluster, withUserNames } from "../app/cluster.js";
 import { showShortcuts, useShortcuts } from "../app/keyboard.js";
-import { SECTIONS, renderPage, sectionOf } from "../app/pages.js";
+import { renderPage, SECTIONS, sectionOf } from "../app/pages.js";
 import { route } from "../app/router.js";
 import { session, signOut } from "../app/session.js";
 import { toggleTheme } from "../app/theme.js";
@@ -12,7 +12,11 @@ import { Overlays } from "./dialog.js";
 import { icon } from "./icons.js";
 
 function iconButton(name, label, onClick, attributes = {}) {
-  return el("button.icon-button", { type: "button", title: label, "aria-label": label, onClick, ...attributes }, icon(name));
+  return el(
+    "button.icon-button",
+    { type: "button", title: label, "aria-label": label, onClick, ...attributes },
+    icon(name),
+  );
 }
 
 function navigationLink(section) {
@@ -29,13 +33,22 @@ function navigationLink(section) {
 function account() {
   const { actor, role, projects } = session.user;
   const scope = projects.length > 0 ? ` of ${projects.join(", ")}` : "";
-  const name = withUserNames(actor).split(/(?=@)/).map((part) => [part, el("wbr")]);
-  return el("div.account", el("div", el("strong", name), el("span", role + scope)), iconButton("exit", "Sign out", signOut));
+  const name = withUserNames(actor)
+    .split(/(?=@)/)
+    .map((part) => [part, el("wbr")]);
+  return el(
+    "div.account",
+    el("div", el("strong", name), el("span", role + scope)),
+    iconButton("exit", "Sign out", signOut),
+  );
 }
 
 function connectedNode() {
   const status = cluster.status.data;
-  return el("span.connected-node.muted", status && [el("span.wide", "Connected to "), el("strong", nodeName(status.observation.observer))]);
+  return el(
+    "span.connected-node.muted",
+    status && [el("span.wide", "Connected to "), el("strong", nodeName(status.observation.observer))],
+  );
 }
 
 const Page = component([], () => () => renderPage(route.segments));
@@ -78,7 +91,11 @@ export const Shell = component([], () => {
             iconButton("menu", "Menu", toggleMenu, { class: "menu-button", "aria-expanded": isMenuOpen.value }),
             connectedNode(),
             h(ConnectionStatus),
-            el("a.icon-button", { href: "/ui/manual/index.html", target: "_blank", title: "Manual", "aria-label": "Manual" }, icon("manual")),
+            el(
+              "a.icon-button",
+              { href: "/ui/manual/index.html", target: "_blank", title: "Manual", "aria-label": "Manual" },
+              icon("manual"),
+            ),
             iconButton("keyboard", "Keyboard shortcuts", () => showShortcuts(SECTIONS), { class: "wide" }),
             iconButton("theme", "Switch theme", toggleTheme),
           ),

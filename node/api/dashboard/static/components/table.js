@@ -39,13 +39,22 @@ const Table = component(["columns", "rows", "rowKey", "whenEmpty", "pageSize", "
     const start = current * props.pageSize;
     const shown = sorted.value.slice(start, start + props.pageSize);
     return [
-      el("div.table-scroll", el("table", el("thead", el("tr", props.columns.map(heading))), el("tbody", shown.map(withNested)))),
+      el(
+        "div.table-scroll",
+        el("table", el("thead", el("tr", props.columns.map(heading))), el("tbody", shown.map(withNested))),
+      ),
       last > 0 &&
         el(
           "footer.pager",
           el("span.muted", `${start + 1}–${start + shown.length} of ${total.toLocaleString("en")}`),
-          button("Previous", () => (page.value = current - 1), { kind: "small", disabled: current === 0 && "First page" }),
-          button("Next", () => (page.value = current + 1), { kind: "small", disabled: current === last && "Last page" }),
+          button("Previous", () => (page.value = current - 1), {
+            kind: "small",
+            disabled: current === 0 && "First page",
+          }),
+          button("Next", () => (page.value = current + 1), {
+            kind: "small",
+            disabled: current === last && "Last page",
+          }),
         ),
     ];
   };

@@ -8,7 +8,20 @@ import { logsLink, nodeLink, route } from "../app/router.js";
 import { component, computed, el } from "../app/vue.js";
 import { confirmAcknowledge, confirmEndSilence, confirmRemedy, confirmSilence } from "../components/alert-actions.js";
 import { alertBadges, alertImpact, alertSummary, alertTitle, alertTone } from "../components/alert-list.js";
-import { button, card, empty, errorBox, facts, link, linkToService, loaded, pageHeader, tag, time, withCode } from "../components/basics.js";
+import {
+  button,
+  card,
+  empty,
+  errorBox,
+  facts,
+  link,
+  linkToService,
+  loaded,
+  pageHeader,
+  tag,
+  time,
+  withCode,
+} from "../components/basics.js";
 import { accountCard, reportCards, timelineCard, useReport } from "../components/incident-report.js";
 
 const LOG_MARGIN_MS = 300_000;
@@ -20,14 +33,20 @@ function actions(alert) {
   const role = "deployer";
   return [
     !alert.acknowledged && button("Acknowledge", () => confirmAcknowledge(alert), { role }),
-    alert.silence ? button("End silence", () => confirmEndSilence(alert.silence), { role }) : button("Silence", () => confirmSilence(alert), { role }),
+    alert.silence
+      ? button("End silence", () => confirmEndSilence(alert.silence), { role })
+      : button("Silence", () => confirmSilence(alert), { role }),
   ];
 }
 
 /** The evidence in the alert itself, shown while there is no report. */
 function evidenceCard(alert) {
   const observed = (alert.evidence ?? []).map(({ kind, text }) =>
-    el("li.evidence", tag(capitalize(kind.replace("-", " "))), el("span", { class: { mono: kind === "log" } }, printable(text))),
+    el(
+      "li.evidence",
+      tag(capitalize(kind.replace("-", " "))),
+      el("span", { class: { mono: kind === "log" } }, printable(text)),
+    ),
   );
   const stated = alert.facts.map((fact) => el("li.evidence", tag("Event"), el("span", printable(fact))));
   return card("Evidence", el("ul.items", observed, stated));
@@ -35,7 +54,12 @@ function evidenceCard(alert) {
 
 function causesCard(causes) {
   const item = ({ cause, because, command }) =>
-    el("li", el("strong", sentence(cause)), because && el("p.muted", sentence(because)), command && el("code.command", command));
+    el(
+      "li",
+      el("strong", sentence(cause)),
+      because && el("p.muted", sentence(because)),
+      command && el("code.command", command),
+    );
   return card("Possible causes", el("ol.items", causes.map(item)), el("span.muted", "Most likely first"));
 }
 
@@ -55,7 +79,11 @@ function fixesCard(alert, remedies) {
 
 /** A link to what `service` logged around the time of the alert. */
 function linkToLogs(alert, service, label) {
-  const period = { hours: "custom", from: alert.since_ms - LOG_MARGIN_MS, to: alert.resolved_at_ms && alert.resolved_at_ms + LOG_MARGIN_MS };
+  const period = {
+    hours: "custom",
+    from: alert.since_ms - LOG_MARGIN_MS,
+    to: alert.resolved_at_ms && alert.resolved_at_ms + LOG_MARGIN_MS,
+  };
   return link(logsLink({ scope: service, ...period }), label);
 }
 
@@ -78,8 +106,19 @@ function detailsCard(alert) {
     ["Started", time(alert.since_ms)],
     [isMeasured ? "Last seen" : "Last event", time(alert.last_ms)],
     ["Resolved", alert.resolved_at_ms && time(alert.resolved_at_ms)],
-    ["Nodes", nodes.length > 0 && el("span.links", nodes.map((id) => link(nodeLink(id), nodeName(id))))],
-    ["Acknowledged", alert.acknowledged && [withUserNames(alert.acknowledged.by), alert.acknowledged.reason].filter(Boolean).join(": ")],
+    [
+      "Nodes",
+      nodes.length > 0 &&
+        el(
+          "span.links",
+          nodes.map((id) => link(nodeLink(id), nodeName(id))),
+        ),
+    ],
+    [
+      "Acknowledged",
+      alert.acknowledged &&
+        [withUserNames(alert.acknowledged.by), alert.acknowledged.reason].filter(Boolean).join(": "),
+    ],
     ["Silence ends", alert.silence && time(alert.silence.ends_at_ms)],
     ["Last change", alert.change && withUserNames(printable(alert.change))],
     ["Includes", alert.stands_for?.map((id) => el("div.mono", id))],
@@ -92,30 +131,48 @@ function detailsCard(alert) {
 export default component(["id"], (props) => {
   const isOccurrence = (alert) => !route.query.since || alert.since_ms === Number(route.query.since);
   // A link to a symptom leads to the alert that now includes it.
-  const find = (alerts) => alerts.find(({ id }) => id === props.id) ?? alerts.find((alert) => alert.stands_for?.includes(props.id));
+  const find = (alerts) =>
+    alerts.find(({ id }) => id === props.id) ?? alerts.find((alert) => alert.stands_for?.includes(props.id));
   const firing = computed(() => find(cluster.firing.value.filter(isOccurrence)));
   const whileFiring = (path) => () => Boolean(firing.value) && withQuery(path, { alert: firing.value.id });
   const remedies = usePoll(whileFiring("/v1/alerts/remedies"), 5000);
   const history = usePoll(() => Boolean(cluster.alerts.data) && !firing.value && "/v1/alerts?resolved=true", 5000);
-  const resolved = computed(() => history.data && (find(history.data.alerts.filter(isOccurrence)) ?? find(history.data.alerts)));
+  const resolved = computed(
+    () => history.data && (find(history.data.alerts.filter(isOccurrence)) ?? find(history.data.alerts)),
+  );
   // A node reports only on the latest occurrence of an alert.
   const isLatest = (alert) => !find(cluster.firing.value) && alert === find(history.data.alerts);
-  const incident = useReport(() => firing.value ?? (resolved.value && isLatest(resolved.value) ? resolved.value : null));
+  const incident = useReport(
+    () => firing.value ?? (resolved.value && isLatest(resolved.value) ? resolved.value : null),
+  );
 
   function content(alert) {
     if (!alert) return empty("Alert not found", link("#/alerts", "View all alerts"));
     const isFiring = alert.state === "firing";
     const logs = alert.service && linkToLogs(alert, alert.root_service ?? alert.service, "View logs");
     return [
-      pageHeader({ title: alertTitle(alert), parent: { href: "#/alerts", label: "Alerts" }, status: alertBadges(alert), actions: isFiring && actions(alert) }),
-      el("section.card.headline", { class: alertTone(alert) }, !isFiring && alert.summary && el("p.small", "This alert has resolved. While it fired, the diagnosis was:"), alertImpact(alert), alertSummary(alert)),
+      pageHeader({
+        title: alertTitle(alert),
+        parent: { href: "#/alerts", label: "Alerts" },
+        status: alertBadges(alert),
+        actions: isFiring && actions(alert),
+      }),
+      el(
+        "section.card.headline",
+        { class: alertTone(alert) },
+        !isFiring && alert.summary && el("p.small", "This alert has resolved. While it fired, the diagnosis was:"),
+        alertImpact(alert),
+        alertSummary(alert),
+      ),
       el(
         "div.columns.main-side",
         el(
           "div.stack",
           firing.value && fixesCard(alert, remedies),
           accountCard(incident),
-          incident.report ? reportCards(incident, logs) : [incident.error && errorBox(incident.error), timelineCard(alert.timeline ?? []), evidenceCard(alert)],
+          incident.report
+            ? reportCards(incident, logs)
+            : [incident.error && errorBox(incident.error), timelineCard(alert.timeline ?? []), evidenceCard(alert)],
           alert.causes && causesCard(alert.causes),
         ),
         el("div.stack", impactCard(alert), detailsCard(alert)),

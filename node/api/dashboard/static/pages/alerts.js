@@ -14,7 +14,10 @@ import { table } from "../components/table.js";
 const SHOWN_MAX = 100;
 
 function scope({ rule, service, project, node_name }) {
-  return [rule && ruleTitle(rule), service && serviceName(service), project, node_name].filter(Boolean).join(" · ") || "All alerts";
+  return (
+    [rule && ruleTitle(rule), service && serviceName(service), project, node_name].filter(Boolean).join(" · ") ||
+    "All alerts"
+  );
 }
 
 const SILENCE_COLUMNS = [
@@ -22,13 +25,22 @@ const SILENCE_COLUMNS = [
   { title: "Reason", kind: "wide", cell: (one) => one.reason },
   { title: "Created by", kind: "wide", cell: (one) => withUserNames(one.by) },
   { title: "Ends", cell: (one) => time(one.ends_at_ms) },
-  { title: "", kind: "number", cell: (one) => button("End", () => confirmEndSilence(one), { role: "deployer", kind: "small" }) },
+  {
+    title: "",
+    kind: "number",
+    cell: (one) => button("End", () => confirmEndSilence(one), { role: "deployer", kind: "small" }),
+  },
 ];
 
 function list({ alerts }) {
-  const found = alerts.filter((alert) => matches([alertTitle(alert), alert.impact?.text, alert.summary?.text, ...alert.facts].join(" "), route.query.q));
+  const found = alerts.filter((alert) =>
+    matches([alertTitle(alert), alert.impact?.text, alert.summary?.text, ...alert.facts].join(" "), route.query.q),
+  );
   if (found.length === 0) return empty(alerts.length > 0 ? "No alerts match" : "No alerts are firing");
-  const footer = el("footer.pager", el("span.muted", `Showing ${SHOWN_MAX} of ${found.length}. Search to find the others.`));
+  const footer = el(
+    "footer.pager",
+    el("span.muted", `Showing ${SHOWN_MAX} of ${found.length}. Search to find the others.`),
+  );
   return [alertList(found.slice(0, SHOWN_MAX)), found.length > SHOWN_MAX && footer];
 }
 
@@ -37,12 +49,18 @@ export default component([], () => {
   const silences = usePoll(() => "/v1/silences", 5000);
   const digest = useDigest();
   return () => [
-    pageHeader({ title: "Alerts", subtitle: cluster.alerts.data && `${count(cluster.firing.value.length, "alert")} firing` }),
+    pageHeader({
+      title: "Alerts",
+      subtitle: cluster.alerts.data && `${count(cluster.firing.value.length, "alert")} firing`,
+    }),
     digestCard(digest),
     card("", [
       el("div.toolbar", searchField("Search alerts"), filterCheckbox("resolved", "Include resolved")),
       loaded(route.query.resolved ? withResolved : cluster.alerts, list),
     ]),
-    card("Silences", loaded(silences, (reply) => table(SILENCE_COLUMNS, reply.silences, empty("No silences")))),
+    card(
+      "Silences",
+      loaded(silences, (reply) => table(SILENCE_COLUMNS, reply.silences, empty("No silences"))),
+    ),
   ];
 });

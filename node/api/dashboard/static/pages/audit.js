@@ -26,18 +26,33 @@ function actionCell({ action, count, result, subject, message, actor, at_ms }) {
 
 const COLUMNS = [
   { title: "Action", cell: actionCell },
-  { title: "Who", kind: "tight wide", cell: ({ actor, origin }) => [actorName(actor), el("div.muted.small", printable(origin))] },
+  {
+    title: "Who",
+    kind: "tight wide",
+    cell: ({ actor, origin }) => [actorName(actor), el("div.muted.small", printable(origin))],
+  },
   { title: "Time", kind: "number wide", cell: (record) => exactTime(record.at_ms) },
 ];
 
 /** The node searches the whole log, so a new search starts from the latest record. */
 function filterField(name, label) {
   const onInput = (event) => setQuery({ [name]: event.target.value, before: "" });
-  return el("input.search", { type: "search", name, placeholder: label, "aria-label": label, maxlength: 255, value: route.query[name] ?? "", onInput });
+  return el("input.search", {
+    type: "search",
+    name,
+    placeholder: label,
+    "aria-label": label,
+    maxlength: 255,
+    value: route.query[name] ?? "",
+    onInput,
+  });
 }
 
 function recordTable({ records }) {
-  return table(COLUMNS, records.toReversed(), empty("No matching records"), { pageSize: PAGE_RECORDS, rowKey: (record) => record.index });
+  return table(COLUMNS, records.toReversed(), empty("No matching records"), {
+    pageSize: PAGE_RECORDS,
+    rowKey: (record) => record.index,
+  });
 }
 
 export default component([], () => {
@@ -54,9 +69,13 @@ export default component([], () => {
       subtitle: "Changes and denied requests, newest first.",
       actions: [
         route.query.before && button("Latest", () => setQuery({ before: "" })),
-        audit.data?.records.length === PAGE_RECORDS && button("Earlier", () => setQuery({ before: audit.data.records[0].index })),
+        audit.data?.records.length === PAGE_RECORDS &&
+          button("Earlier", () => setQuery({ before: audit.data.records[0].index })),
       ],
     }),
-    card("", [el("div.toolbar", filterField("actor", "Person or token"), filterField("subject", "Project or service")), loaded(audit, recordTable)]),
+    card("", [
+      el("div.toolbar", filterField("actor", "Person or token"), filterField("subject", "Project or service")),
+      loaded(audit, recordTable),
+    ]),
   ];
 });

@@ -28,7 +28,11 @@ export default component([], () => {
   async function openFile({ target }) {
     const [file] = target.files;
     if (file.size > FILE_BYTES_MAX) problem.value = `the file ${file.name} is larger than 1 MiB`;
-    else Object.assign(draft, { text: await file.text(), type: /\.ya?ml$/i.test(file.name) ? YAML : /\.json$/i.test(file.name) ? JSON_TYPE : TOML });
+    else
+      Object.assign(draft, {
+        text: await file.text(),
+        type: /\.ya?ml$/i.test(file.name) ? YAML : /\.json$/i.test(file.name) ? JSON_TYPE : TOML,
+      });
     target.value = "";
   }
 

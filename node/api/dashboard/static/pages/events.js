@@ -17,7 +17,10 @@ const SEVERITIES = [
 function isShown(event) {
   const { severity, q } = route.query;
   if (severity && event.severity !== "error" && event.severity !== severity) return false;
-  return !q || matches([withUserNames(event.message), event.kind, event.service, event.actor, nodeName(event.node)].join(" "), q);
+  return (
+    !q ||
+    matches([withUserNames(event.message), event.kind, event.service, event.actor, nodeName(event.node)].join(" "), q)
+  );
 }
 
 export default component([], () => {

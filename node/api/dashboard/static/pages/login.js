@@ -40,7 +40,10 @@ export const LoginPage = component([], () => {
 
     // The provider returns only to the addresses that an admin has listed.
     const [origin] = ssoOrigins.value;
-    return origin && el("p", "Single sign-on is available at ", el("a", { href: `${origin}/ui${location.hash}` }, origin), ".");
+    return (
+      origin &&
+      el("p", "Single sign-on is available at ", el("a", { href: `${origin}/ui${location.hash}` }, origin), ".")
+    );
   }
 
   function onSubmit(event) {
@@ -60,10 +63,26 @@ export const LoginPage = component([], () => {
         el("h1", "Sign in to Orca"),
         session.error ? errorBox(session.error) : session.notice && notice("warn", `${capitalize(session.notice)}.`),
         singleSignOn(),
-        el("p.muted", hasSsoHere() ? "You can also run " : "Run ", el("code", "orca web"), " for a one-time login link, or enter an API token."),
-        field("API token", el("input", { name: "token", type: "password", autocomplete: "off", placeholder: "orca-api-…", required: true, autofocus: true })),
+        el(
+          "p.muted",
+          hasSsoHere() ? "You can also run " : "Run ",
+          el("code", "orca web"),
+          " for a one-time login link, or enter an API token.",
+        ),
+        field(
+          "API token",
+          el("input", {
+            name: "token",
+            type: "password",
+            autocomplete: "off",
+            placeholder: "orca-api-…",
+            required: true,
+            autofocus: true,
+          }),
+        ),
         el(hasSsoHere() ? "button.button" : "button.button.primary", "Sign in"),
-        trustsLoopback.value && el("button.button", { type: "button", onClick: () => attempt(null) }, "Continue as local admin"),
+        trustsLoopback.value &&
+          el("button.button", { type: "button", onClick: () => attempt(null) }, "Continue as local admin"),
         el("p.muted.small", "To create a token, run", el("br"), el("code", "orca token create --api NAME")),
       ),
     );

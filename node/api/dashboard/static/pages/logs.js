@@ -7,7 +7,7 @@ import { LINES_MAX } from "../app/log-stream.js";
 import { route, setQuery } from "../app/router.js";
 import { component, computed, el, h, nextTick, reactive, ref, watch } from "../app/vue.js";
 import { button, card, empty, errorBox, notice, pageHeader, select, withCode } from "../components/basics.js";
-import { LogLine, downloadLines, escapePattern, literalPattern } from "../components/log-lines.js";
+import { downloadLines, escapePattern, LogLine, literalPattern } from "../components/log-lines.js";
 
 const HOUR_MS = 3_600_000;
 const PERIODS = [
@@ -31,7 +31,12 @@ function parameters(query) {
 }
 
 function scopes(selected) {
-  const names = new Set([...cluster.services.value.flatMap(({ project, id, runs }) => [project, id, ...runs.map((run) => run.id)]), selected].filter(Boolean));
+  const names = new Set(
+    [
+      ...cluster.services.value.flatMap(({ project, id, runs }) => [project, id, ...runs.map((run) => run.id)]),
+      selected,
+    ].filter(Boolean),
+  );
   return [["", "All projects"], ...[...names].map((name) => [name, name.includes("/") ? name : `Project ${name}`])];
 }
 
@@ -43,10 +48,28 @@ function localTime(text) {
 
 function searchForm(form) {
   const checkbox = (name, label) =>
-    el("label.checkbox", el("input", { type: "checkbox", name, checked: Boolean(form[name]), onChange: ({ target }) => (form[name] = target.checked ? "1" : "") }), label);
+    el(
+      "label.checkbox",
+      el("input", {
+        type: "checkbox",
+        name,
+        checked: Boolean(form[name]),
+        onChange: ({ target }) => (form[name] = target.checked ? "1" : ""),
+      }),
+      label,
+    );
   // An attribute, not the `value` property, which a re-render would reset while the date is incomplete.
   const moment = (name, label) =>
-    el("label.checkbox", label, el("input", { type: "datetime-local", name, "^value": localTime(route.query[name]), onChange: ({ target }) => (form[name] = Date.parse(target.value) || "") }));
+    el(
+      "label.checkbox",
+      label,
+      el("input", {
+        type: "datetime-local",
+        name,
+        "^value": localTime(route.query[name]),
+        onChange: ({ target }) => (form[name] = Date.parse(target.value) || ""),
+      }),
+    );
   const onSubmit = (event) => {
     event.preventDefault();
     setQuery(form);
@@ -54,10 +77,17 @@ function searchForm(form) {
   return el(
     "form.toolbar",
     { onSubmit },
-    el("input.search", { type: "search", placeholder: "Text to find", "aria-label": "Text to find", value: form.q, onInput: ({ target }) => (form.q = target.value) }),
+    el("input.search", {
+      type: "search",
+      placeholder: "Text to find",
+      "aria-label": "Text to find",
+      value: form.q,
+      onInput: ({ target }) => (form.q = target.value),
+    }),
     select("Services", scopes(form.scope), form.scope, (scope) => setQuery({ ...form, scope })),
     select("Period", PERIODS, form.hours, (hours) => setQuery({ ...form, hours })),
-    form.hours === "custom" && el("div.row", { key: `${route.query.from}-${route.query.to}` }, moment("from", "From"), moment("to", "to")),
+    form.hours === "custom" &&
+      el("div.row", { key: `${route.query.from}-${route.query.to}` }, moment("from", "From"), moment("to", "to")),
     checkbox("regex", "Regex"),
     checkbox("case", "Match case"),
     el("button.button.primary", "Search"),
@@ -68,7 +98,9 @@ export default component([], () => {
   const { result, search, loadOlder } = useLogSearch();
   const form = reactive({ ...BLANK });
   const view = ref(null);
-  const pattern = computed(() => (route.query.regex ? null : literalPattern(route.query.q, route.query.case ? "" : "i")));
+  const pattern = computed(() =>
+    route.query.regex ? null : literalPattern(route.query.q, route.query.case ? "" : "i"),
+  );
 
   async function run(query) {
     if (route.segments[0] !== "logs") return;
@@ -80,7 +112,10 @@ export default component([], () => {
 
   function placeholder() {
     if (result.isBusy) return el("div.empty", { "aria-busy": "true" }, "Searching…");
-    return !result.error && empty(result.gaps.length > 0 ? "No lines found in the logs that could be searched" : "No lines found");
+    return (
+      !result.error &&
+      empty(result.gaps.length > 0 ? "No lines found in the logs that could be searched" : "No lines found")
+    );
   }
 
   function footer() {
@@ -90,16 +125,26 @@ export default component([], () => {
       "footer.pager",
       el("span.muted", (hasOlder ? "The newest " : "") + count(lines.length, "line")),
       hasOlder && button("Load older", loadOlder, { kind: "small", disabled }),
-      button("Download", () => downloadLines("search", [...gaps, ...lines]), { kind: "small", disabled: lines.length === 0 && "No lines" }),
+      button("Download", () => downloadLines("search", [...gaps, ...lines]), {
+        kind: "small",
+        disabled: lines.length === 0 && "No lines",
+      }),
     );
   }
 
   return () => [
-    pageHeader({ title: "Logs", subtitle: "Search every node, including the output of replaced replicas and removed services." }),
+    pageHeader({
+      title: "Logs",
+      subtitle: "Search every node, including the output of replaced replicas and removed services.",
+    }),
     card("", [
       searchForm(form),
       result.error && errorBox(result.error),
-      result.gaps.length > 0 && notice("warn", result.gaps.map((gap) => el("p", withCode(capitalize(gap.text))))),
+      result.gaps.length > 0 &&
+        notice(
+          "warn",
+          result.gaps.map((gap) => el("p", withCode(capitalize(gap.text)))),
+        ),
       el(
         "div.logs",
         { ref: view, tabindex: 0, role: "region", "aria-label": "Log lines" },

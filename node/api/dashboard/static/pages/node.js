@@ -4,12 +4,25 @@ import { post } from "../app/api.js";
 import { cluster, findNode, withUserNames } from "../app/cluster.js";
 import { bytes, capitalize, count, cpu, serviceName } from "../app/format.js";
 import { nodeHealth } from "../app/health.js";
-import { RANGES, UNITS, linesOf, rangeOf, seriesOf, useSeries } from "../app/metrics.js";
+import { linesOf, RANGES, rangeOf, seriesOf, UNITS, useSeries } from "../app/metrics.js";
 import { usePoll } from "../app/polling.js";
 import { hasAllProjects } from "../app/session.js";
 import { component, el, h } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
-import { badge, button, card, empty, facts, filterSelect, link, loaded, notice, pageHeader, tag, time } from "../components/basics.js";
+import {
+  badge,
+  button,
+  card,
+  empty,
+  facts,
+  filterSelect,
+  link,
+  loaded,
+  notice,
+  pageHeader,
+  tag,
+  time,
+} from "../components/basics.js";
 import { chart } from "../components/chart.js";
 import { field, openDialog } from "../components/dialog.js";
 import { roleTag } from "../components/node-card.js";
@@ -37,11 +50,16 @@ const GPU_COLUMNS = [
 
 const NodeCharts = component(["node"], (props) => {
   const series = useSeries({ of: "nodes", figure: [...CHARTS, ...GPU_CHARTS].map(([, figure]) => figure) });
-  const draw = (reply) => ([title, figure, unit, convert = (value) => value]) => {
-    const own = seriesOf(reply, figure).filter((one) => one.node === props.node.id);
-    const lines = linesOf(own, () => props.node.name).map((line) => ({ ...line, points: line.points.map(([atS, value]) => [atS, convert(value)]) }));
-    return chart(title, lines, rangeOf(reply), unit, "The node reported no metrics.");
-  };
+  const draw =
+    (reply) =>
+    ([title, figure, unit, convert = (value) => value]) => {
+      const own = seriesOf(reply, figure).filter((one) => one.node === props.node.id);
+      const lines = linesOf(own, () => props.node.name).map((line) => ({
+        ...line,
+        points: line.points.map(([atS, value]) => [atS, convert(value)]),
+      }));
+      return chart(title, lines, rangeOf(reply), unit, "The node reported no metrics.");
+    };
   return () => [
     el("div.row", filterSelect("range", "Time range", RANGES)),
     loaded(series, (reply) => [
@@ -55,7 +73,10 @@ function actions(node, care) {
   const action = (label, path, text, done, { asksReason = false, isDestructive = false } = {}) => {
     const options = {
       title: `${label} ${node.name}?`,
-      body: () => [text.map((line) => el("p", line)), asksReason && field("Reason (optional)", el("input", { name: "reason" }))],
+      body: () => [
+        text.map((line) => el("p", line)),
+        asksReason && field("Reason (optional)", el("input", { name: "reason" })),
+      ],
       confirm: label,
       done: `${done} ${node.name}`,
       isDestructive,
@@ -63,13 +84,18 @@ function actions(node, care) {
     };
     return button(label, () => openDialog(options), { role: "admin", kind: isDestructive ? "caution" : "" });
   };
-  const drainText = [`No new replicas are placed here, and its ${count(node.replicas.length, "replica")} will move to other nodes.`];
+  const drainText = [
+    `No new replicas are placed here, and its ${count(node.replicas.length, "replica")} will move to other nodes.`,
+  ];
   if (care?.volumes.length > 0) drainText.push(`Volumes do not move: ${care.volumes.join("; ")}`);
   return [
     node.availability === "active"
-      ? action("Cordon", "/cordon", ["Running replicas stay, but no new ones are placed here."], "Cordoned", { asksReason: true })
+      ? action("Cordon", "/cordon", ["Running replicas stay, but no new ones are placed here."], "Cordoned", {
+          asksReason: true,
+        })
       : action("Make schedulable", "/undrain", ["New replicas can be placed here again."], "Scheduling resumed on"),
-    node.availability !== "draining" && action("Drain", "/drain", drainText, "Draining", { asksReason: true, isDestructive: true }),
+    node.availability !== "draining" &&
+      action("Drain", "/drain", drainText, "Draining", { asksReason: true, isDestructive: true }),
   ];
 }
 
@@ -77,13 +103,24 @@ function drainNotice(care) {
   const left = care.availability === "draining" ? care.left : [];
   return notice(
     "warn",
-    el("strong", capitalize(care.availability), care.by && ` by ${withUserNames(care.by)}`, care.since_ms && [" ", time(care.since_ms)], care.reason && `: ${care.reason}`),
-    left.length > 0 && el("ul", left.map((one) => el("li", `${serviceName(one.service)}.${one.slot + 1}: ${one.reason}`))),
+    el(
+      "strong",
+      capitalize(care.availability),
+      care.by && ` by ${withUserNames(care.by)}`,
+      care.since_ms && [" ", time(care.since_ms)],
+      care.reason && `: ${care.reason}`,
+    ),
+    left.length > 0 &&
+      el(
+        "ul",
+        left.map((one) => el("li", `${serviceName(one.service)}.${one.slot + 1}: ${one.reason}`)),
+      ),
   );
 }
 
 function details({ id, facts: own, member }, care) {
-  const runtime = ({ kind, is_available, version, reason }) => el("div", `${kind} ${is_available ? version : `unavailable: ${reason}`}`);
+  const runtime = ({ kind, is_available, version, reason }) =>
+    el("div", `${kind} ${is_available ? version : `unavailable: ${reason}`}`);
   const labels = Object.entries({ ...own?.labels, ...care?.labels }).map(([name, value]) => tag(`${name}=${value}`));
   const host = facts([
     ["CPU", own && cpu(own.cpu_milli)],
@@ -100,7 +137,11 @@ function details({ id, facts: own, member }, care) {
     ["Version", own?.version],
     ["Labels", labels.length > 0 && el("div.chips", labels)],
   ]);
-  return el("div.columns", own && card("Host", el("div.card-body", host)), card("Membership", el("div.card-body", membership)));
+  return el(
+    "div.columns",
+    own && card("Host", el("div.card-body", host)),
+    card("Membership", el("div.card-body", membership)),
+  );
 }
 
 export default component(["id"], (props) => {

@@ -2,7 +2,7 @@
 
 import { cluster, isVoter } from "../app/cluster.js";
 import { count, matches } from "../app/format.js";
-import { URGENCY, nodeHealth } from "../app/health.js";
+import { nodeHealth, URGENCY } from "../app/health.js";
 import { useNodeUsage } from "../app/metrics.js";
 import { nodeLink, route } from "../app/router.js";
 import { component, el, h } from "../app/vue.js";
@@ -38,7 +38,12 @@ export default component([], () => {
   return () => {
     const nodes = cluster.nodes.value;
     const columns = [
-      { title: "Node", kind: "tight", sort: (node) => node.name, cell: (node) => el("a.name", { href: nodeLink(node.id) }, node.name) },
+      {
+        title: "Node",
+        kind: "tight",
+        sort: (node) => node.name,
+        cell: (node) => el("a.name", { href: nodeLink(node.id) }, node.name),
+      },
       { title: "Status", sort: (node) => URGENCY[nodeHealth(node).tone], cell: (node) => badge(nodeHealth(node)) },
       { title: "Role", sort: (node) => node.role, cell: roleTag },
       { title: "Replicas", kind: "number", sort: (node) => node.replicas.length, cell: (node) => node.replicas.length },
@@ -51,7 +56,10 @@ export default component([], () => {
     ];
     const shown = nodes.filter((node) => matches(searchText(node), route.query.q));
     return [
-      pageHeader({ title: "Nodes", subtitle: `${count(nodes.length, "node")}, ${count(nodes.filter(isVoter).length, "voter")}` }),
+      pageHeader({
+        title: "Nodes",
+        subtitle: `${count(nodes.length, "node")}, ${count(nodes.filter(isVoter).length, "voter")}`,
+      }),
       card("", [
         el("div.toolbar", searchField("Search by name, address, label or GPU")),
         loaded(cluster.members, () => table(columns, shown, empty("No nodes match"))),

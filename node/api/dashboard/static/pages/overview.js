@@ -2,7 +2,7 @@
 
 import { cluster, isVoter, nodeName } from "../app/cluster.js";
 import { count } from "../app/format.js";
-import { URGENCY, nodeHealth } from "../app/health.js";
+import { nodeHealth, URGENCY } from "../app/health.js";
 import { useNodeUsage } from "../app/metrics.js";
 import { alertLink } from "../app/router.js";
 import { component, el } from "../app/vue.js";
@@ -18,12 +18,24 @@ const NODES_MAX = 12;
 const SERVICES_MAX = 8;
 
 function tile(href, label, value, note, tone) {
-  return el("a.tile.card", { href }, el("span.muted", label), el("strong", value), el("span.note", el("span.dot", { class: tone }), note));
+  return el(
+    "a.tile.card",
+    { href },
+    el("span.muted", label),
+    el("strong", value),
+    el("span.note", el("span.dot", { class: tone }), note),
+  );
 }
 
 function serviceTile({ services, unhealthy }) {
   if (unhealthy === 0) return tile("#/services", "Services", services, "No problems", "good");
-  return tile("#/services?status=attention", "Services", services, `${unhealthy} ${unhealthy === 1 ? "needs" : "need"} attention`, "bad");
+  return tile(
+    "#/services?status=attention",
+    "Services",
+    services,
+    `${unhealthy} ${unhealthy === 1 ? "needs" : "need"} attention`,
+    "bad",
+  );
 }
 
 function replicaTile({ replicas: total, ready, failing }) {
@@ -40,16 +52,35 @@ function nodeTiles(nodes, leader) {
   const hasQuorum = leader && cluster.quorum.data?.has_quorum;
   const quorumTone = !hasQuorum ? "bad" : alive < voters.length ? "warn" : "good";
   return [
-    tile("#/nodes", "Nodes", `${nodes.length - down}/${nodes.length}`, down > 0 ? `${down} unreachable` : "All reachable", down > 0 ? "bad" : "good"),
-    tile("#/nodes", "Voters", `${alive}/${voters.length}`, hasQuorum ? `Leader: ${nodeName(leader)}` : "No leader", quorumTone),
+    tile(
+      "#/nodes",
+      "Nodes",
+      `${nodes.length - down}/${nodes.length}`,
+      down > 0 ? `${down} unreachable` : "All reachable",
+      down > 0 ? "bad" : "good",
+    ),
+    tile(
+      "#/nodes",
+      "Voters",
+      `${alive}/${voters.length}`,
+      hasQuorum ? `Leader: ${nodeName(leader)}` : "No leader",
+      quorumTone,
+    ),
   ];
 }
 
 function alertTile(firing) {
-  if (!cluster.alerts.data) return tile("#/alerts", "Alerts", "–", cluster.alerts.error ? "Unavailable" : "Checking…", "muted");
+  if (!cluster.alerts.data)
+    return tile("#/alerts", "Alerts", "–", cluster.alerts.error ? "Unavailable" : "Checking…", "muted");
   const errors = firing.filter((alert) => alert.severity === "error").length;
   if (errors > 0) return tile("#/alerts", "Alerts", firing.length, count(errors, "error"), "bad");
-  return tile("#/alerts", "Alerts", firing.length, firing.length > 0 ? "No errors" : "None firing", firing.length > 0 ? "warn" : "good");
+  return tile(
+    "#/alerts",
+    "Alerts",
+    firing.length,
+    firing.length > 0 ? "No errors" : "None firing",
+    firing.length > 0 ? "warn" : "good",
+  );
 }
 
 /** The alerts with the greatest impact in full, and then the names of the others. */
@@ -57,7 +88,8 @@ function alertsCard(firing) {
   const others = firing.slice(ALERTS_MAX);
   const links = others.slice(0, ALERT_LINKS_MAX).map((alert) => link(alertLink(alert.id), alertTitle(alert)));
   const rest = others.length > ALERT_LINKS_MAX && link("#/alerts", "and others");
-  const more = others.length > 0 && el("footer.pager", el("span.links", el("strong", `${others.length} more:`), links, rest));
+  const more =
+    others.length > 0 && el("footer.pager", el("span.links", el("strong", `${others.length} more:`), links, rest));
   return card("Firing alerts", [alertList(firing.slice(0, ALERTS_MAX)), more], link("#/alerts", "View all"));
 }
 
@@ -68,14 +100,37 @@ export default component([], () => {
   function content(status) {
     if (!cluster.members.data || !cluster.quorum.data) return empty("Loading…");
     const [services, nodes, firing] = [cluster.services.value, cluster.nodes.value, cluster.firing.value];
-    const shownNodes = nodes.toSorted((a, b) => URGENCY[nodeHealth(a).tone] - URGENCY[nodeHealth(b).tone]).slice(0, NODES_MAX);
+    const shownNodes = nodes
+      .toSorted((a, b) => URGENCY[nodeHealth(a).tone] - URGENCY[nodeHealth(b).tone])
+      .slice(0, NODES_MAX);
     const noServices = empty("No services yet", link("#/deploy", "Deploy your first service"));
     return [
-      el("div.tiles", serviceTile(status.counts), replicaTile(status.counts), nodeTiles(nodes, status.leader), alertTile(firing)),
+      el(
+        "div.tiles",
+        serviceTile(status.counts),
+        replicaTile(status.counts),
+        nodeTiles(nodes, status.leader),
+        alertTile(firing),
+      ),
       firing.length > 0 && alertsCard(firing),
-      card("Nodes and replica placement", el("div.node-grid", shownNodes.map((node) => nodeCard(node, usageOf(node.id)))), link("#/nodes", "View all")),
-      card("Services", serviceTable(byUrgency(services).slice(0, SERVICES_MAX), noServices), link("#/services", "View all")),
-      card("Recent events", loaded(events, (reply) => eventTable(reply.events)), link("#/events", "View all")),
+      card(
+        "Nodes and replica placement",
+        el(
+          "div.node-grid",
+          shownNodes.map((node) => nodeCard(node, usageOf(node.id))),
+        ),
+        link("#/nodes", "View all"),
+      ),
+      card(
+        "Services",
+        serviceTable(byUrgency(services).slice(0, SERVICES_MAX), noServices),
+        link("#/services", "View all"),
+      ),
+      card(
+        "Recent events",
+        loaded(events, (reply) => eventTable(reply.events)),
+        link("#/events", "View all"),
+      ),
     ];
   }
 

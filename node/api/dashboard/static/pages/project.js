@@ -25,12 +25,18 @@ function header({ name, condition, protection, counts }, services) {
     parent: { href: "#/projects", label: "Projects" },
     status: [badge(condition), protection && protection.tone !== "muted" && badge(protection)],
     subtitle: `${counts.text} · ${counts.ready} of ${count(counts.replicas, "replica")} ready`,
-    actions: services.length > 0 && projectActions(name, services.flatMap((service) => [service, ...service.runs])),
+    actions:
+      services.length > 0 &&
+      projectActions(
+        name,
+        services.flatMap((service) => [service, ...service.runs]),
+      ),
   });
 }
 
 export default component(["id"], ({ id: project }) => {
-  if (!canAccess(project)) return () => empty(`No access to project ${project}`, link("#/projects", "View your projects"));
+  if (!canAccess(project))
+    return () => empty(`No access to project ${project}`, link("#/projects", "View your projects"));
   const details = usePoll(() => projectPath(project));
   const restore = usePoll(() => projectPath(project, "/restore"));
   const secrets = usePoll(() => "/v1/secrets", 5000);
@@ -39,7 +45,11 @@ export default component(["id"], ({ id: project }) => {
 
   const volumesAndSecrets = () => [
     card("Volumes", h(VolumeTable, { project })),
-    card("Secrets", loaded(secrets, (reply) => secretTable(ownSecrets(reply), empty("No secrets"))), addSecretButton("small", project)),
+    card(
+      "Secrets",
+      loaded(secrets, (reply) => secretTable(ownSecrets(reply), empty("No secrets"))),
+      addSecretButton("small", project),
+    ),
   ];
 
   function content(reply) {
@@ -57,7 +67,11 @@ export default component(["id"], ({ id: project }) => {
       restore.data && !isCopying && restoreNotice(restore.data),
       isDataDown && failoverCard(reply),
       alerts.length > 0 && card("Firing alerts", alertList(alerts)),
-      card("Services", serviceTable(byUrgency(services), empty("No services")), link(logsLink({ scope: project }), "Search logs")),
+      card(
+        "Services",
+        serviceTable(byUrgency(services), empty("No services")),
+        link(logsLink({ scope: project }), "Search logs"),
+      ),
       el("div.columns.top-aligned", deployCard(reply), h(RestoreCard, { project, deploys: reply.deploys })),
       !isDataDown && failoverCard(reply),
       reply.schedules.map(scheduleCard),
@@ -69,6 +83,9 @@ export default component(["id"], ({ id: project }) => {
   return () => {
     if (details.error?.status !== 404) return loaded(cluster.status, () => loaded(details, content));
     // Secrets can be set before the first deploy, and volumes outlive the last service.
-    return [pageHeader({ title: project, parent: { href: "#/projects", label: "Projects" }, subtitle: "No services" }), volumesAndSecrets()];
+    return [
+      pageHeader({ title: project, parent: { href: "#/projects", label: "Projects" }, subtitle: "No services" }),
+      volumesAndSecrets(),
+    ];
   };
 });

@@ -4,7 +4,18 @@ import { capitalize, matches, nodeNow } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { route } from "../app/router.js";
 import { component, el } from "../app/vue.js";
-import { badge, card, empty, linkToService, loaded, muted, none, pageHeader, searchField, time } from "../components/basics.js";
+import {
+  badge,
+  card,
+  empty,
+  linkToService,
+  loaded,
+  muted,
+  none,
+  pageHeader,
+  searchField,
+  time,
+} from "../components/basics.js";
 import { routeText } from "../components/service-table.js";
 import { table } from "../components/table.js";
 
@@ -18,17 +29,26 @@ function routeStatus({ state, copies = [] }) {
 function targets({ service, copies = [] }) {
   const chip = ({ slot, node_name, reason, percent }) => {
     const share = percent === undefined ? "" : ` · ${Math.round(percent)}%`;
-    return el("span.chip", { class: reason ? "muted" : "good", title: reason }, `${service.split("/")[1]}.${slot + 1} on ${node_name}${share}`);
+    return el(
+      "span.chip",
+      { class: reason ? "muted" : "good", title: reason },
+      `${service.split("/")[1]}.${slot + 1} on ${node_name}${share}`,
+    );
   };
   const hidden = copies.length - TARGETS_MAX;
-  return copies.length > 0 ? el("div.chips", copies.slice(0, TARGETS_MAX).map(chip), hidden > 0 && muted(`+${hidden} more`)) : none();
+  return copies.length > 0
+    ? el("div.chips", copies.slice(0, TARGETS_MAX).map(chip), hidden > 0 && muted(`+${hidden} more`))
+    : none();
 }
 
 const ROUTE_COLUMNS = [
   {
     title: "Route",
     sort: routeText,
-    cell: (one) => [el("strong", routeText(one)), [...(one.conditions ?? []), ...(one.rules ?? [])].map((text) => el("div.detail", text))],
+    cell: (one) => [
+      el("strong", routeText(one)),
+      [...(one.conditions ?? []), ...(one.rules ?? [])].map((text) => el("div.detail", text)),
+    ],
   },
   { title: "Service", sort: (one) => one.service, cell: (one) => linkToService(one.service) },
   { title: "Status", cell: routeStatus },
@@ -53,14 +73,24 @@ const CERTIFICATE_COLUMNS = [
 ];
 
 function certificateTable({ certificates, issuer }) {
-  const help = issuer ? "No route has a public domain." : ["HTTPS uses the cluster CA. To get public certificates, see ", el("code", "orca certs --help"), "."];
+  const help = issuer
+    ? "No route has a public domain."
+    : ["HTTPS uses the cluster CA. To get public certificates, see ", el("code", "orca certs --help"), "."];
   const shown = certificates.filter((one) => matches(`${one.domain} ${one.service ?? ""}`, route.query.q));
-  return table(CERTIFICATE_COLUMNS, shown, certificates.length > 0 ? empty("No certificates match") : empty("No public certificates", help));
+  return table(
+    CERTIFICATE_COLUMNS,
+    shown,
+    certificates.length > 0 ? empty("No certificates match") : empty("No public certificates", help),
+  );
 }
 
 function routeTable({ routes }) {
   const shown = routes.filter((one) => matches(`${routeText(one)} ${one.service}`, route.query.q));
-  return table(ROUTE_COLUMNS, shown, routes.length > 0 ? empty("No routes match") : empty("No routes", "Give a service a domain or path to publish it."));
+  return table(
+    ROUTE_COLUMNS,
+    shown,
+    routes.length > 0 ? empty("No routes match") : empty("No routes", "Give a service a domain or path to publish it."),
+  );
 }
 
 export default component([], () => {
@@ -69,6 +99,10 @@ export default component([], () => {
   return () => [
     pageHeader({ title: "Routes", subtitle: "Every node serves these routes, matched in this order." }),
     card("", [el("div.toolbar", searchField("Search by domain, path or service")), loaded(routes, routeTable)]),
-    card("Certificates", loaded(certificates, certificateTable), certificates.data?.issuer && muted(certificates.data.issuer.directory)),
+    card(
+      "Certificates",
+      loaded(certificates, certificateTable),
+      certificates.data?.issuer && muted(certificates.data.issuer.directory),
+    ),
   ];
 });

@@ -15,7 +15,11 @@ function list({ secrets }) {
 export default component([], () => {
   const secrets = usePoll(() => "/v1/secrets", 5000);
   return () => [
-    pageHeader({ title: "Secrets", subtitle: ["Values are never shown. A service refers to one as ", el("code", "${secrets.NAME}")], actions: addSecretButton("primary") }),
+    pageHeader({
+      title: "Secrets",
+      subtitle: ["Values are never shown. A service refers to one as ", el("code", "${secrets.NAME}")],
+      actions: addSecretButton("primary"),
+    }),
     card("", [el("div.toolbar", searchField("Search by secret, project or service")), loaded(secrets, list)]),
   ];
 });

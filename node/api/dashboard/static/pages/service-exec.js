@@ -11,7 +11,8 @@ import { canExec } from "../components/replica-table.js";
 const encoder = new TextEncoder();
 
 /** Split a command line at spaces, except inside quotes. */
-const words = (line) => (line.match(/(?:"[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
+const words = (line) =>
+  (line.match(/(?:"[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
 
 export const ExecTab = component(["service", "spec"], (props) => {
   const command = ref("sh");
@@ -30,7 +31,13 @@ export const ExecTab = component(["service", "spec"], (props) => {
   }
 
   function connect(replica) {
-    const query = { command: words(command.value), tty: true, stdin: true, env: "TERM=xterm-256color", ...terminal.value.size };
+    const query = {
+      command: words(command.value),
+      tty: true,
+      stdin: true,
+      env: "TERM=xterm-256color",
+      ...terminal.value.size,
+    };
     const opened = openSocket(withQuery(`/v1/allocations/${encodeURIComponent(replica.id)}/exec`, query));
     let ending = "The node refused the connection or is unreachable";
     socket.value = opened;
@@ -54,11 +61,17 @@ export const ExecTab = component(["service", "spec"], (props) => {
 
   return () => {
     if (denial("deployer")) return card("", empty("Exec is not available", `${denial("deployer")}.`));
-    if (props.service.runtime === "wasm") return card("", empty("Exec is not available", "WebAssembly replicas have no shell."));
+    if (props.service.runtime === "wasm")
+      return card("", empty("Exec is not available", "WebAssembly replicas have no shell."));
     const replicas = props.service.allocations.filter(canExec);
     const chosen = replicas.find(({ id }) => id === route.query.replica) ?? replicas[0];
-    const disabled = (!chosen && "No replica is running") || (!terminal.value && "Loading") || (!command.value.trim() && "Enter a command");
-    const options = chosen ? replicas.map((one) => [one.id, `${replicaName(one)} on ${one.node_name}`]) : [["", "No running replica"]];
+    const disabled =
+      (!chosen && "No replica is running") ||
+      (!terminal.value && "Loading") ||
+      (!command.value.trim() && "Enter a command");
+    const options = chosen
+      ? replicas.map((one) => [one.id, `${replicaName(one)} on ${one.node_name}`])
+      : [["", "No running replica"]];
     return card("", [
       el(
         "div.toolbar",
@@ -69,7 +82,9 @@ export const ExecTab = component(["service", "spec"], (props) => {
           onInput: (event) => (command.value = event.target.value),
           onKeydown: (event) => event.key === "Enter" && !disabled && !socket.value && connect(chosen),
         }),
-        socket.value ? button("Disconnect", () => socket.value.close()) : button("Connect", () => connect(chosen), { kind: "primary", disabled }),
+        socket.value
+          ? button("Disconnect", () => socket.value.close())
+          : button("Connect", () => connect(chosen), { kind: "primary", disabled }),
       ),
       el("iframe.terminal", { src: "/ui/terminal/frame.html", title: "Terminal", onLoad: onFrameLoad }),
       el(

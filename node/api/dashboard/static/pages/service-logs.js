@@ -5,7 +5,7 @@ import { useLogs } from "../app/log-stream.js";
 import { logsLink, navigate, route } from "../app/router.js";
 import { component, computed, el, h, nextTick, ref, shallowRef, watch } from "../app/vue.js";
 import { button, card, empty, errorBox, filterCheckbox, filterSelect, searchField } from "../components/basics.js";
-import { LogLine, downloadLines, literalPattern } from "../components/log-lines.js";
+import { downloadLines, LogLine, literalPattern } from "../components/log-lines.js";
 
 const SHOWN_MAX = 1000;
 
@@ -36,14 +36,21 @@ export const LogsTab = component(["service", "spec"], (props) => {
 
   function footer() {
     const total = (frozen.value ?? logs.lines).length;
-    const [status, tone] = frozen.value ? ["Paused", "warn"] : logs.isConnected ? ["Following", "good"] : ["Not following", "muted"];
+    const [status, tone] = frozen.value
+      ? ["Paused", "warn"]
+      : logs.isConnected
+        ? ["Following", "good"]
+        : ["Not following", "muted"];
     const size = search.value ? `${found.value.length} of ${count(total, "line")} match` : count(total, "line");
     const cut = found.value.length > SHOWN_MAX ? `, showing the last ${SHOWN_MAX.toLocaleString("en")}` : "";
     return el("footer.pager", el("span.muted", size + cut), el("span.dot", { class: tone }), status);
   }
 
   return () => {
-    const replicas = props.service.allocations.map((replica) => [replica.id, `${replicaName(replica)} (revision ${replica.revision})`]);
+    const replicas = props.service.allocations.map((replica) => [
+      replica.id,
+      `${replicaName(replica)} (revision ${replica.revision})`,
+    ]);
     const selected = route.query.replica;
     if (selected && !replicas.some(([id]) => id === selected)) replicas.push([selected, "Replaced replica"]);
     return card("", [

@@ -1,6 +1,6 @@
 // Resource and traffic charts of a service.
 
-import { RANGES, UNITS, linesOf, rangeOf, seriesOf, useSeries } from "../app/metrics.js";
+import { linesOf, RANGES, rangeOf, seriesOf, UNITS, useSeries } from "../app/metrics.js";
 import { component, el } from "../app/vue.js";
 import { filterSelect, loaded } from "../components/basics.js";
 import { chart } from "../components/chart.js";
@@ -11,7 +11,8 @@ export const MetricsTab = component(["service", "spec"], (props) => {
 
   function usageCharts(reply) {
     // During a rollout, the old and the new replica share a name.
-    const lines = (figure) => linesOf(seriesOf(reply, figure), (one) => `${props.service.name}.${one.slot + 1}`, Math.max);
+    const lines = (figure) =>
+      linesOf(seriesOf(reply, figure), (one) => `${props.service.name}.${one.slot + 1}`, Math.max);
     const hint = "No replica ran in this period.";
     return el(
       "div.columns",

@@ -16,8 +16,14 @@ function revisionCard(service, { revision, is_current, created_at_ms, cause, aut
     { key: revision },
     el(
       "header",
-      el("div.row", el("h2", `Revision ${revision}`), is_current && badge({ label: "Current", tone: "info" }), muted(`${capitalize(cause)} · `, time(created_at_ms), author && ` · by ${withUserNames(author)}`)),
-      service.earlier_revisions.includes(revision) && button("Roll back to this", rollback, { role: "deployer", kind: "small" }),
+      el(
+        "div.row",
+        el("h2", `Revision ${revision}`),
+        is_current && badge({ label: "Current", tone: "info" }),
+        muted(`${capitalize(cause)} · `, time(created_at_ms), author && ` · by ${withUserNames(author)}`),
+      ),
+      service.earlier_revisions.includes(revision) &&
+        button("Roll back to this", rollback, { role: "deployer", kind: "small" }),
     ),
     fields.length > 0 ? diff(fields) : el("div.card-body.mono.muted", workload),
   );

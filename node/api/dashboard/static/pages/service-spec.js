@@ -18,7 +18,13 @@ watch(
 async function beginEdit(id) {
   const { ticket } = await request("POST", "/v1/deploy-tickets");
   const { text, media_type, revision } = await get(servicePath(id, "/export?consistency=linearizable"));
-  drafts.set(id, { text, type: media_type, project: id.split("/")[0], revision, options: { ticket, keep_images: true } });
+  drafts.set(id, {
+    text,
+    type: media_type,
+    project: id.split("/")[0],
+    revision,
+    options: { ticket, keep_images: true },
+  });
 }
 
 function editor(service, draft) {
@@ -29,7 +35,11 @@ function editor(service, draft) {
     el("span.push", button("Discard", discard, { kind: "small" })),
   ];
   return [
-    service.revision > draft.revision && notice("warn", `The service is now at revision ${service.revision}. Discard this edit and start again to keep that change.`),
+    service.revision > draft.revision &&
+      notice(
+        "warn",
+        `The service is now at revision ${service.revision}. Discard this edit and start again to keep that change.`,
+      ),
     service.is_stopped && notice("warn", "This service is stopped. Deploying starts it."),
     h(DeployForm, { draft, toolbar, afterDeploy: discard }),
   ];
@@ -49,8 +59,11 @@ export const SpecTab = component(["service", "spec"], (props) => {
     const draft = drafts.get(props.service.id);
     return [
       error.value && errorBox(error.value),
-      inexact.length > 0 && notice("info", `Shown as JSON, because a service file cannot express its ${inexact.join(", ")} exactly.`),
-      draft ? editor(props.service, draft) : card(`Revision ${revision}`, el("pre.code", text), button("Edit", edit, { role: "deployer", kind: "small" })),
+      inexact.length > 0 &&
+        notice("info", `Shown as JSON, because a service file cannot express its ${inexact.join(", ")} exactly.`),
+      draft
+        ? editor(props.service, draft)
+        : card(`Revision ${revision}`, el("pre.code", text), button("Edit", edit, { role: "deployer", kind: "small" })),
     ];
   }
 

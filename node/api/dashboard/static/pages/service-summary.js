@@ -24,17 +24,31 @@ function progress(service) {
   const wanted = service.allocations.filter(isWanted);
   // A completed rollout keeps replicas of earlier revisions if their settings did not change.
   const updated = wanted.filter((replica) => rollout.state === "completed" || replica.revision === rollout.revision);
-  const ready = updated.filter((replica) => replica.silent_ms === null && (replica.is_ready || replica.phase === "completed")).length;
+  const ready = updated.filter(
+    (replica) => replica.silent_ms === null && (replica.is_ready || replica.phase === "completed"),
+  ).length;
   const parts = [
     [ready, "ready", "good"],
     [updated.length - ready, "not ready", rollout.state === "progressing" ? "info" : "bad"],
     [wanted.length - updated.length, "on an earlier revision", "muted"],
     [service.replicas - wanted.length, "not placed", "warn"],
   ].filter(([size]) => size > 0);
-  const range = { role: "progressbar", "aria-label": "Ready replicas", "aria-valuenow": ready, "aria-valuemax": service.replicas };
+  const range = {
+    role: "progressbar",
+    "aria-label": "Ready replicas",
+    "aria-valuenow": ready,
+    "aria-valuemax": service.replicas,
+  };
   return [
-    el("div.progress", range, parts.map(([size, label, tone]) => el("span", { key: label, class: tone, style: { flexGrow: size } }))),
-    el("ul.legend", parts.map(([size, label, tone]) => el("li", el("span.dot", { class: tone }), `${size} ${label}`))),
+    el(
+      "div.progress",
+      range,
+      parts.map(([size, label, tone]) => el("span", { key: label, class: tone, style: { flexGrow: size } })),
+    ),
+    el(
+      "ul.legend",
+      parts.map(([size, label, tone]) => el("li", el("span.dot", { class: tone }), `${size} ${label}`)),
+    ),
   ];
 }
 
@@ -49,7 +63,11 @@ function rolloutCard(service) {
     rollout.state === "awaiting" && el("div.row", actionButton(service, "promote", "primary")),
     rollout.state === "progressing" && el("div.row", actionButton(service, rollout.is_paused ? "resume" : "pause")),
   );
-  return card(title, body, badge(rollout.is_paused ? { label: "Paused", tone: "warn" } : ROLLOUT_STATES[rollout.state]));
+  return card(
+    title,
+    body,
+    badge(rollout.is_paused ? { label: "Paused", tone: "warn" } : ROLLOUT_STATES[rollout.state]),
+  );
 }
 
 function detailsCard(service, { resources = {}, mounts = [], deploy = {} }) {
@@ -60,7 +78,10 @@ function detailsCard(service, { resources = {}, mounts = [], deploy = {} }) {
   ];
   const list = facts([
     ["Runtime", service.runtime === "wasm" ? "WebAssembly" : "Container"],
-    ["Digest", service.image_digest && el("span.mono", { title: service.image_digest }, service.image_digest.slice(0, 19))],
+    [
+      "Digest",
+      service.image_digest && el("span.mono", { title: service.image_digest }, service.image_digest.slice(0, 19)),
+    ],
     ["Strategy", capitalize(deploy.strategy ?? "rolling")],
     ["Limits", limits.filter(Boolean).join(", ") || "None"],
     ["Routes", service.routes.map((route) => el("div", routeText(route)))],
@@ -72,11 +93,16 @@ function detailsCard(service, { resources = {}, mounts = [], deploy = {} }) {
 export const SummaryTab = component(["service", "spec"], (props) => {
   const stats = usePoll(() => withQuery("/v1/stats", { service: props.service.id }), 5000);
   const project = usePoll(() => props.service.schedule && projectPath(props.service.project));
-  const ownSchedule = ({ schedules }) => schedules.filter(({ service }) => service === props.service.id).map(scheduleCard);
+  const ownSchedule = ({ schedules }) =>
+    schedules.filter(({ service }) => service === props.service.id).map(scheduleCard);
   return () => [
-    [...new Set([props.service.blocked, props.service.postgres?.problem])].map((text) => text && notice("warn", withCode(text))),
+    [...new Set([props.service.blocked, props.service.postgres?.problem])].map(
+      (text) => text && notice("warn", withCode(text)),
+    ),
     el("div.columns", rolloutCard(props.service), detailsCard(props.service, props.spec)),
     props.service.postgres && postgresCard(props.service.postgres),
-    props.service.schedule ? loaded(project, ownSchedule) : card("Replicas", replicaTable(props.service.allocations, stats.data?.stats ?? [])),
+    props.service.schedule
+      ? loaded(project, ownSchedule)
+      : card("Replicas", replicaTable(props.service.allocations, stats.data?.stats ?? [])),
   ];
 });

@@ -20,7 +20,11 @@ import { SummaryTab } from "./service-summary.js";
 
 const EventsTab = component(["service", "spec"], (props) => {
   const events = useEvents(() => ({ service: props.service.id, limit: 200 }));
-  return () => card("", loaded(events, (reply) => eventTable(reply.events)));
+  return () =>
+    card(
+      "",
+      loaded(events, (reply) => eventTable(reply.events)),
+    );
 });
 
 const TABS = [
@@ -39,13 +43,17 @@ function content({ service, spec }) {
     (alert) => alert.service === service.id || alert.id === service.alert || alert.affected?.includes(service.id),
   );
   const failover = failoverOfService(service);
-  const tab = (one) => el("a", { href: serviceLink(service.id, one.path), "aria-current": one === current ? "page" : null }, one.label);
+  const tab = (one) =>
+    el("a", { href: serviceLink(service.id, one.path), "aria-current": one === current ? "page" : null }, one.label);
   return [
     pageHeader({
       title: serviceName(service.id),
       parent: { href: "#/services", label: "Services" },
       status: badge(service.condition),
-      subtitle: [`${service.workload} · revision ${service.revision} · project `, link(projectLink(service.project), service.project)],
+      subtitle: [
+        `${service.workload} · revision ${service.revision} · project `,
+        link(projectLink(service.project), service.project),
+      ],
       actions: serviceActions(service),
     }),
     el("nav.tabs", { "aria-label": "Service" }, TABS.map(tab)),

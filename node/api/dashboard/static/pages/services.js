@@ -19,8 +19,15 @@ const STATUSES = [
 function isShown(service) {
   const { q, project, status } = route.query;
   if (project && service.project !== project) return false;
-  if (status && !(status === "attention" ? needsAttention(service.health) : service.health.tone === status)) return false;
-  return !q || matches([service.id, service.workload, ...service.runs.map(({ id }) => id), ...service.routes.map(routeText)].join(" "), q);
+  if (status && !(status === "attention" ? needsAttention(service.health) : service.health.tone === status))
+    return false;
+  return (
+    !q ||
+    matches(
+      [service.id, service.workload, ...service.runs.map(({ id }) => id), ...service.routes.map(routeText)].join(" "),
+      q,
+    )
+  );
 }
 
 export default component([], () => {
@@ -33,7 +40,10 @@ export default component([], () => {
   return () => {
     const services = cluster.services.value;
     const projects = [...new Set(services.map((service) => service.project))];
-    const whenEmpty = services.length > 0 ? empty("No services match") : empty("No services yet", link("#/deploy", "Deploy your first service"));
+    const whenEmpty =
+      services.length > 0
+        ? empty("No services match")
+        : empty("No services yet", link("#/deploy", "Deploy your first service"));
     return [
       pageHeader({
         title: "Services",
