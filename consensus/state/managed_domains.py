@@ -20,7 +20,7 @@ def zone_of(state: ClusterState, domain: str) -> ZoneRecord | None:
 
 
 def routed_domains(state: ClusterState, zone: ZoneRecord) -> dict[str, bool]:
-    """Return the domains of routes and webhooks in `zone`, and whether each is approved."""
+    """Return the domains of routes, webhooks and the dashboard in `zone`, and whether each is approved."""
     uses = [
         (domain, _is_added_by_admin(state, spec, domain) or _is_shared(state, spec, domain))
         for spec in held_specs(state)
@@ -28,6 +28,9 @@ def routed_domains(state: ClusterState, zone: ZoneRecord) -> dict[str, bool]:
         if domain.endswith(zone.name)
     ]
     uses += [(pattern_of(hook.domain), not hook.projects) for hook in state.webhooks.values() if hook.domain]
+    if state.settings.dashboard_domain:
+        uses.append((state.settings.dashboard_domain, True))
+
     approved = {domain for domain, is_approved in uses if is_approved}
     approved |= {*zone.adopting, *(domain for domain, status in zone.domains.items() if status.is_owned)}
     return {
@@ -41,6 +44,8 @@ def challenge_zone(state: ClusterState, domain: str) -> ZoneRecord | None:
     """Return the zone in which DNS-01 challenges for `domain` may be answered."""
     zone = zone_of(state, domain)
     if zone is None or (domain in zone.domains and zone.domains[domain].is_owned):
+        return zone
+    if domain == state.settings.dashboard_domain:
         return zone
     return zone if any(_is_added_by_admin(state, spec, domain) for spec in held_specs(state)) else None
 

@@ -67,13 +67,36 @@ def claim_conflict(
     projects: Collection[ProjectName],
     node: NodeClaims = NodeClaims(),
 ) -> str:
-    """Return why an actor that is limited to `projects` may not deploy `specs`; it names nothing of other projects."""
+    """Return why an actor that is limited to `projects` may not deploy `specs`; it names nothing of other projects.
+
+    Empty `projects` means that the actor is not limited. Not even such an actor may take the dashboard's domain.
+    """
+    if rival := dashboard_rival(specs, state.settings.dashboard_domain):
+        return f"permission denied: {rival}, which is the domain of the dashboard; use another domain"
     if not projects or not any(spec.routes or any(_ports(spec, 0)) for spec in specs):
         return ""
     held = list(held_specs(state))
     own, others = [one for one in held if one.project in projects], [one for one in held if one.project not in projects]
     reasons = (_domain_conflicts(state, specs, own, others, node), _port_conflicts(specs, own, others, node))
     return next((f"permission denied: {reason}" for found in reasons for reason in found), "")
+
+
+def dashboard_rival(specs: Iterable[ServiceSpec], domain: str) -> str:
+    """Describe one of `specs` that could receive the requests of a dashboard at `domain`; empty if none could."""
+    if not domain:
+        return ""
+
+    wildcard = "*." + domain.partition(".")[2]
+    for spec in specs:
+        patterns = {pattern_of(route.domain) for route in spec.routes}
+        if domain in patterns:
+            return f"{display_name(spec.id)} has a route for {domain}"
+
+        # The ingress prefers the dashboard to a wildcard. But a browser reuses an HTTP/2 connection for every name in
+        # its certificate, and the ingress cannot see the requests in a connection that it passes through.
+        if spec.ingress.passes_tls and wildcard in patterns:
+            return f"{display_name(spec.id)} terminates TLS for a wildcard that covers {domain}"
+    return ""
 
 
 def held_specs(state: ClusterState) -> Iterator[ServiceSpec]:

@@ -6,6 +6,7 @@ the proxy or the API stops the node; its containers keep running and the next st
 
 import os
 from contextlib import AsyncExitStack
+from urllib.parse import urlsplit
 
 import trio
 
@@ -27,6 +28,7 @@ from node.api.server import Api, ApiAddresses, ApiListen
 from node.app_data.backup_setup import Backups
 from node.app_data.restore_setup import Restores
 from node.cluster.pki.setup import StartupTrust
+from node.cluster.session_lookup import session_lookup_feature
 from node.cluster.setup import ClusterServices
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.core.egress import Egress
@@ -96,6 +98,7 @@ class Agent:
         services = self._services = self._build_services(runtimes, monitoring, restores)
         self._features = [
             cluster.feature(),
+            session_lookup_feature(cluster.mesh, gate.sessions),
             backups.feature(),
             network.feature(),
             ingress.feature(),
@@ -178,6 +181,7 @@ class Agent:
             await (proxy_nursery or nursery).start(self._proxy.serve, ports.listeners, ports.tls_listeners)
             await cluster.bootstrap_before_serving()
             await self._start_api(nursery)
+            await self._start_api_for_ingress(nursery)
             self._ingress.routes.route_webhooks(await nursery.start(self._services.webhook_listener.run))
             for feature in features:
                 start_supervised(nursery, context.record, feature.tasks)
@@ -222,6 +226,7 @@ class Agent:
             owner_uid=os.getuid(),
             loopback=loopback,
             admin_group=config.api.admin_group,
+            trusted_proxies=config.proxy.trusted_proxies,
         )
 
     def _build_network(self, runtimes: Runtimes) -> Network:
@@ -236,6 +241,7 @@ class Agent:
             port=config.api_port and config.api_port + config.port_offset,
             socket_path=str(self._context.data_path / SOCKET_NAME),
             names=config.api.names,
+            cluster_names=self._dashboard_names,
             tls=self._cluster.trust.credentials.web_context if config.has_api_tls else None,
         )
         addresses: ApiAddresses = await nursery.start(self._api.serve, listen)
@@ -245,6 +251,19 @@ class Agent:
         self._cluster.local_node.update(held_ports=tuple(held))
         if addresses.tcp:
             self._api_url = api_url(*addresses.tcp[0], config.gossip.advertise, is_tls=config.has_api_tls)
+
+    async def _start_api_for_ingress(self, nursery: trio.Nursery) -> None:
+        listen = ApiListen(host="127.0.0.1", cluster_names=self._dashboard_names, is_for_ingress=True)
+        addresses: ApiAddresses = await nursery.start(self._api.serve, listen)
+        _, port = addresses.tcp[0]
+        self._ingress.routes.route_dashboard(port)
+
+    def _dashboard_names(self) -> tuple[str, ...]:
+        """Return the host names that an admin has given to the dashboard of the whole cluster."""
+        settings = self._cluster.replica.state.settings
+        urls = () if settings.sso is None else settings.sso.dashboard_urls
+        names = (settings.dashboard_domain, *(urlsplit(url).hostname for url in urls))
+        return tuple(name for name in names if name)
 
     async def _serve_as(
         self, caller: Caller, path: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
@@ -266,6 +285,7 @@ class Agent:
             network=self._network,
             token_guard=gate.limiter,
             trusts_all_local_users=gate.loopback is LoopbackTrust.EVERYONE,
+            possible_relays=gate.local_access.doubts,
             counters=self._counters,
         )
 

@@ -20,7 +20,8 @@ disconnects. Server-sent events include a keep-alive at least every 15 s.
 as a password), by the uid on the unix socket (the node's owner and root are admins), by the user behind a loopback
 connection (`local_access/`), or by the identity that another node forwards. A token takes precedence.
 `browser_guard.py` stops web pages from exploiting loopback trust. `auth_throttle.py` rate-limits failures by address
-and never blocks a valid token.
+and never blocks a valid token. For the dashboard's domain, the ingress forwards requests to a second loopback port, on
+which everybody needs a token.
 
 *The dashboard* (`dashboard/`) is a client of this API. Its sessions stand for the caller who signed in.
 

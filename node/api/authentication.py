@@ -4,7 +4,7 @@ import base64
 import binascii
 import ipaddress
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 import msgspec
@@ -16,7 +16,8 @@ from node.api.caller import Caller, Peer, PeerKind, RevocationWatcher, caller_of
 from node.api.dashboard.sessions import CODE_PREFIX, SESSION_PREFIX, Sessions
 from node.api.forwarded_identity import ForwardedIdentity, verify_identity
 from node.api.local_access.driver import LocalAccess
-from node.api.local_access.policy import RELAYED, UNIDENTIFIED, LoopbackTrust
+from node.api.local_access.forwarded_requests import client_address, forwarding_evidence
+from node.api.local_access.policy import RELAYED, UNIDENTIFIED, LocalClient, LoopbackTrust
 from node.api.token_management import ApiTokens
 from orca.errors import ForbiddenError, OrcaError, RateLimitedError, UnauthorizedError
 from orca.http import Request
@@ -43,7 +44,8 @@ class Authenticator:
     """The authentication policy shared by all listeners of a node.
 
     `owner_uid` and root are admins on the unix socket. `loopback` selects the local TCP clients that are admins
-    without a token. Raises InvalidConfigError for an unknown `admin_group`.
+    without a token. `trusted_proxies` may name the address of their client. Raises InvalidConfigError for an unknown
+    `admin_group`.
     """
 
     def __init__(
@@ -54,23 +56,34 @@ class Authenticator:
         owner_uid: int,
         loopback: LoopbackTrust,
         admin_group: str = "",
+        trusted_proxies: Sequence[str] = (),
     ) -> None:
         self.tokens = tokens
         self._now = now
         self._owner_uid = owner_uid
         self.loopback = loopback
-        self.local_access = LocalAccess(owner_uid, admin_group)
+        self.local_access = LocalAccess(owner_uid, admin_group, admits_everyone=loopback is LoopbackTrust.EVERYONE)
+        self.trusted_proxies = [ipaddress.ip_network(network, strict=False) for network in trusted_proxies]
         self.limiter = FailureLimiter(now())
         self.sessions = Sessions(now)
 
     def may_trust(self, peer: Peer) -> bool:
         """Return whether `peer`, which may be a local browser, could be admitted without a token."""
-        return peer.kind is PeerKind.TCP and self.loopback is not LoopbackTrust.NOBODY and is_loopback(peer.address)
+        if peer.is_ingress or self.loopback is LoopbackTrust.NOBODY:
+            return False
+        return peer.kind is PeerKind.TCP and is_loopback(peer.address)
 
     def needs_lookup(self, peer: Peer, request: Request) -> bool:
-        """Return whether `identify` depends on `peer.local`, and it is not set yet."""
-        is_due = peer.local is None and self.loopback is LoopbackTrust.ADMINS and self.may_trust(peer)
-        return is_due and request.header("authorization") is None
+        """Return whether `identify` depends on `peer.local`, and it is not settled yet."""
+        is_local = peer.kind is PeerKind.UNIX or self.may_trust(peer)
+        is_unsettled = peer.local is None or peer.local.is_provisional
+        return is_local and is_unsettled and request.header("authorization") is None
+
+    async def fetch_session(self, request: Request) -> None:
+        """Ask the node that has issued the dashboard session or login code of `request`, if that is another one."""
+        secret = _dashboard_secret(request, _authorizations(request))
+        if secret.startswith(SESSION_PREFIX) or _is_sign_in(request):
+            await self.sessions.fetch(secret)
 
     async def wait_for_session(self, request: Request) -> None:
         """Wait briefly if `request` has a token from single sign-on that this node does not know.
@@ -91,26 +104,30 @@ class Authenticator:
         A token takes precedence, even on loopback. Raises UnauthorizedError, RateLimitedError, or ForbiddenError for a
         unix peer with the wrong uid.
         """
-        shown = [value for name, value in request.headers if name == "authorization"]
+        shown = _authorizations(request)
         if secret := _dashboard_secret(request, shown):
             return self._by_dashboard_secret(peer, secret, request)
         if shown:
             return self._by_token(peer, shown, takes_password=is_for_git(request))
-        if peer.kind is PeerKind.UNIX and peer.local is not RELAYED:
+        if peer.kind is PeerKind.UNIX:
             return self._by_uid(peer)
         if self.may_trust(peer):
             return self._by_loopback(peer)
         raise self._failed(peer, UnauthorizedError("an API token is required", hint=_AUTH_HINT))
 
     def _by_loopback(self, peer: Peer) -> Caller:
-        if self.loopback is LoopbackTrust.EVERYONE and peer.local is not RELAYED:
+        local = peer.local or UNIDENTIFIED
+        if local.is_relay:
+            raise self._token_required(peer, local.denial, _AUTH_HINT)
+        if self.loopback is LoopbackTrust.EVERYONE:
             return Caller(actor="loopback", origin=str(peer), role=ApiRole.ADMIN)
-        if denial := (peer.local or UNIDENTIFIED).denial:
-            hint = f"{_AUTH_HINT}; or, {self.local_access.hint}"
-            raise self._failed(peer, UnauthorizedError(f"an API token is required: {denial}", hint=hint))
+        if local.denial:
+            raise self._token_required(peer, local.denial, f"{_AUTH_HINT}; or, {self.local_access.hint}")
         return Caller(actor=peer.actor, origin=str(peer), role=ApiRole.ADMIN)
 
     def _by_uid(self, peer: Peer) -> Caller:
+        if peer.local is not None and peer.local.denial:
+            raise self._token_required(peer, peer.local.denial, _AUTH_HINT)
         if peer.uid not in {0, self._owner_uid}:
             raise ForbiddenError(
                 f"permission denied for uid {peer.uid}: only uid {self._owner_uid} and root may use this node's socket",
@@ -143,8 +160,7 @@ class Authenticator:
         if secret.startswith(SESSION_PREFIX):
             caller, problem = self.sessions.find(secret), "the dashboard session has ended"
         else:
-            is_sign_in = request.method == "POST" and request.segments == ("v1", "session")
-            caller = self.sessions.redeem_code(secret) if is_sign_in else None
+            caller = self.sessions.redeem_code(secret) if _is_sign_in(request) else None
             problem = "the login link has expired or was already used"
         if caller is None:
             raise self._failed(peer, UnauthorizedError(problem, hint="run `orca web` for a new login link"))
@@ -152,8 +168,11 @@ class Authenticator:
             raise error
         return msgspec.structs.replace(caller, origin=f"{peer} (dashboard)")
 
+    def _token_required(self, peer: Peer, reason: str, hint: str) -> OrcaError:
+        return self._failed(peer, UnauthorizedError(f"an API token is required: {reason}", hint=hint))
+
     def _failed(self, peer: Peer, error: UnauthorizedError) -> OrcaError:
-        if self.limiter.fail(peer.address or str(peer), self._now()):
+        if self.limiter.fail(peer.forwarded_for or peer.address or str(peer), self._now()):
             return error
         return RateLimitedError("too many failed authentication attempts from this address; retry in a few seconds")
 
@@ -184,7 +203,7 @@ class ConnectionAuth(Protocol):
     peer: Peer
 
     def check(self, request: Request) -> None:
-        """Raise ForbiddenError for a cross-site browser request."""
+        """Begin a request, and update `peer` for it. Raises ForbiddenError for a cross-site browser request."""
         ...
 
     async def identify(self, request: Request) -> Caller:
@@ -203,18 +222,29 @@ class ClientAuth:
         self,
         trust: Authenticator,
         peer: Peer,
-        guard: BrowserGuard | None = None,
+        guard: Callable[[], BrowserGuard] | None = None,
         connection: trio.socket.SocketType | None = None,
     ) -> None:
         self._connection = connection
+        self._api_port: int | None = None if connection is None else connection.getsockname()[1]
         self._trust = trust
         self.peer = peer
         self._guard = guard
+        self._proxy_evidence = ""
 
     def check(self, request: Request) -> None:
-        """Raise ForbiddenError for a cross-site browser request."""
+        """Begin a request, and update `peer` for it. Raises ForbiddenError for a cross-site browser request."""
+        # A proxy sends the requests of many clients on one connection, so the address is read for each.
+        sender = self.peer.address or "127.0.0.1"
+        client = client_address(request, sender, self._trust.trusted_proxies)
+        self.peer = msgspec.structs.replace(self.peer, forwarded_for="" if client == sender else client)
+
+        # The evidence is kept: a later request without it still comes from the same proxy.
+        if not self._proxy_evidence:
+            self._proxy_evidence = forwarding_evidence(request, self._api_port)
+
         if self._guard is not None:
-            self._guard.check(request)
+            self._guard().check(request)
 
     def mark_relayed(self) -> None:
         """Require a token: the connecting process forwards the requests of others."""
@@ -225,11 +255,25 @@ class ClientAuth:
         if request.header(RELAY_HEADER) is not None:
             self.mark_relayed()
             raise UnauthorizedError("this connection now requires an API token")  # a confirmation, so not throttled
-        if self._connection is not None and self._trust.needs_lookup(self.peer, request):
-            local = await self._trust.local_access.identify(self._connection)
+        if self._trust.needs_lookup(self.peer, request):
+            local = await self._look_up_process()
+            self._trust.local_access.remember_doubt(local, has_forwarded=bool(self._proxy_evidence))
             self.peer = msgspec.structs.replace(self.peer, local=local)
+
+        if self._proxy_evidence and self.peer.local is not RELAYED:
+            denial = f"a proxy has passed the request on ({self._proxy_evidence})"
+            self.peer = msgspec.structs.replace(self.peer, local=LocalClient(user="", denial=denial, is_relay=True))
+
         await self._trust.wait_for_session(request)
+        await self._trust.fetch_session(request)
         return self._trust.identify(self.peer, request)
+
+    async def _look_up_process(self) -> LocalClient:
+        if self.peer.kind is PeerKind.UNIX:
+            return await self._trust.local_access.identify_unix(self.peer.pid, self.peer.uid)
+        if self._connection is None:
+            return UNIDENTIFIED
+        return await self._trust.local_access.identify(self._connection)
 
     def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
         """Return a function that waits until the caller loses access."""
@@ -286,6 +330,14 @@ def is_for_git(request: Request) -> bool:
     Other routes reject passwords, because browsers resend them automatically.
     """
     return request.segments[:2] == ("v1", "git")
+
+
+def _is_sign_in(request: Request) -> bool:
+    return request.method == "POST" and request.segments == ("v1", "session")
+
+
+def _authorizations(request: Request) -> list[str]:
+    return [value for name, value in request.headers if name == "authorization"]
 
 
 def _dashboard_secret(request: Request, authorizations: list[str]) -> str:

@@ -28,7 +28,7 @@ class BrowserGuard(msgspec.Struct, frozen=True, kw_only=True):
         if self.names is not None and host and not self._is_ours(host):
             raise ForbiddenError(
                 f"invalid Host header {host[:80]!r}: not a name of this host",
-                hint="connect to 127.0.0.1 or localhost, or set api_host to that name",
+                hint="connect to localhost, or list that name in `api.names`; `orca domain dashboard` needs no proxy",
             )
         origin = request.header("origin")
         is_reading = request.method in _READING and request.header("upgrade") is None
@@ -37,13 +37,8 @@ class BrowserGuard(msgspec.Struct, frozen=True, kw_only=True):
 
     def _is_ours(self, host: str) -> bool:
         assert self.names is not None, "called only when host names are restricted"
-        name = _hostname(host)
-        if name == "localhost" or name.endswith(".localhost") or name in self.names:
-            return True
-        try:
-            return ipaddress.ip_address(name).is_loopback
-        except ValueError:
-            return False
+        name, _ = split_host(host)
+        return name in self.names or is_local_name(name)
 
 
 def make_guard(address: str, names: tuple[str, ...]) -> BrowserGuard:
@@ -56,11 +51,23 @@ def make_guard(address: str, names: tuple[str, ...]) -> BrowserGuard:
     return BrowserGuard(names=frozenset(name.lower() for name in names))
 
 
-def _hostname(host: str) -> str:
+def is_local_name(name: str) -> bool:
+    """Return whether `name` always means the host on which it is used."""
+    if name == "localhost" or name.endswith(".localhost"):
+        return True
     try:
-        return (urlsplit(f"//{host}").hostname or "").rstrip(".")
+        return ipaddress.ip_address(name).is_loopback
     except ValueError:
-        return ""
+        return False
+
+
+def split_host(host: str) -> tuple[str, int | None]:
+    """Return the name and the port in a `Host` header. The name is empty if the header is malformed."""
+    try:
+        parts = urlsplit(f"//{host}")
+        return (parts.hostname or "").rstrip("."), parts.port
+    except ValueError:
+        return "", None
 
 
 def _authority(origin: str) -> str:

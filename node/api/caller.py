@@ -22,23 +22,31 @@ class PeerKind(enum.Enum):
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
-    """The remote end of a connection. `address` is an IP address or a node ID; `uid` is set for a unix peer.
+    """The remote end of a connection. `address` is an IP address or a node ID; a unix peer has `uid` and `pid`.
 
-    `local` is set for a loopback client once it has been looked up.
+    `local` is set for a local client once it has been looked up. `forwarded_for` is the client that a trusted proxy
+    names in the current request. `is_ingress` means that this proxy is the node's own, for the dashboard's domain.
     """
 
     kind: PeerKind
     address: str = ""
     port: int = 0
     uid: int = -1
+    pid: int = 0
     local: LocalClient | None = None
+    forwarded_for: str = ""
+    is_ingress: bool = False
 
     @property
     def actor(self) -> str:
         """The local user as the audit log names it; empty if unknown."""
-        return f"user:{self.local.user}" if self.local is not None and self.local.user else ""
+        if self.kind is not PeerKind.TCP or self.local is None or self.local.is_relay:
+            return ""
+        return f"user:{self.local.user}" if self.local.user else ""
 
     def __str__(self) -> str:
+        if self.forwarded_for:  # a proxy does not report the client's port
+            return f"tcp:{self.forwarded_for}:0 (forwarded)"
         match self.kind:
             case PeerKind.UNIX:
                 return f"unix:{self.uid}"

@@ -112,6 +112,9 @@ class Dispatcher:
         if chosen is None:
             return _not_allowed(request, [route for route, _ in fitting])
         route, path = chosen
+        if entrance.peer.is_ingress and route.path == "/":  # people type the bare domain
+            return Response(status=302, headers=(("location", "/ui"),))
+
         call: Call[Any, Any] = Call(
             request,
             caller,
@@ -123,6 +126,7 @@ class Dispatcher:
             subject=subject_of(path, NoBody()),
         )
         try:
+            _check_node_is_chosen(entrance, route)
             reply = await self._perform(call, route)
         except OrcaError as error:
             self._audit_rejection(rule, call.caller, call.subject, error)
@@ -155,6 +159,14 @@ class Dispatcher:
             return
         if error.is_definite and not isinstance(error, NotAvailableError | RateLimitedError | RemovedError):
             self._trail.record_rejection(caller, rule.action, subject, error)
+
+
+def _check_node_is_chosen(entrance: ConnectionAuth, route: Route) -> None:
+    if route.permission.is_about_node and entrance.peer.is_ingress:
+        raise InvalidRequestError(
+            "this acts on the node that receives it, but the cluster's domain leads to any node",
+            hint="run it on that node, or pass --node ssh://HOST",
+        )
 
 
 def _is_error_response(reply: Reply) -> bool:

@@ -46,13 +46,15 @@ class Permission(msgspec.Struct, frozen=True):
     limited tokens by omission.
 
     `action` names a change in the audit log and is empty for reads. `is_audited_here` marks a change that produces no
-    Raft command, so the API writes the audit entry itself.
+    Raft command, so the API writes the audit entry itself. A change that `is_about_node` acts on the node that
+    receives it, so it is refused at the dashboard's domain, which leads to any node.
     """
 
     role: ApiRole | None
     scope: Scope
     action: str = ""
     is_audited_here: bool = False
+    is_about_node: bool = False
 
 
 PUBLIC: Final = Permission(None, Scope.SHARED)

@@ -5,6 +5,7 @@ import os
 import socket
 import ssl
 import struct
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
@@ -13,7 +14,7 @@ import msgspec
 import trio
 
 from node.api.authentication import Authenticator, ClientAuth, ConnectionAuth, DelegatedAuth, ForwardedAuth
-from node.api.browser_guard import make_guard
+from node.api.browser_guard import BrowserGuard, make_guard
 from node.api.caller import Caller, Peer, PeerKind
 from node.api.dispatcher import Dispatcher
 from node.api.error_responses import failure_response
@@ -40,9 +41,11 @@ class ApiAddresses(msgspec.Struct, frozen=True, kw_only=True):
 class ApiListen(msgspec.Struct, frozen=True, kw_only=True):
     """Listener settings: TCP on `host`:`port`, a unix socket, or both.
 
-    `names` are additional host names of this node; a loopback listener rejects all others. Connections beyond
-    `connections_max` get 503. `tls` is called for each TCP connection, so that a renewed certificate takes effect
-    immediately; None means plain HTTP.
+    `names` are additional host names of this node, and `cluster_names` returns those of the dashboard; a loopback
+    listener rejects all others. Connections beyond `connections_max` get 503. `tls` is called for each TCP connection,
+    so that a renewed certificate takes effect immediately; None means plain HTTP.
+
+    A listener that `is_for_ingress` serves the dashboard's domain. It admits nobody without a token.
     """
 
     host: str | None = None
@@ -51,6 +54,8 @@ class ApiListen(msgspec.Struct, frozen=True, kw_only=True):
     names: tuple[str, ...] = ()
     connections_max: int = CONNECTIONS_MAX
     tls: Callable[[], ssl.SSLContext] | None = None
+    cluster_names: Callable[[], tuple[str, ...]] = tuple
+    is_for_ingress: bool = False
 
 
 class Api:
@@ -60,7 +65,8 @@ class Api:
         self._dispatcher = dispatcher
         self.trust = trust
         self._limits = limits or HttpLimits()
-        self._connections = 0
+        # Each listener has its own count, so that visitors of the domain cannot lock local admins out.
+        self._connections = Counter[ApiListen]()
 
     async def serve(
         self, listen: ApiListen, *, task_status: trio.TaskStatus[ApiAddresses] = trio.TASK_STATUS_IGNORED
@@ -113,25 +119,29 @@ class Api:
         except OSError:  # already disconnected
             await trio.aclose_forcefully(stream)
             return
-        peer = Peer(kind=PeerKind.TCP, address=str(name[0]), port=int(name[1]))
+        peer = Peer(kind=PeerKind.TCP, address=str(name[0]), port=int(name[1]), is_ingress=listen.is_for_ingress)
         guarded_as = peer.address if self.trust.may_trust(peer) else address
         names = listen.names if listen.host is None else (*listen.names, listen.host)
-        await self._serve(stream, ClientAuth(self.trust, peer, make_guard(guarded_as, names), stream.socket), listen)
+
+        def guard() -> BrowserGuard:
+            return make_guard(guarded_as, (*names, *listen.cluster_names()))
+
+        await self._serve(stream, ClientAuth(self.trust, peer, guard, stream.socket), listen)
 
     async def _serve_unix(self, listen: ApiListen, stream: trio.SocketStream) -> None:
         raw = stream.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
-        _, uid, _ = _PEER_CREDENTIALS.unpack(raw)
-        await self._serve(stream, ClientAuth(self.trust, Peer(kind=PeerKind.UNIX, uid=uid)), listen)
+        pid, uid, _ = _PEER_CREDENTIALS.unpack(raw)
+        await self._serve(stream, ClientAuth(self.trust, Peer(kind=PeerKind.UNIX, uid=uid, pid=pid)), listen)
 
     async def _serve(self, stream: trio.SocketStream, door: ClientAuth, listen: ApiListen) -> None:
         tls = listen.tls if door.peer.kind is PeerKind.TCP else None
-        if self._connections >= listen.connections_max:
+        if self._connections[listen] >= listen.connections_max:
             if tls is None:
                 await _reject_over_limit(stream, listen.connections_max)
             else:
                 await trio.aclose_forcefully(stream)
             return
-        self._connections += 1
+        self._connections[listen] += 1
         try:
             if tls is None:
                 await self.serve_connection(stream, door)
@@ -140,7 +150,7 @@ class Api:
                     door.mark_relayed()
                 await self.serve_connection(secured, door)
         finally:
-            self._connections -= 1
+            self._connections[listen] -= 1
 
     async def serve_connection(self, stream: trio.abc.Stream, entrance: ConnectionAuth) -> None:
         """Serve one connection of any transport, authenticated by `entrance`."""

@@ -10,12 +10,11 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import member_groups
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
+from node.ingress.own_routes import own_services, without_domain
 from node.ingress.route_builder import hold_of, is_served, routed_service, sharing_web_ports, takes_requests
 from node.proxy.routing.route_table import RoutedService, RouteTable, Target, build_route_table
 from orca.model.failover import WriteHold
-from orca.model.ids import AllocationId, NodeId, ServiceId
-from orca.model.spec import RouteSpec
-from orca.model.webhook_view import CALL_PATH
+from orca.model.ids import NodeId, ServiceId
 
 
 class _Seen(msgspec.Struct, frozen=True):
@@ -30,10 +29,11 @@ class _Seen(msgspec.Struct, frozen=True):
 class RouteCache:
     """Caches the routes of each service for node `own`.
 
-    `calls_port` is the loopback port that receives git webhooks, or None.
+    `calls_port` is the loopback port that receives git webhooks, and `api_port` the one for the dashboard's domain.
     """
 
     calls_port: int | None = None
+    api_port: int | None = None
 
     def __init__(self, own: NodeId) -> None:
         self._own = own
@@ -42,7 +42,7 @@ class RouteCache:
         self._alive: tuple[tuple[NodeId, str, bool], ...] = ()
         self._reachable: frozenset[NodeId] = frozenset()
         self._is_first = True
-        self._calls: RoutedService | None = None
+        self._own_services: list[RoutedService] = []
         self._ingress_ports: dict[str, int] = {}
 
     def set_ingress_ports(self, ports: dict[str, int]) -> None:
@@ -74,29 +74,22 @@ class RouteCache:
             del self._routed[name]
             self._seen.pop(name, None)
             is_other = True
-        calls = self._webhook_service(state)
-        if calls != self._calls:
-            self._calls, is_other = calls, True
-        if not is_other:
+
+        own = own_services(state, self.calls_port, self.api_port)
+        if not is_other and own == self._own_services:
             return None
-        return build_route_table([*self._routed.values(), *([] if calls is None else [calls])], beliefs.changes)
+        self._own_services = own
+
+        # No deploy can take the dashboard's domain, but a restore can bring back a release that had it earlier.
+        services = list(self._routed.values())
+        if domain := state.settings.dashboard_domain:
+            services = [without_domain(service, domain) for service in services]
+        return build_route_table([*services, *own], beliefs.changes)
 
     def targets_of(self, service: ServiceId) -> tuple[Target, ...]:
         """Return a service's targets in the last table."""
         routed = self._routed.get(service)
         return () if routed is None else routed.targets
-
-    def _webhook_service(self, state: ClusterState) -> RoutedService | None:
-        """Return the webhook routes, as a pseudo-service with one local replica."""
-        if self.calls_port is None or not state.webhooks:
-            return None
-        port = self.calls_port
-        return RoutedService(
-            service=ServiceId("@orca/webhooks"),
-            routes=tuple(RouteSpec(domain=one.domain, path=CALL_PATH + one.id) for one in state.webhooks.values()),
-            main_port=port,
-            targets=(Target(allocation=AllocationId("webhooks"), port=port, host="127.0.0.1", host_port=port),),
-        )
 
     def _rebuild(self, state: ClusterState, record: ServiceRecord, beliefs: ObservedTable) -> bool:
         """Rebuild the routes of `record` and return whether they changed."""

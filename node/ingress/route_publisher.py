@@ -70,6 +70,11 @@ class RoutePublisher:
         self._routing.calls_port = port
         self.publish()
 
+    def route_dashboard(self, port: int) -> None:
+        """Send the requests for the dashboard's domain to this loopback port."""
+        self._routing.api_port = port
+        self.publish()
+
     def views(self) -> tuple[RouteView, ...]:
         """Return the routes as the API shows them."""
         observed = self._observed

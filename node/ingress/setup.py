@@ -15,6 +15,7 @@ from node.ingress.certificates import Certificates
 from node.ingress.certificates.acme_api_operations import CertificateService
 from node.ingress.drain_policy import aborts_after_drain
 from node.ingress.endpoints.certificates import CertificateEndpoints
+from node.ingress.endpoints.dashboard_domain import DashboardDomainEndpoints
 from node.ingress.endpoints.public_address import PublicAddressEndpoints
 from node.ingress.endpoints.routes import RouteEndpoints
 from node.ingress.floating_ip.driver import FloatingIps
@@ -92,6 +93,7 @@ class Ingress:
         return Feature(
             routes=routes_of(
                 PublicAddressEndpoints(address, cluster.secrets.control),
+                DashboardDomainEndpoints(cluster.proposer, cluster.reader),
                 RouteEndpoints(self.routes, cluster.reader),
                 CertificateEndpoints(CertificateService(cluster.proposer, cluster.reader)),
             ),

@@ -37,6 +37,7 @@ class Purpose(enum.Enum):
     CONFIRMATION = "confirmation"
     HISTORY = "history"
     TRAFFIC = "traffic"
+    SESSIONS = "sessions"
 
     @property
     def priority(self) -> Priority:

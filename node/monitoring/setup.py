@@ -1,6 +1,6 @@
 """Build the monitoring feature: events, time series, Prometheus metrics, OTLP export and the doctor."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -59,6 +59,7 @@ class Monitored:
     network: Network
     token_guard: TokenFailureCounts
     trusts_all_local_users: bool
+    possible_relays: Sequence[str]
     counters: Callable[[], Counters]
 
 
@@ -113,6 +114,7 @@ class Monitoring:
             engine_root=monitored.engine_root,
             names_problem=lambda: "" if network.discovery is None else network.discovery.problem,
             trusts_all_local_users=monitored.trusts_all_local_users,
+            possible_relays=monitored.possible_relays,
         )
         self._doctor = make_doctor(
             cluster.mesh, clock, replica, cluster.membership, report, network.diagnose, network.engine

@@ -14,6 +14,7 @@ from typing import Final
 import structlog
 import trio
 
+from node.core.client_address import plain_address
 from node.core.trace_spans import Tracer
 from node.proxy.access.access_control import AuthAccess, ReadSecret
 from node.proxy.access.client_connection_limit import ClientConnectionLimiter
@@ -22,7 +23,6 @@ from node.proxy.access.rate_limit import client_key
 from node.proxy.access_log import AccessLog
 from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
-from node.proxy.http1.client_address import plain_address
 from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import ConfirmWrites
 from node.proxy.request_metrics import ServiceTraffic

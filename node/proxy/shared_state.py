@@ -9,6 +9,7 @@ from typing import Protocol
 import msgspec
 import trio
 
+from node.core.client_address import Origin, origin_of
 from node.core.trace_spans import Tracer
 from node.proxy.access.access_control import AccessControl
 from node.proxy.access_log import AccessLog
@@ -16,7 +17,6 @@ from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.byte_relay import TunnelGate
 from node.proxy.errors import RejectedRequestError
 from node.proxy.held_output import HeldOutput, SharedBacklog
-from node.proxy.http1.client_address import Origin, origin_of
 from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
 from node.proxy.limits import ProxyLimits

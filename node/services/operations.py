@@ -380,7 +380,8 @@ class ServiceOperations:
         self._check_claims(specs, projects)
 
     def _check_claims(self, specs: Sequence[ServiceSpec], projects: Collection[ProjectName]) -> None:
-        if projects and (reason := claim_conflict(self._replica.state, specs, projects, self._node_claims())):
+        node = self._node_claims() if projects else NodeClaims()
+        if reason := claim_conflict(self._replica.state, specs, projects, node):
             raise ForbiddenError(reason)
 
     def _review_data(

@@ -22,6 +22,7 @@ def main() -> None:
 
     exit_unless_unix()
     _use_utf8()
+    _name_process()
     from orca.cli.interrupt import EXIT_INTERRUPTED, exit_on_interrupt
 
     exit_on_interrupt()
@@ -36,6 +37,15 @@ def main() -> None:
     # every command. It skips frozen objects. Exit handlers still run, and the standard streams are still flushed.
     gc.freeze()
     sys.exit(code)
+
+
+def _name_process() -> None:
+    """Be `orca` to the kernel however Python was started. By that name, a node tells `orca forward` from a proxy."""
+    try:
+        with open("/proc/self/comm", "wb", buffering=0) as name:  # noqa: PTH123 - importing pathlib slows every command
+            name.write(b"orca")
+    except OSError:  # not Linux, so there is no local node
+        pass
 
 
 def _use_utf8() -> None:

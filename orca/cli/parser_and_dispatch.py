@@ -67,6 +67,11 @@ class Session(NamedTuple):
         from orca.client import discover_node
 
         if self.failover is None:
+            typed = self.node or self.console.environ.get("ORCA_NODE", "")
+            if typed.startswith("https://"):
+                from orca.client.https_port import resolve_address
+
+                return resolve_address(typed, self.credentials().ca_file)
             return discover_node(self.node, self.console.environ)
         if is_about_node:
             return self.failover.first_only(self.credentials())

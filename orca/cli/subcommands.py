@@ -49,7 +49,7 @@ _ROWS_BY_GROUP = {
         ("lock", "services.deploy_locks", "Manage deploy locks."),
         ("quota", "services.quotas", "Limit a project's total CPU, memory and replica count."),
         ("address", "ingress.public_address", "Keep DNS records or a floating IP on live nodes."),
-        ("domain", "ingress.shared_domains", "Share a domain between projects."),
+        ("domain", "ingress.shared_domains", "Give the dashboard a domain, or share one."),
         ("secrets", "services.secrets", "Manage secrets."),
         ("registry", "services.registry_login", "Manage image registry credentials for all nodes."),
         ("rm", "services.removal", "Remove services and their replicas."),

@@ -47,6 +47,10 @@ class NodeAddress(msgspec.Struct, frozen=True, kw_only=True):
             from orca.client.ssh_connector import ssh_connector
 
             return ssh_connector(self.ssh, self.socket_path)
+        if self.is_tls:
+            from orca.client.sticky_connector import sticky_connector
+
+            return sticky_connector(self.host, self.port)
         return unix_connector(self.socket_path) if self.socket_path else tcp_connector(self.host, self.port)
 
     def __str__(self) -> str:

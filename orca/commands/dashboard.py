@@ -12,7 +12,7 @@ from orca.client import Credentials, NodeClient
 from orca.client.node_discovery import NodeAddress, parse_address
 from orca.client.responses import reason_of, unreachable
 from orca.client.tls import HANDSHAKE_S, tls_connector
-from orca.errors import AddressInUseError, NotAvailableError
+from orca.errors import AddressInUseError, NotAvailableError, NotFoundError
 from orca.http import Connect
 from orca.model.session_view import RELAY_ALPN, RELAY_HEADER
 
@@ -34,6 +34,8 @@ async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: 
         return Dashboard(str(address), partial(_connect_without_rights, address))
     if not address.socket_path:
         has_cluster_certificate = address.is_tls and bool(credentials.ca_file)
+        if has_cluster_certificate and await _is_cluster_domain(client, address.host):
+            return Dashboard(str(address))  # the ingress routes by name, so a local port would not reach it
         return Dashboard(
             str(address), _relay_connector(address, credentials.tls()) if has_cluster_certificate else None
         )
@@ -47,6 +49,14 @@ async def find_dashboard(client: NodeClient, address: NodeAddress, credentials: 
     context = ssl.create_default_context(cadata="\n".join(one.certificate for one in authorities))
     context.check_hostname = False  # nodes of older releases have no names in their certificate
     return Dashboard(url, _relay_connector(tcp, context))
+
+
+async def _is_cluster_domain(client: NodeClient, host: str) -> bool:
+    try:
+        reply = await client.about_domains.dashboard()
+    except NotFoundError:  # an earlier release
+        return False
+    return reply.domain == host
 
 
 async def _check_relay_support(address: NodeAddress) -> None:

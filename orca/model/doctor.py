@@ -92,6 +92,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `certificate_ends_at_ms` is null if it has no certificate. `names_problem`, if set, explains why its containers can
     resolve only services on the same host. `tunnel` is null for a release without a cluster network.
     `trusts_all_local_users` is true if every process on its host is an admin through the loopback API.
+    `possible_relays` describes local programs that need no API token, and that might be tunnels or proxies.
     `store_problem`, if set, explains why it cannot store changes, and so cannot vote. `dial_problem`, if set,
     explains why peers cannot connect to it.
     """
@@ -114,6 +115,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     engine: ContainerEngine = ContainerEngine()
     store_problem: str = ""
     dial_problem: str = ""
+    possible_relays: tuple[str, ...] = ()
 
 
 class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

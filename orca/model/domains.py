@@ -1,4 +1,4 @@
-"""Domain patterns of routes, and the API bodies for sharing them between projects.
+"""Domain patterns of routes, and the API bodies for shared domains and for that of the dashboard.
 
 A pattern is a name, `*.NAME` for every name below it, or `*` for a route without a domain.
 """
@@ -8,9 +8,11 @@ from typing import Final
 import msgspec
 
 from orca.model.core_api_view import Observation
-from orca.model.ids import ProjectName, RequestId
+from orca.model.ids import ProjectName, RequestId, ServiceId
 
 ANY_DOMAIN: Final = "*"
+DASHBOARD_SERVICE: Final = ServiceId("@orca/dashboard")
+"""Stands for the dashboard in routes, certificates and the access log. No project can have this name."""
 
 
 def pattern_of(domain: str | None) -> str:
@@ -45,3 +47,22 @@ class ShareDomainRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unkno
 
     projects: tuple[ProjectName, ...]
     request_id: RequestId | None = None
+
+
+class DashboardDomainRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Sets the domain of the dashboard and the API, in place of any earlier one."""
+
+    domain: str
+    request_id: RequestId | None = None
+
+
+class DashboardDomainReply(msgspec.Struct, frozen=True, kw_only=True):
+    """The domain of the dashboard and the API, or null.
+
+    The two flags say whether Orca orders its certificate and manages its DNS records, not whether it has succeeded.
+    """
+
+    observation: Observation
+    domain: str | None
+    uses_public_ca: bool
+    is_in_managed_zone: bool

@@ -29,7 +29,7 @@ def why_no_browser() -> str:
 
 
 @contextmanager
-def running_browser() -> Iterator["WebDriver"]:
+def running_browser(*arguments: str, program: str = "chromium") -> Iterator["WebDriver"]:
     """Run Chromium with an empty profile. Both programs are named, so that Selenium downloads nothing."""
     from selenium.webdriver.chrome.options import Options
     from selenium.webdriver.chrome.service import Service
@@ -38,8 +38,8 @@ def running_browser() -> Iterator["WebDriver"]:
     if problem := why_no_browser():
         raise RuntimeError(problem)
     options = Options()
-    options.binary_location = str(shutil.which("chromium"))
-    for argument in (*_ARGUMENTS, *(["--no-sandbox"] if os.geteuid() == 0 else [])):
+    options.binary_location = str(shutil.which(program))
+    for argument in (*_ARGUMENTS, *arguments, *(["--no-sandbox"] if os.geteuid() == 0 else [])):
         options.add_argument(argument)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     with WebDriver(options=options, service=Service(shutil.which("chromedriver"))) as driver:

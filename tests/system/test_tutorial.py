@@ -32,12 +32,15 @@ from tests.support.pebble import running_pebble
 from tests.support.s3_server import CREDENTIALS, needs_s3, running_s3
 from tests.system.guestbook import APP, CACHE, DB, WEB
 from tests.system.systemd_host import why_no_systemd_host
+from tests.system.team_sign_in import DASHBOARD_DOMAIN, Teammate, manual
 from tests.unit.docs.pages import DOCS, blocks, section
 
 pytestmark = [
     pytest.mark.steps,
     pytest.mark.medium,
     pytest.mark.pebble,
+    pytest.mark.browser,
+    pytest.mark.oidc,
     needs_s3,
     needs_knot,
     pytest.mark.skipif(bool(why_no_systemd_host()), reason=why_no_systemd_host()),
@@ -111,6 +114,12 @@ def bucket(cluster, laptop):
 
 
 @pytest.fixture(scope="module")
+def teammate(cluster, laptop):
+    with contextlib.closing(Teammate(cluster, laptop)) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
 def second_build(laptop):
     """Give the laptop another build than the one that the servers run."""
     laptop.edit(f"{INSTALLATION}/node/agent/main.py", STARTING, STARTING + FAULTS)
@@ -152,12 +161,16 @@ def read_comments(laptop):
     return laptop.run("sh", "-c", curl).out
 
 
-def wait_for_dns(cluster, laptop, knot):
+def wait_for_dns(cluster, laptop, knot, domain=COMMENTS_DOMAIN):
     """Wait until the domain has the addresses of the live servers, and let the laptop resolve it to those."""
     addresses = {host.address for host in cluster.live}
-    wait_for(lambda: knot.values(COMMENTS_DOMAIN) == addresses, "the domain points at the live servers")
-    lines = [line for line in laptop.path("/etc/hosts").read_text().splitlines() if COMMENTS_DOMAIN not in line]
-    lines += [f"{address} {COMMENTS_DOMAIN}" for address in addresses]
+    wait_for(lambda: knot.values(domain) == addresses, "the domain points at the live servers")
+    resolve(laptop, domain, addresses)
+
+
+def resolve(laptop, domain, addresses):
+    lines = [line for line in laptop.path("/etc/hosts").read_text().splitlines() if domain not in line]
+    lines += [f"{address} {domain}" for address in addresses]
     laptop.path("/etc/hosts").write_text("\n".join(lines) + "\n")
 
 
@@ -265,19 +278,55 @@ def test_domain_gets_its_records_and_a_certificate(cluster, laptop, knot, pebble
     assert "First!" in wait_for(lambda: read_comments(laptop), "HTTPS works")
 
 
+def test_team_signs_in_at_the_domain_of_the_dashboard(cluster, laptop, knot, teammate):
+    follow(laptop, manual("Give the dashboard a domain"))
+    assert f"https://{DASHBOARD_DOMAIN}/ui/sso" in follow(laptop, teammate.start_provider())
+
+    wait_for_dns(cluster, laptop, knot, DASHBOARD_DOMAIN)
+    (key,) = {wait_for(partial(teammate.certified_key, host), "it has its certificate") for host in cluster.hosts}
+    resolve(laptop, DASHBOARD_DOMAIN, [protected_owner(cluster).address])  # the next step cuts this host's power
+
+    teammate.open_dashboard(key)
+    teammate.sign_in_browser()
+    assert "admin@example.com" in teammate.sign_in_cli(manual("Sign in"))
+
+    assert "comments.db" in teammate.orca("exec", "comments/isso", "--", "ls", "/db").good().out
+    records = teammate.orca("audit", "--json").good().json()["records"]
+    origins = {record["origin"].split(":")[1] for record in records if record["action"] == "sign_in"}
+    assert origins == {cluster.client.address, laptop.address}
+
+
 def test_comments_and_their_address_survive_the_owner(cluster, laptop, knot):
     owner = protected_owner(cluster)
+    assert f"{owner.address} {DASHBOARD_DOMAIN}" in laptop.path("/etc/hosts").read_text()
     (post,) = tutorial("Write a comment")
     follow(laptop, post.replace("http://n2.example.com:8080", f"https://{COMMENTS_DOMAIN}").replace("First!", "Last!"))
 
     owner.cut_power()
 
     wait_for_dns(cluster, laptop, knot)
+    wait_for_dns(cluster, laptop, knot, DASHBOARD_DOMAIN)
     wait_for(lambda: read_comments(laptop), "a standby has taken over")
     shown = follow(laptop, *tutorial("Lose a server"))
     assert "First!" in shown
     assert "Last!" in shown
 
+
+def test_sessions_and_signing_in_survive_the_node_that_served_them(teammate):
+    assert "admin@example.com" in teammate.orca("whoami").good().out
+    assert "admin@example.com" in teammate.sign_in_cli("orca login")
+
+    with teammate.browser() as page:
+        page.go("#/nodes")
+        page.see("main", "failed")  # only a survivor can report this
+        page.click("Sign out", within="body")
+    teammate.sign_in_browser()
+
+    teammate.close()  # the open page would slow the remaining steps
+
+
+def test_former_owner_returns_as_a_standby(cluster):
+    (owner,) = [host for host in cluster.hosts if host not in cluster.live]
     owner.boot()
     owner.wait_engine()
     assert protected_owner(cluster) is not owner

@@ -1,4 +1,4 @@
-"""Commands that share a domain between projects."""
+"""Commands that share a domain between projects, or reserve one for the dashboard."""
 
 from typing import ClassVar, TypeAlias
 
@@ -24,4 +24,12 @@ class UnshareDomain(Change, frozen=True, kw_only=True, tag="unshare_domain"):
     projects: tuple[ProjectName, ...] = ()
 
 
-DomainCommand: TypeAlias = ShareDomain | UnshareDomain
+class SetDashboardDomain(Change, frozen=True, kw_only=True, tag="set_dashboard_domain"):
+    """Serve the dashboard and the API at `dashboard_domain`, or at no domain if it is empty."""
+
+    since: ClassVar[int] = 6
+
+    dashboard_domain: str
+
+
+DomainCommand: TypeAlias = ShareDomain | UnshareDomain | SetDashboardDomain

@@ -26,6 +26,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.services_and_plans import RemoveServices
+from consensus.state.commands.shared_domains import SetDashboardDomain
 from consensus.state.commands.sso import PutSso, PutSsoRule
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
@@ -143,6 +144,8 @@ def subject_of(command: Change | AdmitNode) -> str:  # noqa: PLR0911 - one for e
             return f"silence {command.silence}: {_describe_silence(command)}"
         case PutSso():
             return f"provider {command.settings.issuer}"
+        case SetDashboardDomain():
+            return command.dashboard_domain or "no domain"
         case PutSsoRule():
             rule = command.rule
             return f"{rule.principal} as {rule.role.value} of {_listed(rule.projects) or 'all projects'}"

@@ -1,10 +1,13 @@
-"""Handle shared domains, and reject changes that take another project's domain or port."""
+"""Handle shared domains and that of the dashboard, and reject changes that take a domain or port from its holder."""
 
 from typing import Final
+
+from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, DomainCommand, PutServices, RollbackService, ShareDomain
 from consensus.state.commands.services_and_plans import RollbackProject
+from consensus.state.commands.shared_domains import SetDashboardDomain
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     CommandRejected,
@@ -15,7 +18,7 @@ from consensus.state.handlers.results_and_validation import (
 )
 from consensus.state.releases import restored_revisions
 from consensus.state.schema_gates import SchemaGate
-from consensus.state.traffic_claims import claim_conflict, limited_projects
+from consensus.state.traffic_claims import claim_conflict, dashboard_rival, held_specs, limited_projects
 from orca.model.ids import StateRevision
 
 DOMAINS_MAX: Final = 5_000
@@ -23,7 +26,10 @@ PROJECTS_MAX: Final = 1_000
 
 
 def apply_domain(state: ClusterState, at: StateRevision, command: DomainCommand) -> HandlerResult:
-    """Share or unshare a domain."""
+    """Share or unshare a domain, or give it to the dashboard."""
+    if isinstance(command, SetDashboardDomain):
+        return _set_dashboard_domain(state, at, command.dashboard_domain)
+
     check_text("the domain", command.pattern)
     for project in command.projects:
         check_text("a project", project)
@@ -47,8 +53,20 @@ def apply_domain(state: ClusterState, at: StateRevision, command: DomainCommand)
     return NOTHING
 
 
+def _set_dashboard_domain(state: ClusterState, at: StateRevision, domain: str) -> HandlerResult:
+    check_text("the domain", domain, may_be_empty=True)
+    if not domain and not state.settings.dashboard_domain:
+        raise CommandRejected("not_found", "the dashboard has no domain")
+    if rival := dashboard_rival(held_specs(state), domain):
+        raise CommandRejected("conflict", f"{rival}; the dashboard needs a domain of its own")
+
+    state.settings = replace(state.settings, dashboard_domain=domain)
+    touch(state, at)
+    return NOTHING
+
+
 def check_claims(state: ClusterState, command: Command) -> None:
-    """Reject a limited actor's deploy or rollback that overlaps another project. The log's order decides a race."""
+    """Reject a deploy or rollback that takes what its actor may not take. The log's order decides a race."""
     if state.schema < SchemaGate.DOMAIN_CLAIMS:
         return
     if not isinstance(command, PutServices | RollbackService | RollbackProject):

@@ -61,7 +61,7 @@ class DashboardEndpoints:
         "POST",
         "/v1/login-codes",
         Permission(VIEWER, Scope.SHARED, action="create_login_code", is_audited_here=True),
-        summary="Create a one-time code that signs a browser in to this node as the caller",
+        summary="Create a one-time code that signs a browser in as the caller",
         status=201,
     )
     async def create_login_code(self, call: Call[NoQuery, NoBody]) -> LoginCodeReply:
@@ -72,7 +72,7 @@ class DashboardEndpoints:
         "POST",
         "/v1/session",
         Permission(VIEWER, Scope.SHARED, action="sign_in", is_audited_here=True),
-        summary="Open a dashboard session on this node, with a login code or API token as the bearer token",
+        summary="Open a dashboard session, with a login code or API token as the bearer token",
         status=201,
     )
     async def open_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
@@ -92,7 +92,7 @@ class DashboardEndpoints:
     async def close_session(self, call: Call[NoQuery, NoBody]) -> SessionReply:
         if call.caller.session is None:
             raise InvalidRequestError("this request does not belong to a dashboard session")
-        self.sessions.close(call.caller.session)
+        await self.sessions.close(call.caller.session)
         return _describe(call.caller)
 
 

@@ -1,31 +1,37 @@
-"""Identify the local user and process behind a loopback connection."""
+"""Identify the local user and process behind a connection to the API."""
 
 import grp
 import os
 import pwd
+from collections import deque
 from typing import Final
 
 import trio
 
 from node.api.local_access.client_socket import Endpoint, find_socket
-from node.api.local_access.policy import UNIDENTIFIED, LocalClient, decide
-from node.api.local_access.processes import ProcessFinder
+from node.api.local_access.policy import UNIDENTIFIED, LocalClient, admit_unless_relay, decide
+from node.api.local_access.processes import ProcessFinder, unix_client
 from orca.errors import InvalidConfigError
 
 LOOKUPS_MAX: Final = 2
 """Concurrent lookups, so that a flood of connections cannot take the threads that the store needs."""
+DOUBTS_KEPT: Final = 5
 
 
 class LocalAccess:
-    """Admits root, `owner_uid` and the members of `admin_group`, which may be empty."""
+    """Admits root, `owner_uid` and the members of `admin_group`, which may be empty, or else every user."""
 
-    def __init__(self, owner_uid: int, admin_group: str) -> None:
+    def __init__(self, owner_uid: int, admin_group: str, *, admits_everyone: bool = False) -> None:
         """Raises InvalidConfigError if the group does not exist."""
         self._admin_uids = frozenset({0, owner_uid})
         self._admin_group = admin_group
         self._admin_gid = _group_id(admin_group) if admin_group else None
         self._processes = ProcessFinder()
+        self._admits_everyone = admits_everyone
         self._limiter = trio.CapacityLimiter(LOOKUPS_MAX)
+        self._unix_limiter = trio.CapacityLimiter(LOOKUPS_MAX)  # a flood on the port must not lock root out
+        self.doubts = deque[str](maxlen=DOUBTS_KEPT)
+        """The latest admitted clients that might have been relays."""
 
     @property
     def hint(self) -> str:
@@ -47,17 +53,38 @@ class LocalAccess:
             return UNIDENTIFIED
         return found
 
+    async def identify_unix(self, pid: int, uid: int) -> LocalClient:
+        """Return the client of the unix socket, whose user the caller checks."""
+        try:
+            process = await trio.to_thread.run_sync(unix_client, pid, uid, limiter=self._unix_limiter)
+        except OSError:
+            return UNIDENTIFIED
+        return admit_unless_relay(f"uid {uid}", process)
+
+    def remember_doubt(self, client: LocalClient, *, has_forwarded: bool) -> None:
+        """Keep an admitted `client` for `orca doctor` if it might be a relay.
+
+        One that `has_forwarded` a request was recognized only by its headers, which a visitor may be able to choose.
+        """
+        doubt = "has passed on a request" if has_forwarded else client.doubt
+        text = f"{client.program} {doubt}"
+        if doubt and not client.denial and text not in self.doubts:
+            self.doubts.append(text)
+
     def _identify(self, client: Endpoint, server: Endpoint) -> LocalClient:
         found = find_socket(client, server)
         if found is None:
             return UNIDENTIFIED
         user, groups = _account(found.uid)
-        is_admin_user = found.uid in self._admin_uids or self._admin_gid in groups
+        is_admin_user = self._admits_everyone or found.uid in self._admin_uids or self._admin_gid in groups
         process = None
         if is_admin_user or self._admin_gid is not None:
             process = self._processes.holder_of(found)
             if find_socket(client, server) != found:  # its holder exited during the search
                 process = None
+
+        if self._admits_everyone and process is not None:
+            return admit_unless_relay(user, process)
         return decide(user, found.uid, process, is_admin_user=is_admin_user, admin_gid=self._admin_gid)
 
 

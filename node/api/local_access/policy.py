@@ -25,23 +25,50 @@ class ProcessKind(enum.Enum):
     ENGINE = "a container engine"
 
 
+class Exposure(msgspec.Struct, frozen=True, kw_only=True):
+    """The TCP sockets through which others can talk to a process.
+
+    It listens on `network_port` for other hosts, has a client on `client_port` right now, and is connected to another
+    host at `remote_peer`. `listens` includes listeners on loopback.
+    """
+
+    listens: bool = False
+    network_port: int | None = None
+    client_port: int | None = None
+    remote_peer: str = ""
+
+
 class Process(msgspec.Struct, frozen=True, kw_only=True):
-    """A local process with its real user ID and its real and supplementary group IDs."""
+    """A local process with its real user ID and its real and supplementary group IDs.
+
+    `exposure` is None if the node may not inspect its sockets.
+    """
 
     uid: int
     groups: frozenset[int] = frozenset()
     kind: ProcessKind = ProcessKind.ORDINARY
+    name: str = ""
+    exposure: Exposure | None = None
 
 
 class LocalClient(msgspec.Struct, frozen=True, kw_only=True):
-    """The decision for one connection. `user` is empty if unknown; `denial` is empty for an admin."""
+    """The decision for one connection. `user` is empty if unknown; `denial` is empty for an admin.
+
+    A client that `is_relay` may send the requests of others, so it needs a token in every mode. A decision that
+    `is_provisional` holds for one request. `program` describes an admitted client, and `doubt` says why it might be a
+    relay after all.
+    """
 
     user: str
     denial: str
+    is_relay: bool = False
+    is_provisional: bool = False
+    program: str = ""
+    doubt: str = ""
 
 
 UNIDENTIFIED = LocalClient(user="", denial="the local process that opened this connection could not be identified")
-RELAYED = LocalClient(user="", denial="the connection is forwarded by `orca web`")
+RELAYED = LocalClient(user="", denial="the connection is forwarded by `orca web`", is_relay=True)
 
 
 def loopback_trust(config: NodeConfig, *, cluster_identifies_users: bool) -> LoopbackTrust:
@@ -77,4 +104,25 @@ def decide(user: str, uid: int, process: Process | None, *, is_admin_user: bool,
         return LocalClient(user=user, denial=UNIDENTIFIED.denial)
     if process.kind is not ProcessKind.ORDINARY:
         return LocalClient(user=user, denial=f"the connection comes from {process.kind.value}")
-    return LocalClient(user=user, denial="")
+    return admit_unless_relay(user, process)
+
+
+def admit_unless_relay(user: str, process: Process) -> LocalClient:
+    """Decide on a process whose user is an admin: it must not be able to speak for others."""
+    exposure = process.exposure
+    if exposure is None:
+        return LocalClient(user=user, denial="", program=f"a program of {user}", doubt="cannot be inspected")
+
+    # A listener on the network counts even without a client. A visitor could send a command and hang up at once.
+    port = exposure.network_port or exposure.client_port
+    if port is not None:
+        denial = f"the connection comes from {process.name!r}, which serves others on port {port} and may be a proxy"
+        return LocalClient(user=user, denial=denial, is_relay=True)
+    if process.name == "ssh":  # it connects to a local port only for `-R`
+        return LocalClient(user=user, denial="the connection comes from an SSH tunnel", is_relay=True)
+
+    program = f"{process.name!r} of {user}"
+    doubt = f"was connected to {exposure.remote_peer}" if exposure.remote_peer else ""
+
+    # A proxy may open a connection for a health check, and use it for a visitor later.
+    return LocalClient(user=user, denial="", is_provisional=exposure.listens, program=program, doubt=doubt)

@@ -8,8 +8,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.api.local_access.client_socket import ClientSocket
-from node.api.local_access.policy import Process, ProcessKind, infer_process
+from node.api.local_access.policy import Exposure, Process, ProcessKind, infer_process
+from node.api.local_access.process_sockets import exposure_of
 from node.core.system_calls import create_memory_file
 
 _MARKER_NAME: Final = "orca-node"
@@ -63,7 +66,7 @@ class ProcessFinder:
                 if pid not in self._recent:
                     self._recent.appendleft(pid)
                 # A socket from another cgroup was handed to this process.
-                return _describe(pid) if _may_have_created(pid, client) else None
+                return _with_exposure(pid, _describe(pid)) if _may_have_created(pid, client) else None
         if not unreadable or not _sees_all_candidates(client):
             return None
         near = _neighbors(pids, client)
@@ -71,6 +74,28 @@ class ProcessFinder:
         return infer_process(
             client.uid, [one for pid, one in near if pid in unreadable or one.kind is ProcessKind.CONTAINER]
         )
+
+
+def unix_client(pid: int, uid: int) -> Process:
+    """Return the process that has connected to the unix socket. Raises OSError if it has hung up or exited."""
+    process = Process(uid=uid)
+    if pid == 0 or _own_pid() != os.getpid():  # /proc does not know it by this number
+        return process
+    try:
+        os.kill(pid, 0)  # unlike /proc with `hidepid`, this tells another user's process from one that has exited
+        return _with_exposure(pid, process)
+    except PermissionError:
+        return process
+
+
+def _with_exposure(pid: int, process: Process) -> Process:
+    status = _status(pid)
+    name = " ".join(status["Name"])
+
+    # `orca forward` and `orca login` have clients, but never pass their requests to the API. `orca web` says so itself.
+    if name == "orca" or pid == _own_pid():
+        return replace(process, name=name, exposure=Exposure())
+    return replace(process, name=name, exposure=exposure_of(pid, int(status["PPid"][0])))
 
 
 def _own_pid() -> int:

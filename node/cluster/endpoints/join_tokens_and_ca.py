@@ -87,7 +87,7 @@ class TrustEndpoints:
     @_route(
         "POST",
         "/v1/leave",
-        Permission(ADMIN, Scope.CLUSTER, action="leave", is_audited_here=True),
+        Permission(ADMIN, Scope.CLUSTER, action="leave", is_audited_here=True, is_about_node=True),
         summary="Make this node leave the cluster and shut down",
         body=BodyKind.JSON_OR_EMPTY,
         errors=(ConflictError, *WRITE_ERRORS),

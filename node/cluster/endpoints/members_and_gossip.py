@@ -56,7 +56,7 @@ class GossipEndpoints:
     @_route(
         "POST",
         "/v1/gossip/pause",
-        Permission(ADMIN, Scope.CLUSTER, action="pause_gossip", is_audited_here=True),
+        Permission(ADMIN, Scope.CLUSTER, action="pause_gossip", is_audited_here=True, is_about_node=True),
         summary="Pause fact exchange on this node; membership is not affected",
     )
     async def pause(self, call: Call[NoQuery, NoBody]) -> GossipReply:
@@ -66,7 +66,7 @@ class GossipEndpoints:
     @_route(
         "POST",
         "/v1/gossip/resume",
-        Permission(ADMIN, Scope.CLUSTER, action="resume_gossip", is_audited_here=True),
+        Permission(ADMIN, Scope.CLUSTER, action="resume_gossip", is_audited_here=True, is_about_node=True),
         summary="Resume fact exchange on this node",
     )
     async def resume(self, call: Call[NoQuery, NoBody]) -> GossipReply:

@@ -53,7 +53,7 @@ class QuorumEndpoints:
     @route(
         "POST",
         "/v1/quorum/recover",
-        Permission(ADMIN, Scope.CLUSTER, action="recover_quorum", is_audited_here=True),
+        Permission(ADMIN, Scope.CLUSTER, action="recover_quorum", is_audited_here=True, is_about_node=True),
         summary="Force a new quorum from this node's log after a permanent loss of quorum",
         tag="cluster",
         body=BodyKind.JSON_OR_EMPTY,

@@ -274,7 +274,9 @@ class CertificateOrders:
         )
 
     def _record_event(self, domain: str, kind: EventKind, message: str, severity: Severity = Severity.INFO) -> None:
-        self._record(kind, message, severity, public_domains(self._replica.state).get(domain), subject=domain)
+        state = self._replica.state
+        service = None if domain == state.settings.dashboard_domain else public_domains(state).get(domain)
+        self._record(kind, message, severity, service, subject=domain)
 
     async def _settle(self, command: SettleOrder) -> None:
         """Commit the result through the current leader. Raises OrcaError after all retries fail."""

@@ -27,13 +27,15 @@ class Leaf(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def served_domains(state: ClusterState) -> Iterator[str]:
-    """Return the distinct, normalized service domains that are valid in a certificate."""
+    """Return the distinct, normalized domains of services and the dashboard that are valid in a certificate."""
     domains = {
         _certifiable(route.domain): None
         for record in state.services.values()
         for route in record.spec.routes
         if route.domain is not None
     }
+    if state.settings.dashboard_domain:
+        domains[_certifiable(state.settings.dashboard_domain)] = None
     return (domain for domain in domains if domain is not None)
 
 

@@ -7,7 +7,9 @@ from consensus.state.cluster import ClusterState
 from consensus.state.handlers.acme_orders import ORDERS_MAX, is_claimed
 from node.proxy.routing.route_table import normalize_host
 from orca.backoff import Backoff
+from orca.model.domains import DASHBOARD_SERVICE
 from orca.model.ids import ServiceId
+from orca.model.ingress import why_not_public
 from orca.model.units import WallMs
 
 RETRY: Final = Backoff(first_s=120.0, max_s=12 * 3600.0, growth=3.0, jitter=(0.8, 1.2))
@@ -26,6 +28,10 @@ _ADVICE: Final = {
 def public_domains(state: ClusterState) -> dict[str, ServiceId]:
     """Return the domains that need a public certificate, with their services."""
     found: dict[str, ServiceId] = {}
+    dashboard = state.settings.dashboard_domain
+    if dashboard and state.issuer is not None and not why_not_public(dashboard):
+        found[dashboard] = DASHBOARD_SERVICE
+
     for service, record in state.services.items():
         if record.spec.ingress.acme:
             for route in record.spec.routes:

@@ -306,7 +306,19 @@ def _engine_findings(reports: Sequence[NodeReport]) -> Iterator[Finding]:
 
 
 def _local_access_findings(reports: Sequence[NodeReport]) -> Iterator[Finding]:
-    """Report all such nodes in one finding, because every node of an upgraded cluster has it."""
+    """Report who besides a node's admins may have their rights without a token."""
+    for report in reports:
+        if report.possible_relays:
+            yield Finding(
+                severity=Severity.WARNING,
+                subject=report.name,
+                message="local programs that need no API token might be tunnels or proxies: "
+                + "; ".join(report.possible_relays),
+                mend="if one passes on the requests of others, stop it, check `orca audit`, and use "
+                "`orca domain dashboard`; `[api] trust_loopback = false` makes the API's port require a token",
+            )
+
+    # These nodes share one finding, because every node of an upgraded cluster has it.
     if names := sorted(report.name for report in reports if report.trusts_all_local_users):
         yield Finding(
             severity=Severity.WARNING,

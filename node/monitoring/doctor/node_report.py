@@ -2,7 +2,7 @@
 
 import os
 import shutil
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -34,7 +34,8 @@ class ReportBuilder:
     """Builds a fresh report per request. `facts` returns the current facts; `engine_root` is Docker's data root.
 
     `names_problem` returns the reason why service discovery is limited to this host, if it is.
-    `trusts_all_local_users` is whether every loopback client of the API is an admin.
+    `trusts_all_local_users` is whether every loopback client of the API is an admin. The API keeps `possible_relays`
+    up to date.
     """
 
     def __init__(  # noqa: PLR0913 - injected dependencies
@@ -48,6 +49,7 @@ class ReportBuilder:
         engine_root: Callable[[], Awaitable[str]] | None = None,
         names_problem: Callable[[], str] = str,
         trusts_all_local_users: bool = False,
+        possible_relays: Sequence[str] = (),
     ) -> None:
         self._environment = environment
         self._data_path = data_path
@@ -57,6 +59,7 @@ class ReportBuilder:
         self._engine_root = engine_root
         self._names_problem = names_problem
         self._trusts_all_local_users = trusts_all_local_users
+        self._possible_relays = possible_relays
 
     async def make(self) -> NodeReport:
         """Return the report, without links."""
@@ -80,6 +83,7 @@ class ReportBuilder:
             is_gossip_sealed=self._membership.is_delegated or self._membership.is_sealed,
             names_problem=self._names_problem(),
             trusts_all_local_users=self._trusts_all_local_users,
+            possible_relays=tuple(self._possible_relays),
             dial_problem=facts.dial_problem,
             store_problem=facts.store_problem or _space_problem(self._data_path),
         )

@@ -15,8 +15,8 @@ from typing import Final, Protocol
 
 import trio
 
+from node.core.client_address import Origin
 from node.proxy.errors import ClientGoneError
-from node.proxy.http1.client_address import Origin
 from node.proxy.http1.header_forwarding_rules import IDEMPOTENT
 from node.proxy.http1.header_parser import Field
 from node.proxy.routing.route_policy import RoutePolicy, cookie_in
@@ -25,7 +25,7 @@ from node.proxy.serving.fast_parser import PlainReader, PlainRequest
 from node.proxy.serving.fast_path_rejections import try_reject
 from node.proxy.serving.fast_path_upstream import FastExchange, FastPathContext, FastPathProgress, Handover
 from node.proxy.shared_state import ProxyState
-from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket, Connected, reset_socket
+from node.proxy.transport.buffered_socket import READ_BYTES, BufferedSocket, Connected, probe_half_closed, reset_socket
 from node.proxy.transport.epoll_reactor import BROKEN, ENDED, READABLE, WRITABLE, Reactor
 from node.proxy.transport.splice_pipes import PipePool
 from node.proxy.transport.tls_server_socket import TlsSocket
@@ -161,6 +161,8 @@ class FastConnection:
             if mask & READABLE:
                 self._read()
         else:
+            if mask & ENDED:
+                probe_half_closed(self.socket)
             if mask & READABLE:
                 self._is_readable = True
             if mask & WRITABLE:

@@ -7,12 +7,12 @@ from typing import Final, Protocol, TypeAlias
 import msgspec
 import trio
 
+from node.core.client_address import Origin
 from node.proxy.access.access_control import Admission
 from node.proxy.access_log_format import CLIENT_LEFT, AccessRecord
 from node.proxy.errors import BadBodyError
 from node.proxy.hold_policy import ALWAYS_HELD_STATUSES
 from node.proxy.http1.body_framing import LAST_CHUNK, ChunkedReader, encode_chunk
-from node.proxy.http1.client_address import Origin
 from node.proxy.http1.compression import GzipChunks, accepts_gzip, compressed_fields, is_compressible
 from node.proxy.http1.header_parser import Framing
 from node.proxy.limits import ProxyLimits

@@ -13,9 +13,9 @@ from typing import Final, Generic, Protocol, TypeVar
 import structlog
 import trio
 
+from node.core.client_address import plain_address
 from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import ClientGoneError, TransportError, UpstreamLostError
-from node.proxy.http1.client_address import plain_address
 from node.proxy.routing.route_table import Relay, Relays
 from node.proxy.shared_state import ProxyState
 from node.proxy.transport.buffered_socket import BufferedSocket

@@ -33,6 +33,7 @@ RESET_POLL_S: Final = 1.0
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _FLUSH_ON_CLOSE: Final = struct.pack("ii", 0, 0)
 _KEEP_ALIVE_AFTER_S: Final = 300
+_PROBE_HALF_CLOSED_S: Final = 5
 _LINGER_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
@@ -57,6 +58,21 @@ def reset_socket(connected: Connected) -> None:
     with contextlib.suppress(OSError):
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
     connected.close()
+
+
+def probe_half_closed(connected: Connected) -> None:
+    """Find out whether a peer that has stopped sending still reads. If not, its host resets the connection.
+
+    Otherwise only a send would reveal that, so a silent stream would outlive its client until the route's timeout.
+    """
+    _start_keep_alive(connected, _PROBE_HALF_CLOSED_S)
+
+
+def _start_keep_alive(connected: Connected, after_s: int) -> None:
+    bare = connected.bare if isinstance(connected, TlsSocket) else connected
+    with contextlib.suppress(OSError):
+        bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, after_s)
+        bare.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
 class BufferedSocket:
@@ -171,19 +187,28 @@ class BufferedSocket:
     async def wait_reset(self) -> None:
         """Wait until the peer resets the connection, without consuming its data.
 
-        A half-close does not count: the peer may still be reading (RFC 9112 §9.6), and only a send can reveal that.
+        A half-close does not count: the peer may still be reading (RFC 9112 §9.6).
         """
         try:
             await trio.lowlevel.wait_readable(self.socket)
         except (trio.ClosedResourceError, OSError):
             return
-        while not self.is_reset():  # noqa: ASYNC110 - unread bytes keep the socket readable, so poll
+
+        # Unread bytes keep the socket readable, so this has to poll.
+        is_probing = False
+        while not self.is_reset():
+            if not is_probing and self._has_event(select.POLLRDHUP):
+                probe_half_closed(self.socket)
+                is_probing = True
             await trio.sleep(RESET_POLL_S)
 
     def is_reset(self) -> bool:
         """Return whether the peer reset the connection or both directions are closed."""
+        return self._has_event(0)  # errors and hang-ups are always reported
+
+    def _has_event(self, mask: int) -> bool:
         poller = select.poll()
-        poller.register(self.socket.fileno(), 0)
+        poller.register(self.socket.fileno(), mask)
         return bool(poller.poll(0))
 
     def reset_error(self) -> TransportError:
@@ -264,10 +289,7 @@ class BufferedSocket:
     def wait_indefinitely(self) -> None:
         """Drop the stall timeout, and let keep-alive probes find a peer that has vanished."""
         self._stall_timeout_s = math.inf
-        bare = self.socket.bare if isinstance(self.socket, TlsSocket) else self.socket
-        with contextlib.suppress(OSError):
-            bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEP_ALIVE_AFTER_S)
-            bare.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        _start_keep_alive(self.socket, _KEEP_ALIVE_AFTER_S)
 
     def _notify_closing(self) -> None:
         """Wake tasks waiting on the socket before its descriptor can be reused."""

@@ -112,6 +112,7 @@ def _show(session: Session, name: str | None) -> None:
     option("--force", "-f", "is_forced", is_flag=True, help="Replace a context of the same name."),
     examples=[
         "orca context add prod ssh://root@203.0.113.5",
+        "orca context add team https://orca.example.com",
         "orca context add ci https://10.0.0.5:6880 --token @token.txt --ca ca.pem",
     ],
 )
@@ -120,7 +121,7 @@ def _add(session: Session, name: str, given: tuple[str, ...], is_forced: bool) -
 
     A context learns the cluster's other nodes when it is used, and falls back to them.
     """
-    from orca.client import find_credentials, parse_address
+    from orca.client import find_credentials
     from orca.client.contexts import SavedContext, SavedNode, check_context_name
     from orca.errors import ConflictError, InvalidRequestError
 
@@ -130,12 +131,14 @@ def _add(session: Session, name: str, given: tuple[str, ...], is_forced: bool) -
         )
     check_context_name(name)
     store = _store(session)
-    addresses = list(dict.fromkeys(str(parse_address(text)) for text in ([session.node] if session.node else given)))
-    nodes = tuple(SavedNode(address=one) for one in addresses) if len(addresses) > 1 else ()
     # Only flags count: a token in the environment may belong to another cluster.
     credentials = find_credentials({}, session.token, session.ca_file)
     if credentials.ca_file:
         credentials.tls()
+
+    typed = [session.node] if session.node else given
+    addresses = list(dict.fromkeys(_with_port(session, text, credentials.ca_file) for text in typed))
+    nodes = tuple(SavedNode(address=one) for one in addresses) if len(addresses) > 1 else ()
 
     def add(saved: "Contexts") -> None:
         if name in saved.contexts and not is_forced:
@@ -145,6 +148,20 @@ def _add(session: Session, name: str, given: tuple[str, ...], is_forced: bool) -
 
     store.change(add)
     _report(session, {"added": name}, f"saved context {name}; select it with: orca context use {name}")
+
+
+def _with_port(session: Session, text: str, ca_file: str) -> str:
+    """Return the address to save, and say so if its port is a guess."""
+    from orca.client.https_port import HTTPS_PORT, may_be_domain, resolve_address
+
+    address = resolve_address(text, ca_file)
+    if may_be_domain(text) and address.port != HTTPS_PORT:
+        session.console.note(
+            f"Orca does not respond on port {HTTPS_PORT} of {address.host}, so the context uses {address}; "
+            f"if that name is the cluster's domain, add it again as https://{address.host}:{HTTPS_PORT} with --force",
+            "yellow",
+        )
+    return str(address)
 
 
 @context_command.subcommand(

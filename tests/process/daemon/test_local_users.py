@@ -1,8 +1,9 @@
-"""Loopback access without a token, for real users and containers."""
+"""Loopback access without a token, for real users, containers and proxies."""
 
 import grp
 import os
 import pwd
+import socket
 import subprocess
 import sys
 
@@ -13,12 +14,31 @@ from tests.support.daemon import running_node
 from tests.support.http_client import fetch
 from tests.support.images import docker, ensure_image
 from tests.support.local_cluster import Peer
+from tests.support.reverse_proxies import PROGRAMS, needs_proxies, running_proxy
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="switching users needs root")
 NOBODY = pwd.getpwnam("nobody")
 MEMBER = pwd.getpwnam("daemon")
 GROUP = grp.getgrgid(MEMBER.pw_gid).gr_name
+DENIED = (401, 429)
+"""A client that is denied again and again is throttled."""
+NAME = "orca.example.test"
+LISTENING_SCRIPT = """\
+import http.client, socket, sys
+listener = socket.create_server(("127.0.0.1", 0))
+api = http.client.HTTPConnection("127.0.0.1", int(sys.argv[1]))
+
+def ask():
+    api.request("GET", "/v1/session")
+    with api.getresponse() as response:
+        response.read()
+        print(response.status, listener.getsockname()[1], flush=True)
+
+ask()
+visitor = listener.accept()
+ask()
+"""
 
 
 def curl(node, uid, *options, path="/v1/session", groups=(), host="127.0.0.1"):
@@ -38,7 +58,7 @@ def doctor_warns(node):
 
 @pytest.fixture(scope="module")
 def node():
-    with running_node(config=f'[api]\nadmin_group = "{GROUP}"\n', needs_docker=False) as made:
+    with running_node(config=f'[api]\nadmin_group = "{GROUP}"\nnames = ["{NAME}"]\n', needs_docker=False) as made:
         yield made
 
 
@@ -83,6 +103,47 @@ def test_request_from_another_node_is_not_treated_as_a_local_user(node):
     assert "an Orca node" in subprocess.check_output(command, text=True, env=node.environ())
 
 
+@needs_proxies
+@pytest.mark.parametrize("transport", ["port", "socket"])
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_visitor_of_a_proxy_that_root_runs_needs_a_token(node, program, transport):
+    name = f"{program}-{transport}"
+    token = node.cli("token", "create", "--api", name, "--role", "viewer", "--json").good().json()["token"]
+
+    with running_proxy(program, node.api if transport == "port" else node.data / "api.sock") as port:
+        # The second visitor writes the header of a local script, so nginx and socat show only in the kernel.
+        for host in (NAME, f"127.0.0.1:{node.api}"):
+            assert fetch(port, "GET", "/v1/session", headers={"host": host}).status in DENIED
+
+            reply = fetch(port, "GET", "/v1/session", headers={"host": host, "authorization": f"Bearer {token}"})
+            assert reply.json()["actor"] == f"token:{name}"
+
+    assert program not in node.get("/v1/doctor").text, "no doubt remains about it"
+
+
+def test_local_scripts_need_no_token_under_any_name_of_the_api(node):
+    assert '"user:root"' in curl(node, 0, "--resolve", f"{NAME}:{node.api}:127.0.0.1", host=NAME)
+    assert '"unix:0"' in curl(node, 0, "--unix-socket", node.data / "api.sock", host="anything")
+    assert "api.names" in curl(node, 0, "-H", "host: other.example.test")
+
+
+def test_connection_of_a_script_loses_its_rights_when_the_script_gets_a_visitor(node):
+    command = [sys.executable, "-c", LISTENING_SCRIPT, str(node.api)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as script:
+        alone, port = map(int, script.stdout.readline().split())
+        with socket.create_connection(("127.0.0.1", port)):
+            with_visitor = int(script.stdout.readline().split()[0])
+
+    assert alone == 200
+    assert with_visitor in DENIED
+
+
+def test_doctor_reports_a_proxy_that_shows_only_in_its_headers(node):
+    assert not doctor_warns(node)
+    assert '"error"' in curl(node, 0, "-H", "x-forwarded-for: 198.51.100.7")
+    assert "'curl' of root has passed on a request" in node.cli("doctor").out
+
+
 def test_orca_web_port_does_not_grant_its_users_permissions():
     with running_node(config="[api]\ntls = true\n", needs_docker=False, start=False) as node:
         with (node.directory / "log").open("ab") as log:
@@ -94,6 +155,7 @@ def test_orca_web_port_does_not_grant_its_users_permissions():
             assert fetch(port, "POST", "/v1/session", headers={"authorization": f"Bearer {code}"}).status == 201
 
 
+@needs_proxies
 def test_joined_and_restored_nodes_inherit_the_default_and_doctor_reports_an_override(tmp_path):
     first, second, restored = peers = [Peer(tmp_path / name, name=name) for name in ("n1", "n2", "n3")]
     for peer in peers:
@@ -103,6 +165,8 @@ def test_joined_and_restored_nodes_inherit_the_default_and_doctor_reports_an_ove
         first.start()
         assert '"loopback"' in curl(first, NOBODY.pw_uid)
         assert doctor_warns(first)
+        with running_proxy("socat", first.api) as port:
+            assert fetch(port, "GET", "/v1/session", headers={"host": "localhost"}).status == 401
         second.peers, second.token = (first.address,), first.make_token()
         second.spawn()
         key = first.file("key", first.cli("backup", "key", "--new", "--json").good().json()["key"])

@@ -292,13 +292,17 @@ async def test_foreign_host_header_is_rejected_on_loopback(address: Address) -> 
     for host in ("evil.example", "evil.example:6880", "localhost.evil.example", "10.1.2.3"):
         got = await ask(address, "GET", "/v1/status", host=host)
         assert (got.status, got.error()["code"]) == (403, "forbidden"), host
-    for host in ("localhost", "localhost:1", "127.0.0.1", "127.1.2.3:6880", "[::1]:6880", "a.localhost"):
+    port = address[1]
+    for host in ("localhost", f"localhost:{port}", "127.0.0.1", f"127.1.2.3:{port}", f"[::1]:{port}", "a.localhost"):
         assert (await ask(address, "GET", "/v1/status", host=host)).status == 200, host
+    assert (await ask(address, "GET", "/v1/status", host="localhost:1")).status == 401, "port 1 has a forwarder"
 
 
 async def test_configured_host_header_is_accepted_on_loopback(control: FakeControl) -> None:
     async with serving(control, ApiListen(host="127.0.0.1", names=("Node.Example",))) as addresses:
-        assert (await ask(addresses.tcp[0], "GET", "/v1/status", host="node.example:6880")).status == 200
+        address = addresses.tcp[0]
+        assert (await ask(address, "GET", "/v1/status", host=f"node.example:{address[1]}")).status == 200
+        assert (await ask(address, "GET", "/v1/status", host="node.example")).status == 401, "port 80 has a proxy"
 
 
 async def test_pages_of_other_origins_change_nothing(address: Address, control: FakeControl) -> None:

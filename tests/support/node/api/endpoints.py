@@ -39,6 +39,7 @@ from node.cluster.sso.operations import SingleSignOn
 from node.core.observed_state import ObservedTable
 from node.core.open_alerts import OpenAlerts
 from node.ingress.endpoints.certificates import CertificateEndpoints
+from node.ingress.endpoints.dashboard_domain import DashboardDomainEndpoints
 from node.ingress.endpoints.public_address import PublicAddressEndpoints
 from node.ingress.endpoints.routes import RouteEndpoints
 from node.ingress.public_address_operations import PublicAddressOperations
@@ -158,6 +159,7 @@ class Endpoints:
             DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             PublicAddressEndpoints(PublicAddressOperations(fake.admitted.proposer, fake, None, {}), fake.secrets),
             RouteEndpoints(fake, fake),
+            DashboardDomainEndpoints(fake.admitted.proposer, fake),
             SharedDomainEndpoints(fake.admitted.proposer, fake),
             CertificateEndpoints(fake.certificates),
             LogsStatsEndpoints(replicas, fake),

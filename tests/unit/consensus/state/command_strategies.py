@@ -120,6 +120,7 @@ from consensus.state.commands.public_address import (
 )
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
+from consensus.state.commands.shared_domains import SetDashboardDomain
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser, SignIn
 from consensus.state.commands.volume_transfers import (
@@ -564,6 +565,7 @@ OF_GROUP: list[Drawn] = [
     st.builds(ReportZone, zone=DOMAINS, version=st.integers(0, 30), failure=TEXTS, at_ms=TIMES),
     st.builds(PutFloatingIp, floating_ip=mostly(st.just("192.0.2.1"), ""), **STAMP),
     st.builds(RemoveFloatingIp, floating_ip=mostly(st.just("192.0.2.1"), ""), **STAMP),
+    st.builds(SetDashboardDomain, dashboard_domain=mostly(st.just("orca.test"), "", "a.test"), **STAMP),
     st.builds(ShareDomain, pattern=mostly(st.just("a.test"), "", "*"), projects=few(PROJECTS), **STAMP),
     st.builds(UnshareDomain, pattern=mostly(st.just("a.test"), "", "*"), projects=few(PROJECTS), **STAMP),
     st.builds(

@@ -1,9 +1,13 @@
 """The rules that decide which local users may call the API."""
 
+from ipaddress import ip_network
+
 import pytest
 
 from node.api.local_access.driver import LocalAccess
+from node.api.local_access.forwarded_requests import client_address, forwarding_evidence
 from node.api.local_access.policy import (
+    Exposure,
     LoopbackTrust,
     Process,
     ProcessKind,
@@ -13,6 +17,7 @@ from node.api.local_access.policy import (
 )
 from orca.config import decode_config
 from orca.errors import InvalidConfigError
+from orca.http import Request
 
 
 @pytest.mark.parametrize(
@@ -69,3 +74,54 @@ def test_bad_setting_names_the_valid_one(text):
 def test_unknown_group_is_rejected(group):
     with pytest.raises(InvalidConfigError, match="admin_group"):
         LocalAccess(0, group)
+
+
+@pytest.mark.parametrize(
+    ("name", "exposure", "result"),
+    [
+        ("script", Exposure(), "admin"),
+        ("script", Exposure(listens=True), "admin"),
+        ("proxy", Exposure(listens=True, network_port=443), "denied"),
+        ("forwarder", Exposure(client_port=8000), "denied"),
+        ("ssh", Exposure(remote_peer="192.0.2.1"), "denied"),
+        ("tunnel", Exposure(remote_peer="192.0.2.1"), "reported"),
+        ("hidden", None, "reported"),
+    ],
+)
+def test_program_that_could_speak_for_others_is_denied_or_reported(name, exposure, result):
+    access = LocalAccess(0, "")
+
+    client = decide("root", 0, Process(uid=0, name=name, exposure=exposure), is_admin_user=True, admin_gid=None)
+    access.remember_doubt(client, has_forwarded=False)
+
+    assert bool(client.denial) == (result == "denied")
+    assert bool(access.doubts) == (result == "reported")
+
+
+@pytest.mark.parametrize(
+    ("header", "is_forwarded"),
+    [
+        (("host", "127.0.0.1:6880"), False),
+        (("host", "orca.example.com:6880"), False),
+        (("host", "localhost"), False),
+        (("host", "orca.example.com"), True),
+        (("host", "localhost:8000"), True),
+        *(((name, ""), True) for name in ("forwarded", "via", "x-forwarded-proto", "x-real-ip", "cf-connecting-ip")),
+    ],
+)
+def test_request_shows_that_it_was_passed_on(header, is_forwarded):
+    assert bool(forwarding_evidence(Request("GET", "/", (header,), "", None), 6880)) == is_forwarded
+
+
+@pytest.mark.parametrize(
+    ("sender", "chain", "client"),
+    [
+        ("127.0.0.1", "192.0.2.1, 192.0.2.2", "192.0.2.2"),
+        ("::ffff:10.0.0.1", "2001:db8::1, 10.0.0.2", "2001:db8::1"),
+        ("192.0.2.9", "192.0.2.1", "192.0.2.9"),
+        ("127.0.0.1", "<b>é</b>", "127.0.0.1"),
+    ],
+)
+def test_only_a_local_or_listed_proxy_names_the_client(sender, chain, client):
+    request = Request("GET", "/", (("x-forwarded-for", chain),), "", None)
+    assert client_address(request, sender, [ip_network("10.0.0.0/8")]) == client

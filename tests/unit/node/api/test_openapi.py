@@ -58,6 +58,7 @@ EXPECTED_ROUTES = {
     "GET /v1/public-address", "PUT /v1/public-address/zones/{zone}",
     "DELETE /v1/public-address/zones/{zone}", "POST /v1/public-address/domains/{domain}/adopt",
     "PUT /v1/public-address/floating-ips/{address}", "DELETE /v1/public-address/floating-ips/{address}",
+    "GET /v1/dashboard-domain", "PUT /v1/dashboard-domain", "DELETE /v1/dashboard-domain",
     "GET /v1/shared-domains", "PUT /v1/shared-domains/{domain}", "DELETE /v1/shared-domains/{domain}",
     "GET /v1/ask", "GET /v1/alerts/remedies", "GET /v1/alerts/own-rules", "PUT /v1/alerts/own-rules",
         "DELETE /v1/alerts/own-rules/{rule}",

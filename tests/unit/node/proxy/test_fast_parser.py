@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 import h11
 
-from node.proxy.http1.client_address import Origin, origin_of
+from node.core.client_address import Origin, origin_of
 from node.proxy.http1.header_forwarding_rules import request_fields, response_fields, sane_request_id
 from node.proxy.http1.header_parser import Field, parse_request_head, parse_response_head
 from node.proxy.routing.route_policy import RoutePolicy, compile_policy

@@ -5,7 +5,8 @@ from ipaddress import ip_address
 
 import msgspec
 
-from node.proxy.http1.header_parser import Field
+Field = tuple[bytes, bytes]
+"""The name and the value of a header."""
 
 
 class Origin(msgspec.Struct, frozen=True, gc=False):
