@@ -52,7 +52,8 @@ def test_no_file_names_a_registry_or_a_machine_or_leaves_work_for_later() -> Non
     for place in places:
         for file in sorted(place.rglob("*")) if place.is_dir() else [place]:
             if file.is_file() and file.suffix in NAMED_TEXT and "__pycache__" not in file.parts:
-                findings += tidy.forbidden_words(file.relative_to(ROOT).as_posix(), file.read_text())
+                text = file.read_text(errors="replace")  # a recorded journal is binary, and has no suffix
+                findings += tidy.forbidden_words(file.relative_to(ROOT).as_posix(), text)
     assert not findings, "\n" + "\n".join(findings)
 
 
