@@ -57,6 +57,7 @@ nav:
       - upgrades.md
       - security.md
       - sso.md
+      - sso-providers.md
   - "Guides: monitoring":
       - alerts.md
       - logs.md

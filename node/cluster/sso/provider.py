@@ -6,10 +6,11 @@ own HTTP client, so that a provider that hangs holds no thread.
 
 import hmac
 import ssl
+import warnings
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Annotated, Any, Final, NamedTuple, TypeVar
-from urllib.parse import urlsplit, urlunsplit
+from urllib.parse import parse_qsl, quote, urlsplit, urlunsplit
 
 import msgspec
 import trio
@@ -18,10 +19,11 @@ from authlib.oauth2.rfc6749.parameters import prepare_grant_uri, prepare_token_r
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from authlib.oidc.core import CodeIDToken
 from joserfc import jws, jwt
-from joserfc.errors import ExpiredTokenError, JoseError
+from joserfc.errors import ExpiredTokenError, JoseError, SecurityWarning
 from joserfc.jwk import KeySet
 
-from node.cluster.sso.identity import Identity, identity_of
+from node.cluster.sso.denial import overage_error
+from node.cluster.sso.identity import Identity, groups_in, has_groups_overage, has_rule_for, identity_of
 from node.cluster.sso.validation import DEFAULT_PORTS, DISCOVERY_PATH, is_secure_url
 from orca.client.responses import reason_of
 from orca.client.tls import tls_connector
@@ -35,8 +37,25 @@ T = TypeVar("T")
 REQUEST_TIMEOUT_S: Final = 6.0
 RESPONSE_BYTES_MAX: Final = 2**20
 CLOCK_SKEW_S: Final = 60
-ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
+ALGORITHMS: Final = (
+    "RS256",
+    "RS384",
+    "RS512",
+    "PS256",
+    "PS384",
+    "PS512",
+    "ES256",
+    "ES384",
+    "ES512",
+    "EdDSA",
+    "Ed25519",
+)
 """Only public-key signatures. With `none`, or an HMAC keyed with a published key, anyone could write a token."""
+STANDARD_SCOPES: Final = ("email", "profile")
+"""`groups` is not added even if it is advertised: a provider may reject it for this client, and lock everyone out."""
+_CREDENTIAL_ERRORS: Final = frozenset({"invalid_client", "unauthorized_client", "invalid_request"})
+"""The codes with which providers reject a client secret, or the way in which it was sent."""
+_PROVIDER_LOG_HINT: Final = "see the provider's log; if the user has too many groups, narrow the claim's filter there"
 _HEADERS: Final = {"accept": "application/json", "user-agent": f"orca/{VERSION}"}
 
 
@@ -49,6 +68,8 @@ class Metadata(msgspec.Struct, frozen=True, kw_only=True):
     jwks_uri: str
     userinfo_endpoint: str | None = None
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
+    scopes_supported: tuple[str, ...] | None = None
+    claims_supported: tuple[str, ...] | None = None
 
 
 class Tokens(msgspec.Struct, frozen=True, kw_only=True):
@@ -99,14 +120,35 @@ async def discover(settings: SsoSettings) -> Metadata:
 
 async def authorization_url(attempt: Attempt) -> str:
     """Return the provider's page on which the user signs in. Raises NotAvailableError."""
+    metadata = await discover(attempt.settings)
+    advertised = tuple(scope for scope in STANDARD_SCOPES if scope in (metadata.scopes_supported or STANDARD_SCOPES))
+    url = _grant_url(attempt, metadata, STANDARD_SCOPES)
+
+    # A provider need not advertise every scope that it has, so only its rejection shows that one must be left out.
+    if advertised != STANDARD_SCOPES and await _rejects_scopes(attempt.settings, url):
+        return _grant_url(attempt, metadata, advertised)
+    return url
+
+
+async def _rejects_scopes(settings: SsoSettings, url: str) -> bool:
+    """Try an authorization URL without a user, and return whether the provider objects to its scopes."""
+    try:
+        response = await _send(settings, "GET", f"{url}&prompt=none", {}, b"")
+    except NotAvailableError:
+        return False  # only browsers have to reach this endpoint
+
+    location = response.header("location") or ""
+    return ("error", "invalid_scope") in parse_qsl(location.partition("?")[2])
+
+
+def _grant_url(attempt: Attempt, metadata: Metadata, standard_scopes: tuple[str, ...]) -> str:
     settings = attempt.settings
-    metadata = await discover(settings)
     return prepare_grant_uri(
         metadata.authorization_endpoint,
         client_id=settings.client_id,
         response_type="code",
         redirect_uri=attempt.redirect_uri,
-        scope=list(dict.fromkeys(("openid", "email", "profile", *settings.scopes))),
+        scope=list(dict.fromkeys(("openid", *standard_scopes, *settings.scopes))),
         state=attempt.derive("state"),
         nonce=attempt.derive("nonce"),
         code_challenge=create_s256_code_challenge(attempt.derive("verifier")),
@@ -115,7 +157,7 @@ async def authorization_url(attempt: Attempt) -> str:
 
 
 async def authenticate(attempt: Attempt, code: str, client_secret: str, now_s: int) -> Identity:
-    """Redeem `code` and return its user. Raises UnauthorizedError, or NotAvailableError if the provider fails."""
+    """Redeem `code` and return its user. Raises UnauthorizedError, ForbiddenError or NotAvailableError."""
     settings = attempt.settings
     metadata = await discover(settings)
     tokens = await _redeem(attempt, metadata, code, client_secret)
@@ -124,42 +166,104 @@ async def authenticate(attempt: Attempt, code: str, client_secret: str, now_s: i
     keys = await _get(settings, metadata.jwks_uri, dict[str, Any])
     claims = _validated_claims(attempt, tokens, keys, now_s)
 
-    userinfo: dict[str, Any] = {}
-    is_complete = settings.groups_claim in claims and "email_verified" in claims
-    if metadata.userinfo_endpoint and not is_complete:
-        bearer = f"Bearer {tokens.access_token}"
+    userinfo = await _userinfo(attempt, metadata, tokens, claims)
+    identity = identity_of(claims, userinfo, settings.groups_claim, metadata.scopes_supported or ())
+
+    # Unknown groups are not lost groups. An ordinary denial would end the user's sessions and disable their webhooks.
+    are_groups_unknown = identity.missing_groups is not None and has_groups_overage(claims, settings.groups_claim)
+    if are_groups_unknown and attempt.rule_principals.isdisjoint(identity.principals):
+        raise overage_error(identity)
+    return identity
+
+
+async def _userinfo(attempt: Attempt, metadata: Metadata, tokens: Tokens, claims: dict[str, Any]) -> dict[str, Any]:
+    """Return the user info if the ID token lacks a claim. Its failure is ignored unless it is likely to have one."""
+    settings = attempt.settings
+    missing_claims: dict[str, str] = {}
+    if groups_in(claims, settings.groups_claim) is None:
+        missing_claims["group"] = settings.groups_claim
+    if "email_verified" not in claims:
+        missing_claims["email"] = "email_verified"
+    if not missing_claims or not metadata.userinfo_endpoint:
+        return {}
+
+    bearer = f"Bearer {tokens.access_token}"
+    try:
         userinfo = await _get(settings, metadata.userinfo_endpoint, dict[str, Any], authorization=bearer)
-        if userinfo.get("sub") != claims["sub"]:
-            raise UnauthorizedError("the provider's user info describes another user than its ID token")
-    return identity_of(claims, userinfo, settings.groups_claim)
+    except NotAvailableError as error:
+        # A sign-in replaces the user's principals, and with fewer they would lose sessions and webhooks. An advertised
+        # claim counts even without a rule, because the stored principals also decide when the rules change.
+        for kind, claim in missing_claims.items():
+            if has_rule_for(kind, attempt.rule_principals) or claim in (metadata.claims_supported or ()):
+                raise NotAvailableError(
+                    f"the ID token lacks the claim {claim!r}, and the user info failed: {error.message}",
+                    hint=error.hint or f"it must be JSON, and not signed; otherwise {_PROVIDER_LOG_HINT}",
+                ) from error
+        return {}
+
+    if userinfo.get("sub") != claims["sub"]:
+        raise UnauthorizedError("the provider's user info describes another user than its ID token")
+    return userinfo
+
+
+def _client_authentications(client_id: str, client_secret: str, metadata: Metadata) -> list[ClientAuth]:
+    """Return the ways to send the client secret, in the order to try them.
+
+    Discovery lists what the provider supports, but a client may be registered for only one of those.
+    """
+    if not client_secret:
+        return [ClientAuth(client_id, "", "none")]
+
+    in_body = ClientAuth(client_id, client_secret, "client_secret_post")
+    if "client_secret_basic" not in metadata.token_endpoint_auth_methods_supported:
+        return [in_body]
+
+    ways = [ClientAuth(client_id, client_secret, "client_secret_basic"), in_body]
+    credentials = client_id + client_secret
+    if credentials.isascii() and quote(credentials, safe="") != credentials:
+        # RFC 6749 §2.3.1 has them URL-encoded in the header, but some providers do not decode them.
+        ways.append(ClientAuth(client_id, client_secret, "client_secret_basic", encode_client_credentials=False))
+    return ways
 
 
 async def _redeem(attempt: Attempt, metadata: Metadata, code: str, client_secret: str) -> Tokens:
-    if not client_secret:
-        method = "none"
-    elif "client_secret_basic" in metadata.token_endpoint_auth_methods_supported:
-        method = "client_secret_basic"
-    else:
-        method = "client_secret_post"
-    client = ClientAuth(attempt.settings.client_id, client_secret, method)
-
     form = prepare_token_request(
         "authorization_code", redirect_uri=attempt.redirect_uri, code=code, code_verifier=attempt.derive("verifier")
     )
-    content_type = {"content-type": "application/x-www-form-urlencoded"}
-    url, headers, body = client.prepare("POST", metadata.token_endpoint, content_type, form)
-    response = await _send(attempt.settings, "POST", url, headers, body.encode())
-    if response.status not in {400, 401}:
-        return _decode(url, response, Tokens)
 
-    # Only the error's code is passed on. Its description could quote the client secret to an anonymous caller.
-    reason = _decode(url, response, _OAuthError, status=response.status).error
-    if reason == "invalid_grant":
-        raise UnauthorizedError("the provider rejected the code: it has expired or was used", hint="sign in again")
-    raise UnauthorizedError(
-        f"the provider rejected this cluster's request with {reason[:40]!r}",
-        hint="an admin should check the client ID and secret that were given to `orca sso set`",
-    )
+    # A provider authenticates the client before it spends the code, so the code is still good for the next way.
+    reasons = []
+    for client in _client_authentications(attempt.settings.client_id, client_secret, metadata):
+        content_type = {"content-type": "application/x-www-form-urlencoded"}
+        url, headers, body = client.prepare("POST", metadata.token_endpoint, content_type, form)
+        response = await _send(attempt.settings, "POST", url, headers, body.encode())
+        if response.status not in {400, 401, 403}:
+            return _decode(url, response, Tokens)
+
+        reasons.append(_error_code(url, response))
+        if reasons[-1] not in _CREDENTIAL_ERRORS:
+            break
+    raise _rejection(reasons)
+
+
+def _error_code(url: str, response: HttpReply) -> str:
+    """Return only the code of an error. Its description could quote the client secret to an anonymous caller."""
+    if response.status == 401:  # RFC 6749 §5.2 gives it no other meaning, and some providers send no body with it
+        return "invalid_client"
+    return _decode(url, response, _OAuthError, status=response.status).error[:40]
+
+
+def _rejection(reasons: list[str]) -> UnauthorizedError:
+    """Explain the error codes of the attempts to redeem one code."""
+    remedy = "an admin should check the client ID and secret that were given to `orca sso set`"
+    if reasons[-1] == "invalid_grant":
+        # After an earlier attempt, the provider may have spent the code on a wrong secret.
+        hint = "sign in again" if len(reasons) == 1 else f"sign in again; if that fails too, {remedy}"
+        return UnauthorizedError("the provider rejected the code: it has expired or was used", hint=hint)
+
+    if reasons[-1] in _CREDENTIAL_ERRORS:
+        return UnauthorizedError(f"the provider rejected this cluster's request with {reasons[0]!r}", hint=remedy)
+    return UnauthorizedError(f"the provider issued no token, and reports {reasons[-1]!r}", hint=_PROVIDER_LOG_HINT)
 
 
 def _validated_claims(attempt: Attempt, tokens: Tokens, keys: Any, now_s: int) -> dict[str, Any]:
@@ -168,9 +272,13 @@ def _validated_claims(attempt: Attempt, tokens: Tokens, keys: Any, now_s: int) -
     issuer: Any = {"essential": True, "value": settings.issuer}
     expected = {"client_id": settings.client_id, "nonce": attempt.derive("nonce"), "access_token": tokens.access_token}
     registry = jws.JWSRegistry(algorithms=ALGORITHMS, strict_check_header=False)  # providers add headers of their own
+    registry.max_payload_length = RESPONSE_BYTES_MAX  # the default is too small for thousands of groups
 
     try:
-        token = jwt.decode(tokens.id_token, KeySet.import_key_set(keys), registry=registry)
+        # The name `EdDSA` is deprecated in favour of `Ed25519`, but the provider chooses it.
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", "EdDSA", SecurityWarning)
+            token = jwt.decode(tokens.id_token, KeySet.import_key_set(keys), registry=registry)
         claims = CodeIDToken(token.claims, token.header, {"iss": issuer, "sub": {"essential": True}}, expected)
         claims.validate(now=now_s, leeway=CLOCK_SKEW_S)
     except ExpiredTokenError as error:
@@ -180,7 +288,8 @@ def _validated_claims(attempt: Attempt, tokens: Tokens, keys: Any, now_s: int) -
     except (JoseError, ValueError, LookupError, TypeError) as error:  # malformed keys raise the built-in ones
         raise UnauthorizedError(
             f"the provider's ID token is not valid ({str(error)[:200].rstrip(': ')})",
-            hint="it must be issued for this client and sign-in, and be signed with a published RSA or ECDSA key",
+            hint="it must be issued for this client and sign-in; "
+            "at the provider, the client needs an RSA, ECDSA or Ed25519 signing key, and no encryption key",
         ) from error
     return claims
 
