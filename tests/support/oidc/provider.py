@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import tempfile
 from pathlib import Path
-from urllib.parse import urljoin
+from urllib.parse import parse_qsl, urlencode, urljoin, urlsplit
 
 import requests
 
@@ -19,6 +19,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import until
 
 PACKAGES = ("oidc-provider@9.16.1", "jose@6.2.17", "koa@3.3.0")
+AUTHORIZATION_PATH = f"/v1/sso/authorization?{urlencode({'redirect_uri': CLI_REDIRECT_URI})}"
 CLIENT_SECRET = "a secret+with%odd:characters"
 ROLES = ("admin", "deployer", "viewer")
 ACCOUNTS = {
@@ -30,6 +31,11 @@ ACCOUNTS = {
 
 def why_no_provider():
     return "" if shutil.which("npm") and shutil.which("node") else "needs npm"
+
+
+def installation():
+    """Install the provider if necessary. Call this before you enter a network namespace, which has no registry."""
+    return npm_installation("oidc-provider", PACKAGES)
 
 
 class Provider:
@@ -50,14 +56,19 @@ class Provider:
             "fault": {},
             "clients": [
                 {"client_id": "orca", "client_secret": CLIENT_SECRET, "redirect_uris": redirect_uris},
+                {
+                    "client_id": "eddsa",
+                    "client_secret": CLIENT_SECRET,
+                    "redirect_uris": redirect_uris,
+                    "id_token_signed_response_alg": "EdDSA",
+                },
                 {"client_id": "public", "token_endpoint_auth_method": "none", "redirect_uris": redirect_uris},
             ],
         }
 
     def start(self):
         """Start with a new signing key."""
-        installation = npm_installation("oidc-provider", PACKAGES)
-        command = ["node", Path(__file__).with_name("server.mjs"), installation, self._save(self._settings)]
+        command = ["node", Path(__file__).with_name("server.mjs"), installation(), self._save(self._settings)]
         with (self._directory / "log").open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         until(self.key_ids, "the provider responds")
@@ -125,6 +136,14 @@ def log_in(url, account):
             assert response.is_redirect, response.text
             url = urljoin(url, response.headers["location"])
     return url
+
+
+def session_request(begun, account):
+    """Log in with a node's response to `AUTHORIZATION_PATH`, and return the body that asks for a session."""
+    returned = dict(parse_qsl(urlsplit(log_in(begun["url"], account)).query))
+    assert "code" in returned, returned
+    kept = {"redirect_uri": CLI_REDIRECT_URI, "secret": begun["secret"]}
+    return kept | {"state": returned["state"], "code": returned["code"]}
 
 
 def sign_in_browser(page, account):

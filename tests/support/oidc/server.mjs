@@ -15,18 +15,19 @@ const jose = await load("jose");
 const settings = () => JSON.parse(readFileSync(settingsFile));
 const initial = settings();
 
-function newKey() {
+function newKey(type = "rsa") {
   const encoding = { privateKeyEncoding: { type: "pkcs8", format: "pem" }, publicKeyEncoding: { type: "spki", format: "pem" } };
-  return generateKeyPairSync("rsa", { modulusLength: 2048, ...encoding });
+  return generateKeyPairSync(type, { modulusLength: 2048, ...encoding });
 }
 
 // Every start has a new signing key.
 const key = newKey();
 const kid = randomUUID();
+const toJwk = ({ privateKey }) => createPrivateKey(privateKey).export({ format: "jwk" });
 
 const provider = new Provider(initial.issuer, {
   clients: initial.clients,
-  jwks: { keys: [{ ...createPrivateKey(key.privateKey).export({ format: "jwk" }), kid }] },
+  jwks: { keys: [{ ...toJwk(key), kid }, toJwk(newKey("ed25519"))] },
   cookies: { keys: [randomUUID()] },
   pkce: { required: () => true },
   claims: { email: ["email", "email_verified"], profile: ["preferred_username"], groups: ["groups"] },
