@@ -1,7 +1,10 @@
 """A rolling upgrade from the last release, with a power cut halfway, while clients write to protected apps.
 
-Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that.
+Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that, and a user's
+session and webhook. The longest run repeats the upgrade from 0.3.0, which has neither journals nor single sign-on.
 """
+
+import contextlib
 
 import pytest
 
@@ -16,15 +19,29 @@ from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import Comments
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
-from tests.support.hosts.releases import LAST_RELEASE, export_commit, working_tree
+from tests.support.hosts.network import entered
+from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, export_commit, working_tree
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
+from tests.support.oidc.provider import (
+    AUTHORIZATION_PATH,
+    CLIENT_SECRET,
+    installation,
+    running_provider,
+    session_request,
+)
 
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
+only_from_last_release = pytest.mark.parametrize("commit", [LAST_RELEASE], indirect=True)
+
+
+@pytest.fixture(scope="module", params=[LAST_RELEASE, pytest.param(RELEASE_0_3, marks=pytest.mark.long)])
+def commit(request):
+    return request.param
 
 
 @pytest.fixture(scope="module")
-def cluster():
-    release = export_commit(LAST_RELEASE)
+def cluster(commit):
+    release = export_commit(commit)
     with running_cluster([current_docker()] * 3, release=release, has_registry=True, has_disks=True) as running:
         push_app_image(running.registry, "isso:0.14")
         yield running
@@ -58,6 +75,38 @@ def before_deploy(comments):
     comments.shell("orca deploy").good()
     comments.host.disk.sync()
     return saved
+
+
+@pytest.fixture(scope="module")
+def session(cluster):
+    """The token of a user who has signed in on the last release. The provider keeps running."""
+    installation()
+    with contextlib.ExitStack() as stack:
+        with in_client_network(cluster):
+            provider = stack.enter_context(running_provider([], cluster.client.address))
+
+        host = cluster.hosts[0]
+        host.path("provider.pem").write_text(provider.ca_pem)
+        host.orca(*provider.set_arguments("provider.pem"), stdin=CLIENT_SECRET).good()
+        host.orca("sso", "allow", "group:admins", "--role=admin").good()
+        yield sign_in(cluster)
+
+
+def in_client_network(cluster):
+    return entered(f"/run/netns/{cluster.client.name}")
+
+
+def sign_in(cluster):
+    host = cluster.hosts[0]
+    begun = host.ask(AUTHORIZATION_PATH)
+    with in_client_network(cluster):
+        request = session_request(begun, "admin")
+    return host.post("/v1/sso/session", request)["token"]
+
+
+def webhook_of(host):
+    (webhook,) = host.ask("/v1/webhooks?consistency=linearizable")["webhooks"]
+    return webhook
 
 
 def runs_working_tree(host):
@@ -97,6 +146,14 @@ def test_last_release_protects_both_apps(comments, ledger):
     ledger.check()
 
 
+@only_from_last_release
+@pytest.mark.oidc
+def test_user_of_the_last_release_creates_a_webhook(comments, session):
+    options = ("--domain", comments.domain, "--project", comments.name)
+    comments.host.orca("--token", session, "webhook", "create", "https://git.test/comments", *options).good()
+    assert webhook_of(comments.host)["created_by"] == "sso:admin@example.com"
+
+
 def test_upgrade_of_a_standby_replaces_no_container(cluster, comments, ledger):
     upgrade(cluster, cluster.others(wait_for_protection(comments))[0], comments, ledger)
 
@@ -122,12 +179,13 @@ def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(
     cluster.ready_replicas("ledger/client")
 
 
-def test_upgrade_of_the_other_nodes_replaces_no_container(cluster, comments, ledger):
+def test_upgrade_of_the_other_nodes_replaces_no_container(commit, cluster, comments, ledger):
     # The owner goes first, so that it takes writes with an upgraded standby while a node can still go back.
     owner = wait_for_protection(comments)
     for host in (owner, *cluster.others(owner)):
         if not runs_working_tree(host):
-            assert not any(map(has_journal, cluster.hosts)), "the last release would not replay it"
+            if commit == RELEASE_0_3:
+                assert not any(map(has_journal, cluster.hosts)), "that release would not replay it"
             upgrade(cluster, host, comments, ledger)
 
     with comments.visitors:
@@ -155,3 +213,19 @@ def test_history_of_the_last_release_is_restored_and_the_restore_is_undone(comme
     assert everything <= comments.stored()
     assert comments.releases() == {2}
     comments.check_integrity()
+
+
+@only_from_last_release
+@pytest.mark.oidc
+def test_session_and_webhook_still_work_and_belong_to_the_user_who_signs_in_again(cluster, session):
+    host = cluster.hosts[0]
+    host.orca("--token", session, "audit").good()
+
+    sign_in(cluster)
+    (user,) = host.ask("/v1/sso?consistency=linearizable")["users"]
+    assert user["sessions"] == 2
+    assert not webhook_of(host).get("is_disabled")
+
+    host.orca("sso", "revoke", "admin@example.com").good()
+    assert webhook_of(host)["is_disabled"]
+    assert host.orca("--token", session, "audit").code == 7

@@ -10,8 +10,9 @@ from pathlib import Path
 from tests.support.paths import CACHE, ROOT
 
 PACKAGES = ("orca", "gossip", "consensus", "node")
-LAST_RELEASE = "bb33d613"
-"""The commit of 0.3.0."""
+RELEASE_0_3 = "bb33d613"
+LAST_RELEASE = "f464901e"
+"""The commit of 0.4.0."""
 
 
 @functools.cache
