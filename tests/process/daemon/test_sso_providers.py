@@ -45,7 +45,7 @@ def test_hinted_scope_brings_the_groups_and_an_outage_of_the_user_info_ends_no_s
         denied = sign_in(node, "viewer")
         assert (denied.status, "`--scope groups`" in denied.text) == (403, True), denied.text
 
-        node.cli(*arguments, "--scope", "groups", stdin=CLIENT_SECRET.encode()).good()
+        node.cli("sso", "set", "--scope", "groups").good()
         session = sign_in(node, "viewer")
         with provider.changed(metadata={"userinfo_endpoint": f"{provider.issuer}/absent"}):
             assert sign_in(node, "viewer").status == 503

@@ -10,7 +10,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.records import ClusterSettings
 from node.cluster.sso import provider
 from node.cluster.sso.identity import identity_of
-from node.cluster.sso.operations import BURST, CONCURRENT_MAX, SingleSignOn
+from node.cluster.sso.operations import BURST, CONCURRENT_MAX, CONCURRENT_PER_ADDRESS_MAX, SingleSignOn
 from node.cluster.sso.validation import checked_principal, checked_settings
 from orca.errors import InvalidRequestError, RateLimitedError
 from orca.model.sso import CLI_REDIRECT_URI, SsoSettings
@@ -74,14 +74,20 @@ async def test_anonymous_sign_ins_are_limited_in_number_and_per_address(monkeypa
     sso = SingleSignOn(SimpleNamespace(state=state, clock=SimpleNamespace(now=lambda: 0.0)), None, None, None)
 
     async with trio.open_nursery() as nursery:
-        for port in range(CONCURRENT_MAX):
+        for port in range(CONCURRENT_PER_ADDRESS_MAX):
             nursery.start_soon(sso.begin, CLI_REDIRECT_URI, f"tcp:192.0.2.1:{port}")
+        await wait_all_tasks_blocked()
+        with pytest.raises(RateLimitedError):
+            await sso.begin(CLI_REDIRECT_URI, "tcp:192.0.2.1:1")
+
+        for host in range(CONCURRENT_PER_ADDRESS_MAX, CONCURRENT_MAX):
+            nursery.start_soon(sso.begin, CLI_REDIRECT_URI, f"tcp:198.51.100.{host}:1")
         await wait_all_tasks_blocked()
         with pytest.raises(RateLimitedError):
             await sso.begin(CLI_REDIRECT_URI, "tcp:192.0.2.2:1")
         responds.set()
 
-    for port in range(CONCURRENT_MAX, BURST):
+    for port in range(CONCURRENT_PER_ADDRESS_MAX, BURST):
         await sso.begin(CLI_REDIRECT_URI, f"tcp:192.0.2.1:{port}")
     with pytest.raises(RateLimitedError):
         await sso.begin(CLI_REDIRECT_URI, "tcp:192.0.2.1:1")
