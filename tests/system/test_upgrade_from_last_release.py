@@ -105,7 +105,8 @@ def sign_in(cluster):
 
 
 def webhook_of(host):
-    (webhook,) = host.ask("/v1/webhooks?consistency=linearizable")["webhooks"]
+    host.ask("/v1/sso?consistency=linearizable")  # The list of webhooks has no such option.
+    (webhook,) = host.ask("/v1/webhooks")["webhooks"]
     return webhook
 
 
