@@ -11,7 +11,7 @@ from orca.model.doctor import Finding
 from orca.model.event import Severity
 from orca.model.ids import display_name
 from orca.model.plan_view import PublicPort
-from orca.model.published_ports import WEB_PORTS, is_on_every_address
+from orca.model.published_ports import WEB_PORTS, describe_ports, is_on_every_address
 from orca.model.spec import Protocol, RuntimeKind, ServiceSpec
 
 _PORTS_SHOWN: Final = 10
@@ -39,7 +39,7 @@ def unrouted_port(spec: ServiceSpec) -> int | None:
 
 
 def public_port_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield a warning for each service with public ports, including those of replicas that are yet to be replaced."""
+    """Yield a finding for each service with public ports, including those of replicas that are yet to be replaced."""
     for _, record in sorted(state.services.items()):
         ports = (one for spec in _live_specs(state, record) for one in public_ports(spec))
         names = list(
@@ -54,6 +54,14 @@ def public_port_findings(state: ClusterState) -> Iterator[Finding]:
                 "Docker forwards published ports past the host's firewall (ufw, INPUT rules)",
                 mend='if that is not intended, publish on loopback ("127.0.0.1:HOST:CONTAINER"), remove the host port, '
                 "or use `ingress.tcp` or `ingress.udp`, which the firewall covers",
+            )
+        if record.spec.relayed_ports and not record.is_stopped:
+            yield Finding(
+                severity=Severity.INFO,
+                subject=display_name(record.id),
+                message=f"publishes {describe_ports(record.spec.relayed_ports)} on every node through the ingress, to "
+                "everyone whom that host's firewall (ufw, INPUT rules) lets in",
+                mend="if that is not intended, restrict it in the firewall of every node, or remove the host port",
             )
 
 

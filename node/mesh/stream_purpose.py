@@ -38,6 +38,7 @@ class Purpose(enum.Enum):
     HISTORY = "history"
     TRAFFIC = "traffic"
     SESSIONS = "sessions"
+    FIREWALL = "firewall"
 
     @property
     def priority(self) -> Priority:

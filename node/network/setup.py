@@ -25,6 +25,7 @@ from node.network.engine_firewall import EngineFirewall
 from node.network.guest_access import GuestAccess
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
+from node.network.port_restrictions import PortRestrictions
 from node.network.service_directory import Directory
 from node.network.stale_routes import StaleRoutes
 from node.network.subnet_allocator import SubnetAllocator
@@ -91,6 +92,7 @@ class Network:
         self.tunnels = Tunnels(context, cluster, self._subnets, None if docker is None else self._firewall_backend)
         self._kernel: Kernel | None = None
         self._client_addresses = ClientAddresses()
+        self.port_restrictions = PortRestrictions(cluster.mesh, state, self._subnets.cluster_range)
         self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint, self._connect_as)
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
@@ -111,7 +113,7 @@ class Network:
     def feature(self) -> Feature:
         """Return the mesh handlers and tasks."""
         return Feature(
-            mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve},
+            mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve, Purpose.FIREWALL: self.port_restrictions.rpc.serve},
             tasks={"address leases": self.addresses.run}
             | ({} if self.discovery is None else {"Docker's firewall rules": self._engine_firewall.run}),
             early_tasks={"tunnels": self.tunnels.run}
@@ -166,6 +168,7 @@ class Network:
             limits.append(NetworkLimit(problem=problem, fix=_UNBOUND_FIX))
         if self._docker is not None and await self._uses_nftables():
             limits.append(_NFTABLES)
+        limits += await self.port_restrictions.diagnose()
         return replace(report, limits=tuple(limits))
 
     def firewall_faults(self) -> list[NetworkLimit]:

@@ -136,6 +136,7 @@ class ServiceOperations:
         storage: StorageService,
         egress: Egress,
         node_claims: Callable[[], NodeClaims],
+        check_ports: Callable[[Sequence[ServiceSpec]], Awaitable[None]],
         engine_networks: Callable[[], Awaitable[set[str]]],
         sources: SourceFinder,
     ) -> None:
@@ -152,6 +153,7 @@ class ServiceOperations:
         self._storage = storage
         self._egress = egress
         self._node_claims = node_claims
+        self.check_ports = check_ports
         self._engine_networks = engine_networks
         self._sources = sources
 
@@ -188,6 +190,7 @@ class ServiceOperations:
             self._replica.state, request.specs, lambda _: True, request.secrets, prune=request.prune, keep=request.keep
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
+        await self.check_ports(request.specs)
         self._check_certificates(request)
         check_cluster_addresses(self._replica.state, request.specs, self._observed.nodes.values())
         comparison = await compare_credentials(self._encryption, request, is_allowed=may_compare_secrets)
@@ -333,6 +336,7 @@ class ServiceOperations:
             self._replica.state, request.specs, self._blobs.has, request.secrets, prune=request.prune, keep=request.keep
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
+        await self.check_ports(request.specs)
         self._check_certificates(request)
         check_cluster_addresses(self._replica.state, request.specs, self._observed.nodes.values())
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
@@ -488,6 +492,7 @@ class ServiceOperations:
         if (target := record.find(command.to)) is not None:
             check = self._check_claims if by.actor == REMEDIATION_ACTOR else self._check_reach
             check([target.spec], limited_projects(self._replica.state, by.actor, [target.spec]))
+            await self.check_ports([target.spec])
         request_to_command.check_rollback(self._replica.state, record, command.to)
         left_behind = left_behind_warnings(self._replica.state, record, command.to)
         undone = undone_by_rollback(self._replica.state, [target])
@@ -511,6 +516,8 @@ class ServiceOperations:
 
         command = self._rollback_command(project, by, request.request_id)
         check_plan("rollback", request.plan, self._checked_rollback_plan(command, by).digest)
+        restored = restored_revisions(self._replica.state, project, command.release)
+        await self.check_ports([revision.spec for revision in restored])
         snapshot_warnings = await self._sources.snapshot_before_release({project})
 
         # The snapshot takes a while, and must be older than the release that it precedes.

@@ -1,6 +1,6 @@
 """Build the services feature: deploys, locks, quotas, git push, cron and autoscaling."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from node.api.routing import routes_of
@@ -44,12 +44,14 @@ from node.services.restores.operations import RestoreOperations
 from node.services.restores.prerequisites import Prerequisites
 from node.workloads.setup import Workloads
 from orca.model.core_api_view import NodeView
+from orca.model.spec import ServiceSpec
 
 
 class Services:
     """`serve_as` gives a git hook access to the API with the pusher's rights.
 
-    `apply_routes` returns once this node's proxy and kernel follow its state.
+    `apply_routes` returns once this node's proxy and kernel follow its state. `check_ports` raises an error for specs
+    that would open a restricted port.
     """
 
     def __init__(  # noqa: PLR0913 - injected dependencies
@@ -63,6 +65,7 @@ class Services:
         describe_node: Callable[[], NodeView],
         serve_as: ServeAs,
         apply_routes: Callable[[], Awaitable[None]],
+        check_ports: Callable[[Sequence[ServiceSpec]], Awaitable[None]],
         engine_networks: Callable[[], Awaitable[set[str]]],
         sources: SourceFinder,
     ) -> None:
@@ -92,6 +95,7 @@ class Services:
             images=workloads.images,
             storage=workloads.storage,
             egress=self._egress,
+            check_ports=check_ports,
             engine_networks=engine_networks,
             sources=sources,
             node_claims=claims_of(context.config, self._egress),
@@ -127,6 +131,7 @@ class Services:
             proposer=cluster.proposer,
             sources=sources,
             check_revisions=self.operations.check_revisions,
+            check_ports=self.operations.check_ports,
             prerequisites=Prerequisites(
                 image_problem=workloads.images.find_problem,
                 fetch_blobs=cluster.blob_sharing.ensure,

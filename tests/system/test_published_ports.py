@@ -67,14 +67,47 @@ def seen_addresses(cluster):
     return {cluster.request(host, "any.test", "/address", port=8000).text for host in cluster.live}
 
 
+def restriction(cluster):
+    clients = ("-i", "eth0", "!", "-s", cluster.client.address)
+    return (*clients, "-p", "tcp", "-m", "conntrack", "--ctdir", "ORIGINAL", "--ctorigdstport", "8000", "-j", "DROP")
+
+
+def stranger_of(cluster):
+    return f"{cluster.client.address.rpartition('.')[0]}.201"
+
+
+def hosts_open_to_stranger(cluster):
+    def is_open(host):
+        with cluster.client.tcp_socket() as connection:
+            connection.settimeout(1)
+            connection.bind((stranger_of(cluster), 0))
+            return connection.connect_ex((host.address, 8000)) == 0
+
+    return list(filter(is_open, cluster.hosts))
+
+
 def test_file_deploys_unchanged_although_it_publishes_port_80(cluster, office, writers):
     with cluster.placing_on(office.host):
         office.host.orca("deploy", COMPOSE_FILE).good()
     write_through([office.host], writers)
 
 
-def test_one_line_protects_it_and_keeps_its_data(cluster, office, writers):
+def test_one_line_is_refused_while_it_would_open_a_restricted_port(cluster, office):
+    """Only the first host has the manual's rule. The last gets its copy in INPUT in the next step."""
+    cluster.client.run("ip", "address", "add", f"{stranger_of(cluster)}/24", "dev", "eth0")
+    assert hosts_open_to_stranger(cluster) == [office.host]
+    office.host.network.run("iptables", "-I", "DOCKER-USER", *restriction(cluster))
     set_failover(office)
+
+    assert "lets them in on n1, n2, n3" in office.host.orca("plan", COMPOSE_FILE).err
+    for host in cluster.hosts[:2]:
+        host.network.run("iptables", "-I", "INPUT", *restriction(cluster))
+    assert "lets them in on n3;" in office.host.orca("deploy", COMPOSE_FILE).err
+    assert hosts_open_to_stranger(cluster) == []
+
+
+def test_one_line_protects_it_and_keeps_its_data(cluster, office, writers):
+    cluster.hosts[2].network.run("iptables", "-I", "INPUT", *restriction(cluster))
     plan = office.host.orca("plan", COMPOSE_FILE).good()
     assert "office would be protected" in plan.out
     assert "append-only file" in plan.out + plan.err
@@ -87,6 +120,22 @@ def test_one_line_protects_it_and_keeps_its_data(cluster, office, writers):
     assert "office is protected" in office.host.orca("doctor", "--if-lost", office.host.name).out
     write_through(cluster.hosts, writers)
     assert_nothing_lost(writers)
+
+
+def test_held_port_stays_restricted_and_doctor_reports_a_node_without_the_rule(cluster, office):
+    assert hosts_open_to_stranger(cluster) == []
+    assert "lets them in" not in office.host.orca("doctor").out
+
+    for host in cluster.others(office.host):
+        host.network.unblock()
+
+    assert hosts_open_to_stranger(cluster) == list(cluster.others(office.host))
+    findings = cluster.hosts[1].orca("doctor", "--json").out
+    assert "lets them in on n2, n3" in findings
+    assert "publishes port 8000 on every node" in findings
+
+    office.host.network.unblock()
+    office.host.network.run("iptables", "-D", "DOCKER-USER", *restriction(cluster))
 
 
 def test_rollback_to_before_the_line_keeps_the_protection(cluster, office, writers):

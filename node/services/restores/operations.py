@@ -1,6 +1,6 @@
 """Plan, begin, cancel and describe the restores of projects."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -27,6 +27,7 @@ from orca.errors import InvalidRequestError, NotFoundError, UpgradePendingError
 from orca.model.ids import ProjectName, RequestId
 from orca.model.restore import CancelRequest, RestorePlan, RestoreReply, RestoreRequest
 from orca.model.roles_and_ca_states import Author
+from orca.model.spec import ServiceSpec
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,6 +41,7 @@ class RestoreOperations:
     proposer: Proposer
     sources: SourceFinder
     check_revisions: Callable[[Sequence[RevisionRecord], Author], None]
+    check_ports: Callable[[Sequence[ServiceSpec]], Awaitable[None]]
     prerequisites: Prerequisites
 
     async def show(self, project: ProjectName, *, with_snapshots: bool = False) -> RestoreReply:
@@ -129,6 +131,7 @@ class RestoreOperations:
         plan, goals, revisions = await planner.plan()
 
         self.check_revisions(revisions, by)
+        await self.check_ports([revision.spec for revision in revisions])
         restored_volumes = {source.volume for source in plan.sources}
         await self.prerequisites.check(planner.starting_specs(goals, revisions), restored_volumes)
         return plan, goals

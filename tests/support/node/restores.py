@@ -25,6 +25,10 @@ ANN = Author(actor="ann")
 KEPT = SnapshotId(9, 9)
 
 
+async def allow_ports(_specs):
+    """Stands for hosts without firewall rules."""
+
+
 class RestoreWorld(FailoverWorld):
     """`snapshots` has the time of each snapshot, and `stored` that of each volume's backup. Either can be an error.
 
@@ -53,6 +57,7 @@ class RestoreWorld(FailoverWorld):
             proposer=world.proposer,
             sources=sources,
             check_revisions=lambda *_: None,
+            check_ports=allow_ports,
             prerequisites=Prerequisites(
                 image_problem=world._image_problem, fetch_blobs=world._fetch_blobs, missing_paths=world._missing_paths
             ),

@@ -1,5 +1,6 @@
 """Every endpoint and query class of a node, on top of the in-memory fake."""
 
+
 from node.alerts.alert_details import AlertDetails
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.collector import Collector
@@ -73,6 +74,7 @@ from node.workloads.endpoints.registries import RegistryEndpoints
 from tests.support.node.api.fake_model import InstantCompletions
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.no_repository import no_repository
+from tests.support.node.restores import allow_ports
 
 
 class EmptyArchive:
@@ -138,6 +140,7 @@ class Endpoints:
             proposer=fake.admitted.proposer,
             sources=None,
             check_revisions=lambda *_: None,
+            check_ports=allow_ports,
             prerequisites=None,
         )
         self.routes = routes_of(

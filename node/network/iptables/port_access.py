@@ -1,0 +1,276 @@
+"""Work out from the hosts' filter rules whether the ingress would admit a client that Docker's port keeps out. No I/O.
+
+A connection to a port that Docker publishes passes the chain `DOCKER-USER` of one host. If the ingress serves it,
+it passes `INPUT` instead, and on every node. This module follows a connection's first packet through both chains.
+
+It does so for all clients at once. The rules cut the address space into ranges whose clients fare alike, and a set of
+ranges is an integer with one bit for each. A condition that the listing does not decide, such as being in an ipset,
+is tried as true and as false, with the same value wherever it appears.
+"""
+
+import shlex
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from ipaddress import IPv4Address, IPv6Address, ip_network
+from itertools import product
+from typing import Final, NamedTuple
+
+import msgspec
+
+from orca.model.ingress import RelayedPort
+
+USER_CHAIN: Final = "DOCKER-USER"
+_BLOCKING: Final = frozenset({"DROP", "REJECT", "NFQUEUE"})
+_NOT_CONDITIONS: Final = frozenset({"-m", "--comment"})
+
+
+class HostFilter(msgspec.Struct, frozen=True, kw_only=True):
+    """A node's filter table for one IP version, as `iptables -S` lists it.
+
+    Clients arrive on the `interfaces`, of which the first has the default route. Containers have their addresses in the
+    `container_networks`.
+    """
+
+    name: str
+    listing: str
+    interfaces: tuple[str, ...]
+    container_networks: tuple[str, ...] = ()
+
+
+class Opening(NamedTuple):
+    """`DOCKER-USER` on the node `restricted_on` keeps `client` out, but `INPUT` on the nodes `open_on` does not."""
+
+    client: str
+    restricted_on: str
+    open_on: tuple[str, ...]
+
+
+class _Condition(NamedTuple):
+    option: str
+    value: str
+    is_negated: bool
+
+    @property
+    def text(self) -> str:
+        return f"{self.option} {self.value}"
+
+
+class _Rule(NamedTuple):
+    conditions: tuple[_Condition, ...]
+    target: str
+    is_goto: bool
+
+
+class _Table:
+    """The parsed rules of a host."""
+
+    def __init__(self, host: HostFilter) -> None:
+        self.host = host
+        self.drops_input = "-P INPUT DROP" in host.listing.splitlines()
+        self.chains: dict[str, list[_Rule]] = {}
+        for line in host.listing.splitlines():
+            if line.startswith("-A "):
+                _, chain, *words = shlex.split(line)
+                self.chains.setdefault(chain, []).append(_parse_rule(words))
+
+    def rules_from(self, chain: str) -> Iterator[_Rule]:
+        """Yield the rules of `chain` and of the chains that it leads to. The kernel allows no loops."""
+        rules = self.chains.get(chain, [])
+        yield from rules
+        for target in dict.fromkeys(rule.target for rule in rules):
+            yield from self.rules_from(target)
+
+    def source_networks(self) -> Iterator[str]:
+        yield from self.host.container_networks
+        for rule in (*self.rules_from(USER_CHAIN), *self.rules_from("INPUT")):
+            yield from (condition.value for condition in rule.conditions if condition.option == "-s")
+
+
+class _Clients:
+    """The ranges into which some networks cut the address space."""
+
+    def __init__(self, networks: Iterable[str], version: int) -> None:
+        self._address = IPv4Address if version == 4 else IPv6Address
+        end = 2 ** self._address(0).max_prefixlen
+        self._starts = sorted({0, *(bound for network in networks for bound in _bounds(network))} - {end})
+        self.all = (1 << len(self._starts)) - 1
+
+    def within(self, network: str) -> int:
+        first, end = (bisect_left(self._starts, bound) for bound in _bounds(network))
+        return (1 << end) - (1 << first)
+
+    def example(self, ranges: int) -> str:
+        return str(self._address(self._starts[ranges.bit_length() - 1]))
+
+
+class _Walk(NamedTuple):
+    """Follows the first packets of all clients through a table. Docker has translated them if `is_forwarded`.
+
+    Of the conditions that the listing does not decide, the `assumed` ones hold.
+    """
+
+    table: _Table
+    clients: _Clients
+    port: RelayedPort
+    interface: str
+    is_forwarded: bool
+    assumed: frozenset[str]
+
+    @property
+    def _first_chain(self) -> str:
+        return USER_CHAIN if self.is_forwarded else "INPUT"
+
+    def assumptions(self) -> Iterator[frozenset[str]]:
+        """Yield, for each rule, the undecided conditions that make it match, and then all its undecided ones."""
+        for rule in self.table.rules_from(self._first_chain):
+            needed = [condition for condition in rule.conditions if condition.option != "-s"]
+            undecided = [condition for condition in needed if self._decide(condition.option, condition.value) is None]
+            yield frozenset(condition.text for condition in undecided if not condition.is_negated)
+            yield frozenset(condition.text for condition in undecided)
+
+    def blocked(self) -> int:
+        """Return the clients that do not get through."""
+        outside = self.clients.all
+        if self.is_forwarded:
+            for network in self.table.host.container_networks:
+                outside &= ~self.clients.within(network)
+
+        blocked, returned = self._follow(self._first_chain, outside)
+        if not self.is_forwarded and self.table.drops_input:
+            blocked |= returned
+        return blocked
+
+    def _follow(self, chain: str, pending: int) -> tuple[int, int]:
+        """Return which of the `pending` clients `chain` blocks, and which return from it. The rest are accepted."""
+        blocked = returned = 0
+        for rule in self.table.chains.get(chain, ()):
+            matched = pending
+            for condition in rule.conditions:
+                if matched:
+                    meeting = self._meeting(condition)
+                    matched &= ~meeting if condition.is_negated else meeting
+            pending &= ~matched
+
+            if rule.target in _BLOCKING:
+                blocked |= matched
+            elif rule.target == "RETURN":
+                returned |= matched
+            elif rule.target != "ACCEPT" and matched:  # a target such as LOG acts like an empty chain
+                blocked_there, back = self._follow(rule.target, matched)
+                blocked |= blocked_there
+                if rule.is_goto:
+                    returned |= back
+                else:
+                    pending |= back
+        return blocked, returned | pending
+
+    def _meeting(self, condition: _Condition) -> int:
+        if condition.option == "-s":
+            return self.clients.within(condition.value)
+
+        holds = self._decide(condition.option, condition.value)
+        if holds is None:
+            holds = condition.text in self.assumed
+        return self.clients.all if holds else 0
+
+    def _decide(self, option: str, value: str) -> bool | None:  # noqa: PLR0911 - one for each kind of condition
+        host = self.table.host
+        match option:
+            case "-p":
+                return value in {"tcp", "all"}
+            case "-i":
+                return self.interface.startswith(value[:-1]) if value.endswith("+") else self.interface == value
+            case "-o" if value in host.interfaces:
+                return False
+            case "-d" if self.is_forwarded:
+                may_be_container = any(ip_network(value).overlaps(ip_network(own)) for own in host.container_networks)
+                return None if may_be_container else False
+            case "--dport" | "--dports":
+                return _has_port(value, self.port.port if self.is_forwarded else self.port.listen)
+            case "--ctorigdstport":
+                return _has_port(value, self.port.listen)
+            case "--ctstate" | "--state":
+                return "NEW" in value or (self.is_forwarded and "DNAT" in value)
+            case "--ctdir":
+                return value == "ORIGINAL"
+            case "--tcp-flags":
+                examined, required = value.split()
+                return required == ("SYN" if "SYN" in examined else "NONE")
+            case "--dst-type":
+                return ("UNICAST" if self.is_forwarded else "LOCAL") in value
+            case _:
+                return None
+
+
+class PortAccess:
+    """Compares the two ways to a port on `hosts`. Raises ValueError for a listing that it cannot read."""
+
+    def __init__(self, hosts: Sequence[HostFilter], version: int) -> None:
+        self._tables = [_Table(host) for host in hosts if host.interfaces]
+        self._clients = _Clients((network for table in self._tables for network in table.source_networks()), version)
+
+    def opening(self, port: RelayedPort) -> Opening | None:
+        """Return a client that would gain access if the ingress served `port`, or None."""
+        for table, assumed in product(self._tables, self._assumptions(port)):
+            for interface in table.host.interfaces:
+                walk = _Walk(table, self._clients, port, interface, is_forwarded=True, assumed=assumed)
+                if opening := self._compare(walk):
+                    return opening
+        return None
+
+    def _assumptions(self, port: RelayedPort) -> list[frozenset[str]]:
+        """Return the cases to try: no undecided condition holds, those of one rule do, and all do."""
+        cases = [frozenset[str]()]
+        for table, is_forwarded in product(self._tables, (True, False)):
+            walk = _Walk(table, self._clients, port, table.host.interfaces[0], is_forwarded, frozenset())
+            cases += walk.assumptions()
+
+        cases.append(cases[0].union(*cases))
+        return list(dict.fromkeys(cases))
+
+    def _compare(self, to_docker: _Walk) -> Opening | None:
+        excluded = to_docker.blocked()
+        if not excluded:
+            return None
+
+        # Hosts name their interfaces differently, but those with the default route face the same clients.
+        is_default = to_docker.interface == to_docker.table.host.interfaces[0]
+        gaining = {}
+        for table in self._tables:
+            interface = table.host.interfaces[0] if is_default else to_docker.interface
+            to_ingress = to_docker._replace(table=table, interface=interface, is_forwarded=False)
+            if interface in table.host.interfaces and (clients := excluded & ~to_ingress.blocked()):
+                gaining[table.host.name] = clients
+
+        if not gaining:
+            return None
+        return Opening(self._clients.example(max(gaining.values())), to_docker.table.host.name, tuple(sorted(gaining)))
+
+
+def _parse_rule(words: list[str]) -> _Rule:
+    conditions = []
+    is_negated = False
+    while words:
+        option = words.pop(0)
+        if option in {"-j", "-g"}:
+            return _Rule(tuple(conditions), words[0], is_goto=option == "-g")
+
+        if option in _NOT_CONDITIONS:
+            words.pop(0)
+        elif option != "!":
+            values = []
+            while words and not words[0].startswith(("-", "!")):
+                values.append(words.pop(0))
+            conditions.append(_Condition(option, " ".join(values), is_negated))
+        is_negated = option == "!"
+    return _Rule(tuple(conditions), "", is_goto=False)  # it only counts packets
+
+
+def _bounds(text: str) -> tuple[int, int]:
+    network = ip_network(text)
+    return int(network.network_address), int(network.broadcast_address) + 1
+
+
+def _has_port(ranges: str, port: int) -> bool:
+    bounds = (item.split(":") for item in ranges.split(","))
+    return any(int(ends[0]) <= port <= int(ends[-1]) for ends in bounds)
