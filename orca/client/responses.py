@@ -78,6 +78,11 @@ def unreachable(address: NodeAddress, why: str) -> NodeUnreachableError:
     hint = "start one with `orca up`, or select another with --node or ORCA_NODE"
     if address.ssh is not None:
         hint = f"check that `ssh {address.ssh.url}` logs in, and run `sudo orca system status` there"
+    elif "certificate_verify_failed" in why:
+        hint = (
+            "pass --ca with the output of `orca ca show --pem` for a node, or of `orca ca show --ingress` for a domain "
+            "without a public certificate; `orca certs` on a node shows whether one has arrived"
+        )
     return NodeUnreachableError(f"cannot connect to a node at {address}: {why}", hint=hint)
 
 
