@@ -14,16 +14,18 @@ class RestoreProject(Change, frozen=True, kw_only=True, tag="restore_project"):
     """Stop the project, replace its volumes with `sources`, and start it with `goals`. Its request ID names it.
 
     It is rejected unless the project is still at `release`. `only_volume` is set if the user asked for that one alone.
+    `is_undo` is only for the audit log.
     """
 
     since: ClassVar[int] = 4
-    fields_since: ClassVar[dict[str, int]] = {"only_volume": 5}
+    fields_since: ClassVar[dict[str, int]] = {"only_volume": 5, "is_undo": 6}
 
     project: ProjectName
     sources: tuple[VolumeSource, ...]
     goals: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
     release: int = 0
     only_volume: str = ""
+    is_undo: bool = False
 
 
 class CancelRestore(Change, frozen=True, kw_only=True, tag="cancel_restore"):

@@ -25,9 +25,10 @@ from consensus.state.commands import (
     SilenceAlerts,
 )
 from consensus.state.commands.failover import SwitchProject
+from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.shared_domains import SetDashboardDomain
-from consensus.state.commands.sso import PutSso, PutSsoRule
+from consensus.state.commands.sso import PutSso, PutSsoRule, RevokeSsoUser
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     TEXT_MAX,
@@ -39,6 +40,7 @@ from consensus.state.own_secrets import public_id
 from consensus.state.records import AuditRecord, Outcome
 from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import LogIndex, ServiceId, display_name
+from orca.model.restore import VolumeSource
 
 SUBJECTS_SHOWN: Final = 5
 TEXT_SHOWN: Final = 300
@@ -87,6 +89,8 @@ def record_audit(state: ClusterState, index: LogIndex, command: Change | AdmitNo
     if isinstance(command, SwitchProject) and state.schema >= SchemaGate.SWITCHOVER_SUBJECTS:
         node = state.nodes.get(command.node)
         subject = f"project {command.project} to {command.node if node is None else node.name}"
+    if state.schema >= SchemaGate.DATA_SUBJECTS:
+        subject = _with_data_source(command, subject)
 
     tag = type(command).__struct_config__.tag
     state.audit[index] = AuditRecord(
@@ -146,11 +150,56 @@ def subject_of(command: Change | AdmitNode) -> str:  # noqa: PLR0911 - one for e
             return f"provider {command.settings.issuer}"
         case SetDashboardDomain():
             return command.dashboard_domain or "no domain"
+        case RevokeSsoUser() if command.ends_all:
+            return f"user {command.user}, with their tokens"
         case PutSsoRule():
             rule = command.rule
             return f"{rule.principal} as {rule.role.value} of {_listed(rule.projects) or 'all projects'}"
         case _:
             return _by_field(command)
+
+
+def _with_data_source(command: Change | AdmitNode, subject: str) -> str:
+    """Return `subject` with the data that `command` restores, or copies into a preview."""
+    if isinstance(command, RestoreProject):
+        verb = "undo the last restore, back to" if command.is_undo else "restore to"
+        volume = f", only volume {command.only_volume}" if command.only_volume else ""
+        return f"{subject}: {verb} {_describe_data(command.sources)}{volume}"
+
+    if not isinstance(command, PutServices) or command.copy is None:
+        return subject
+
+    # The source comes first, because a long list of services is cut off.
+    preview = command.copy
+    copied = "" if preview.sources is None else f", with {_describe_data(preview.sources)}"
+    return f"preview {preview.project} of {preview.source}{copied}: {subject}"
+
+
+def _describe_data(sources: Sequence[VolumeSource]) -> str:
+    if not sources:
+        return "no data"
+
+    # Volumes that come from backups each have their own time.
+    oldest = _utc_text(min(source.at_ms for source in sources))
+    newest = _utc_text(max(source.at_ms for source in sources))
+    return f"data of {newest}" if oldest == newest else f"data from between {oldest} and {newest}"
+
+
+def _utc_text(at_ms: int) -> str:
+    """Return a time in RFC 3339. `apply` must not fail, as `datetime` does for a time outside its range."""
+    minutes, second = divmod(at_ms // 1000, 60)
+    hours, minute = divmod(minutes, 60)
+    days, hour = divmod(hours, 24)
+
+    # Count from 1 March of the year 0, so that a leap day is the last of its year. An era has 400 years.
+    era, day_of_era = divmod(days + 719_468, 146_097)
+    year_of_era = (day_of_era - day_of_era // 1460 + day_of_era // 36_524 - day_of_era // 146_096) // 365
+    day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
+    months_since_march = (5 * day_of_year + 2) // 153
+    day = day_of_year - (153 * months_since_march + 2) // 5 + 1
+
+    year, month_index = divmod((era * 400 + year_of_era) * 12 + months_since_march + 2, 12)
+    return f"{year:04}-{month_index + 1:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"
 
 
 def _by_field(command: Change | AdmitNode) -> str:

@@ -85,6 +85,8 @@ class RestoreOperations:
         )
         if self.proposer.state.schema >= SchemaGate.VOLUME_RESTORES:
             command = replace(command, only_volume=plan.volume)
+        if self.proposer.state.schema >= SchemaGate.DATA_SUBJECTS:
+            command = replace(command, is_undo=request.is_undo)
         await self.proposer.commit(command)
         return await self.show(project)
 
