@@ -11,4 +11,5 @@ planted in a victim's browser does not match the victim's secret. There are no c
 
 `operations` runs these steps and changes the settings. `provider` speaks the protocol, `identity` reads the claims, and
 `validation` checks what an admin enters. `consensus.state.sso_access` maps groups and addresses to rights.
+`consensus.state.sso_users` says who is the same person and what they own, and `views` reports that.
 """
