@@ -137,7 +137,7 @@ class WebhookService:
         limits = hook.projects or projects
         if hook.projects and projects:
             shared = set(hook.projects) & set(projects)
-            limits = tuple(sorted(shared | {hook.project}))
+            limits = tuple(sorted(shared)) or (hook.project,)  # an empty limit would mean all projects
 
         command = EnableWebhook(**self._proposer.stamp(by, request_id), webhook=hook.id, projects=limits)
         await self._proposer.commit(command)

@@ -2,16 +2,19 @@
 
 import contextlib
 import json
+import os
 import signal
 import socket
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import pytest
 
+import orca as orca_package
 from orca.model.sso import CLI_PORT, CLI_REDIRECT_URI
 from tests.support.http_client import fetch
 from tests.support.local_cluster import Cluster
@@ -196,6 +199,67 @@ def test_revocation_reaches_the_other_node(site):
     site.member.cli("--token", second, "token", "create", "--api", "left-behind").good()
     assert "left-behind" in site.worker.cli("sso", "revoke", "admin@example.com").good().err
     site.wait_ended(second)
+
+
+def is_webhook_active(site):
+    site.member.get("/v1/sso?consistency=linearizable")
+    (hook,) = site.member.get("/v1/webhooks").json()["webhooks"]
+    return not hook.get("is_disabled")
+
+
+def test_revocation_covers_what_was_made_under_an_earlier_address(site):
+    orca = site.member.cli
+    module = Path(orca_package.__file__).parent / "examples/hello/hello.wat"
+    service = f'name = "web"\nruntime = "wasm"\nmodule = "{module}"\nport = 80\nroutes = [{{ domain = "shop.test" }}]'
+    orca("deploy", site.member.file("service.toml", f"[[service]]\n{service}\n"), "--detach").good()
+
+    session = site.sign_in("admin")
+    orca("--token", session, "webhook", "create", "https://git.test/shop", "--domain=shop.test").good()
+    join_token = orca("--token", session, "token", "create", "--json").good().json()["id"]
+    with site.provider.changed(accounts={"admin": ACCOUNTS["admin"] | {"email": "renamed@example.com"}}):
+        site.sign_in("admin")
+    assert orca("--token", session, "whoami", "--json").good().json()["actor"] == "sso:renamed@example.com"
+
+    warnings = orca("sso", "revoke", "renamed@example.com").good().err
+    site.wait_ended(session)
+    assert not is_webhook_active(site)
+    assert f"API token left-behind, join token {join_token}" in warnings
+
+    hinted_command = warnings.split("`")[-2].split()[1:]
+    ended = site.worker.cli(*hinted_command, "--json").good().json()["ended"]
+    assert [credential["name"] for credential in ended] == ["left-behind", join_token]
+    assert join_token not in orca("token", "ls").good().out
+
+
+def decline_in_terminal(node, *arguments):
+    keyboard, terminal = os.openpty()
+    try:
+        os.write(keyboard, b"n\n")
+        command = [sys.executable, "-m", "orca", *arguments]
+        done = subprocess.run(
+            command, env=node.environ(), stdin=terminal, stderr=terminal, timeout=PATIENCE_S, check=False
+        )
+        return done.returncode, os.read(keyboard, 4096).decode()
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
+def test_changing_one_setting_keeps_the_rest_and_asks_before_it_ends_access(site):
+    session = site.sign_in("deployer")
+    site.worker.cli("--token", session, "webhook", "enable", "shop").good()
+    settings = site.member.get("/v1/sso").json()["settings"]
+
+    renewed = site.member.cli("sso", "set", "--new-secret", "--ttl=1h", "--json", stdin=CLIENT_SECRET.encode())
+    assert renewed.good().json()["settings"] == settings | {"session_ttl_s": 3600}
+    assert decline_in_terminal(site.worker, "sso", "set", "--reset=ttl")[0] == 0, "a harmless change asks nothing"
+
+    code, shown = decline_in_terminal(site.worker, "sso", "set", "--groups-claim=roles")
+    assert (code, "deployer@example.com" in shown, "webhook shop" in shown) == (2, True, True), shown
+
+    assert site.member.get("/v1/sso").json()["settings"] == settings
+    assert (identity(site.member, session).status, is_webhook_active(site)) == (200, True)
+    site.sign_in("deployer")
 
 
 def test_denied_sign_in_ends_the_earlier_sessions(site):

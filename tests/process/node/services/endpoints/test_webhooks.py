@@ -6,11 +6,13 @@ import msgspec
 import pytest
 
 from consensus.state.cluster import Outcome
+from consensus.state.commands import CreateApiToken
 from orca.model.ids import RequestId
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import RouteSpec
 from tests.process.node.services.git.test_webhook_listener import HOOK
 from tests.support.consensus.desired_state import make_spec
+from tests.support.consensus.state.command_builders import done
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.api.raw import Answer, ask, serving
 from tests.unit.consensus.state.test_secret_users import cluster_with
@@ -54,6 +56,26 @@ async def test_rejected_or_repeated_create_sets_no_secret(served: Served) -> Non
     assert (await served.call("shop", "PUT", "shop", domain=HOOK.domain, request_id="again")).status == 200
     assert (await served.call("blog", "PUT", "shop", domain="blog.example", request_id="again")).status == 409
     assert served.control.secrets.values == {HOOK.secret: b"first"}
+
+
+@pytest.mark.parametrize(
+    ("own", "callers", "limits"),
+    [("", "", ""), ("shop", "", "shop"), ("", "shop", "shop"), ("bank shop", "blog shop", "shop")],
+)
+async def test_enabled_webhook_exceeds_neither_its_own_limits_nor_the_callers(served, own, callers, limits):
+    served.state.schema = 6
+    served.state.nodes = {key: msgspec.structs.replace(node, schema=6) for key, node in served.state.nodes.items()}
+    served.state.webhooks[HOOK.id] = msgspec.structs.replace(HOOK, is_disabled=True, projects=tuple(own.split()))
+    assert (await served.call("blog", "POST", "shop/enable")).status == 404
+
+    done(
+        served.control.admitted, CreateApiToken, token="heir", name="heir", secret_hash=bytes(32), role=ApiRole.DEPLOYER
+    )
+    token = served.control.access.add("heir", ApiRole.DEPLOYER, *callers.split()).text
+    reply = await ask(served.address, "POST", "/v1/webhooks/shop/enable", None, authorization=f"Bearer {token}")
+    assert reply.status == 200, reply
+    expected = msgspec.structs.replace(HOOK, created_by="token:heir", projects=tuple(limits.split()))
+    assert served.state.webhooks[HOOK.id] == expected
 
 
 async def test_limited_token_neither_learns_nor_uses_what_other_projects_have(served: Served) -> None:
