@@ -123,7 +123,7 @@ def _record_audit_event(state: ClusterState, index: LogIndex, audited: RecordAud
     trim(table, REFUSALS_KEPT if is_refusal else AUDIT_KEPT)
 
 
-def subject_of(command: Change | AdmitNode) -> str:  # noqa: PLR0911 - one for each kind
+def subject_of(command: Change | AdmitNode) -> str:  # noqa: C901, PLR0911 - one for each kind
     """Return a short description of the subject of `command`. For a secret, this is only its name."""
     match command:
         case PutServices():
