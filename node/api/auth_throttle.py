@@ -38,7 +38,7 @@ class FailureLimiter:
 
     def fail(self, address: str, now: Instant) -> bool:
         """Count a failure from `address`; return False if it is over the limit."""
-        key = _network(address)
+        key = client_key(address)
         bucket = self._buckets.pop(key, None) or TokenBucket(REFILL_PER_S, self._burst, now)
         self._buckets[key] = bucket  # most recently used last
         if len(self._buckets) > self._addresses_max:
@@ -49,7 +49,7 @@ class FailureLimiter:
         return is_within_limit
 
 
-def _network(address: str) -> str:
+def client_key(address: str) -> str:
     """Return the key for `address`. IPv6 addresses are grouped by /64, since one host may own them all."""
     try:
         found = ip_address(address.partition("%")[0])

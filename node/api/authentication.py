@@ -216,7 +216,7 @@ class ConnectionAuth(Protocol):
 
 
 class ClientAuth:
-    """Authenticates a client's TCP or unix socket connection. `connection` is the accepted TCP socket."""
+    """Authenticates a client's TCP or unix socket connection. `connection` is the accepted socket."""
 
     def __init__(
         self,
@@ -226,7 +226,9 @@ class ClientAuth:
         connection: trio.socket.SocketType | None = None,
     ) -> None:
         self._connection = connection
-        self._api_port: int | None = None if connection is None else connection.getsockname()[1]
+        self._api_port: int | None = None
+        if connection is not None and peer.kind is PeerKind.TCP:
+            self._api_port = connection.getsockname()[1]
         self._trust = trust
         self.peer = peer
         self._guard = guard
@@ -269,10 +271,10 @@ class ClientAuth:
         return self._trust.identify(self.peer, request)
 
     async def _look_up_process(self) -> LocalClient:
-        if self.peer.kind is PeerKind.UNIX:
-            return await self._trust.local_access.identify_unix(self.peer.pid, self.peer.uid)
         if self._connection is None:
             return UNIDENTIFIED
+        if self.peer.kind is PeerKind.UNIX:
+            return await self._trust.local_access.identify_unix(self._connection, self.peer.pid, self.peer.uid)
         return await self._trust.local_access.identify(self._connection)
 
     def revocation_watcher(self, caller: Caller) -> RevocationWatcher:

@@ -131,7 +131,8 @@ class Api:
     async def _serve_unix(self, listen: ApiListen, stream: trio.SocketStream) -> None:
         raw = stream.socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
         pid, uid, _ = _PEER_CREDENTIALS.unpack(raw)
-        await self._serve(stream, ClientAuth(self.trust, Peer(kind=PeerKind.UNIX, uid=uid, pid=pid)), listen)
+        peer = Peer(kind=PeerKind.UNIX, uid=uid, pid=pid)
+        await self._serve(stream, ClientAuth(self.trust, peer, connection=stream.socket), listen)
 
     async def _serve(self, stream: trio.SocketStream, door: ClientAuth, listen: ApiListen) -> None:
         tls = listen.tls if door.peer.kind is PeerKind.TCP else None

@@ -3,19 +3,24 @@
 import grp
 import os
 import pwd
+import select
 from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 import trio
 
 from node.api.local_access.client_socket import Endpoint, find_socket
-from node.api.local_access.policy import UNIDENTIFIED, LocalClient, admit_unless_relay, decide
+from node.api.local_access.policy import ABANDONED, UNIDENTIFIED, LocalClient, admit_unless_relay, decide
 from node.api.local_access.processes import ProcessFinder, unix_client
 from orca.errors import InvalidConfigError
 
 LOOKUPS_MAX: Final = 2
 """Concurrent lookups, so that a flood of connections cannot take the threads that the store needs."""
 DOUBTS_KEPT: Final = 5
+CLIENT_WAITS_S: Final = (0.05, 0.15, 0.3, 0.5)
+"""The pauses between the lookups of a program that has a client of its own."""
 
 
 class LocalAccess:
@@ -41,7 +46,14 @@ class LocalAccess:
         return "on the host, use sudo, or set `[api] admin_group` to one of your groups and restart the node"
 
     async def identify(self, connection: trio.socket.SocketType) -> LocalClient:
-        """Return the client of an accepted connection."""
+        """Return the client of an accepted TCP connection."""
+        return await _outlast_its_clients(connection, partial(self._look_up_tcp, connection))
+
+    async def identify_unix(self, connection: trio.socket.SocketType, pid: int, uid: int) -> LocalClient:
+        """Return the client of the unix socket, whose user the caller checks."""
+        return await _outlast_its_clients(connection, partial(self._look_up_unix, pid, uid))
+
+    async def _look_up_tcp(self, connection: trio.socket.SocketType) -> LocalClient:
         try:
             client, server = (Endpoint.parse(*end[:2]) for end in (connection.getpeername(), connection.getsockname()))
             found = await trio.to_thread.run_sync(
@@ -53,8 +65,7 @@ class LocalAccess:
             return UNIDENTIFIED
         return found
 
-    async def identify_unix(self, pid: int, uid: int) -> LocalClient:
-        """Return the client of the unix socket, whose user the caller checks."""
+    async def _look_up_unix(self, pid: int, uid: int) -> LocalClient:
         try:
             process = await trio.to_thread.run_sync(unix_client, pid, uid, limiter=self._unix_limiter)
         except OSError:
@@ -86,6 +97,30 @@ class LocalAccess:
         if self._admits_everyone and process is not None:
             return admit_unless_relay(user, process)
         return decide(user, found.uid, process, is_admin_user=is_admin_user, admin_gid=self._admin_gid)
+
+
+async def _outlast_its_clients(
+    connection: trio.socket.SocketType, look_up: Callable[[], Awaitable[LocalClient]]
+) -> LocalClient:
+    """Tell a forwarder from a script that happens to be serving something on loopback.
+
+    A forwarder's visitor waits for the response. If the visitor hangs up instead, so does the forwarder. A program
+    whose clients have gone, and which is still waiting, has therefore asked for itself.
+    """
+    first = await look_up()
+    if not first.is_provisional:
+        return first
+
+    latest = first
+    for pause_s in CLIENT_WAITS_S:
+        if not latest.is_relay:
+            break
+        await trio.sleep(pause_s)
+        latest = await look_up()
+
+    poller = select.poll()
+    poller.register(connection.fileno(), select.POLLRDHUP)
+    return ABANDONED if poller.poll(0) else latest
 
 
 def _account(uid: int) -> tuple[str, list[int]]:

@@ -68,6 +68,7 @@ class LocalClient(msgspec.Struct, frozen=True, kw_only=True):
 
 
 UNIDENTIFIED = LocalClient(user="", denial="the local process that opened this connection could not be identified")
+ABANDONED = LocalClient(user="", denial="a program that serves others has sent the request and hung up", is_relay=True)
 RELAYED = LocalClient(user="", denial="the connection is forwarded by `orca web`", is_relay=True)
 
 
@@ -117,7 +118,7 @@ def admit_unless_relay(user: str, process: Process) -> LocalClient:
     port = exposure.network_port or exposure.client_port
     if port is not None:
         denial = f"the connection comes from {process.name!r}, which serves others on port {port} and may be a proxy"
-        return LocalClient(user=user, denial=denial, is_relay=True)
+        return LocalClient(user=user, denial=denial, is_relay=True, is_provisional=exposure.network_port is None)
     if process.name == "ssh":  # it connects to a local port only for `-R`
         return LocalClient(user=user, denial="the connection comes from an SSH tunnel", is_relay=True)
 

@@ -67,10 +67,17 @@ def _accepted(connections: list[_Socket], table: list[_Socket]) -> list[_Socket]
 
 
 def _without_this_node(accepted: list[_Socket], table: list[_Socket]) -> list[_Socket]:
-    """Leave out the node's own connections, so that a script can receive its notifications and call the API."""
+    """Leave out the connections of the node and its children. A script may serve it a git repository."""
     if not accepted:
         return []
+    import psutil  # imported lazily: few nodes ever get here
+
     own_inodes = _socket_inodes("self")
+    with suppress(psutil.Error):
+        for child in psutil.Process().children(recursive=True):
+            with suppress(OSError):
+                own_inodes |= _socket_inodes(child.pid)
+
     from_node = {(socket.remote, socket.local) for socket in table if socket.inode in own_inodes}
     return [socket for socket in accepted if (socket.local, socket.remote) not in from_node]
 

@@ -17,7 +17,7 @@ from consensus.state.handlers.sso import PRINCIPALS_MAX
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.sso_access import access_for
 from consensus.state.sso_users import name_for, stored_names
-from node.api.auth_throttle import FailureLimiter, _network
+from node.api.auth_throttle import FailureLimiter, client_key
 from node.cluster.secrets.encryption_interface import Vault
 from node.cluster.sso import views
 from node.cluster.sso.denial import no_access_error
@@ -216,7 +216,7 @@ class SingleSignOn:
     def _admitted(self, origin: str) -> Generator[None, None, None]:
         """Limit the work that anonymous callers cause, so that they cannot use up the API's connections."""
         address = origin.removeprefix("tcp:").rpartition(":")[0]
-        network = _network(address)
+        network = client_key(address)
         is_busy = (
             self._in_progress.total() >= CONCURRENT_MAX or self._in_progress[network] >= CONCURRENT_PER_ADDRESS_MAX
         )

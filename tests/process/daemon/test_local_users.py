@@ -1,21 +1,24 @@
 """Loopback access without a token, for real users, containers and proxies."""
 
 import grp
+import itertools
 import os
 import pwd
 import socket
+import struct
 import subprocess
 import sys
 
 import pytest
 
+from node.api.local_access.driver import CLIENT_WAITS_S
 from tests.process.daemon.test_web import forwarding, socket_of
 from tests.support.daemon import running_node
 from tests.support.http_client import fetch
 from tests.support.images import docker, ensure_image
 from tests.support.local_cluster import Peer
 from tests.support.reverse_proxies import PROGRAMS, needs_proxies, running_proxy
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="switching users needs root")
 NOBODY = pwd.getpwnam("nobody")
@@ -25,7 +28,7 @@ DENIED = (401, 429)
 """A client that is denied again and again is throttled."""
 NAME = "orca.example.test"
 LISTENING_SCRIPT = """\
-import http.client, socket, sys
+import http.client, socket, sys, threading
 listener = socket.create_server(("127.0.0.1", 0))
 api = http.client.HTTPConnection("127.0.0.1", int(sys.argv[1]))
 
@@ -36,8 +39,11 @@ def ask():
         print(response.status, listener.getsockname()[1], flush=True)
 
 ask()
-visitor = listener.accept()
-ask()
+for _ in range(2):
+    visitor, _ = listener.accept()
+    if visitor.recv(1) == b"q":  # a quick one
+        threading.Timer(0.02, visitor.close).start()
+    ask()
 """
 
 
@@ -121,21 +127,45 @@ def test_visitor_of_a_proxy_that_root_runs_needs_a_token(node, program, transpor
     assert program not in node.get("/v1/doctor").text, "no doubt remains about it"
 
 
+@needs_proxies
+@pytest.mark.parametrize("program", ["nginx", "socat"])
+def test_visitor_who_hangs_up_at_once_changes_nothing(node, program):
+    def results():
+        records = node.get("/v1/audit").json()["records"]
+        return {record["result"] for record in records if record["action"] == "resume_gossip"}
+
+    request = b"POST /v1/gossip/resume HTTP/1.1\r\nhost: localhost\r\n\r\n"
+    with running_proxy(program, node.api) as port:
+        for resets, stays_s in itertools.product((False, True), (0, 0.002, 0.02)):
+            with socket.create_connection(("127.0.0.1", port)) as visitor:
+                visitor.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+                visitor.sendall(request)
+                pause(stays_s)
+        pause(2 * sum(CLIENT_WAITS_S))
+
+    assert "ok" not in results()
+
+
 def test_local_scripts_need_no_token_under_any_name_of_the_api(node):
     assert '"user:root"' in curl(node, 0, "--resolve", f"{NAME}:{node.api}:127.0.0.1", host=NAME)
     assert '"unix:0"' in curl(node, 0, "--unix-socket", node.data / "api.sock", host="anything")
     assert "api.names" in curl(node, 0, "-H", "host: other.example.test")
 
 
-def test_connection_of_a_script_loses_its_rights_when_the_script_gets_a_visitor(node):
+def test_connection_of_a_script_loses_its_rights_while_a_visitor_waits_for_the_script(node):
     command = [sys.executable, "-c", LISTENING_SCRIPT, str(node.api)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as script:
         alone, port = map(int, script.stdout.readline().split())
-        with socket.create_connection(("127.0.0.1", port)):
-            with_visitor = int(script.stdout.readline().split()[0])
 
-    assert alone == 200
-    assert with_visitor in DENIED
+        def status_with_visitor(kind):
+            with socket.create_connection(("127.0.0.1", port)) as visitor:
+                visitor.sendall(kind)
+                return int(script.stdout.readline().split()[0])
+
+        quick, waiting = status_with_visitor(b"q"), status_with_visitor(b"w")
+
+    assert (alone, quick) == (200, 200)
+    assert waiting in DENIED
 
 
 def test_doctor_reports_a_proxy_that_shows_only_in_its_headers(node):
