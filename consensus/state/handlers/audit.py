@@ -5,6 +5,7 @@ holds requests that nodes denied before proposing them.
 """
 
 from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from consensus.state.cluster import AUDIT_KEPT, REFUSALS_KEPT, ClusterState, trim
@@ -44,6 +45,7 @@ from orca.model.restore import VolumeSource
 
 SUBJECTS_SHOWN: Final = 5
 TEXT_SHOWN: Final = 300
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _SUBJECT_FIELDS: Final = {
     "service": "",
     "node": "",
@@ -186,20 +188,12 @@ def _describe_data(sources: Sequence[VolumeSource]) -> str:
 
 
 def _utc_text(at_ms: int) -> str:
-    """Return a time in RFC 3339. `apply` must not fail, as `datetime` does for a time outside its range."""
-    minutes, second = divmod(at_ms // 1000, 60)
-    hours, minute = divmod(minutes, 60)
-    days, hour = divmod(hours, 24)
-
-    # Count from 1 March of the year 0, so that a leap day is the last of its year. An era has 400 years.
-    era, day_of_era = divmod(days + 719_468, 146_097)
-    year_of_era = (day_of_era - day_of_era // 1460 + day_of_era // 36_524 - day_of_era // 146_096) // 365
-    day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
-    months_since_march = (5 * day_of_year + 2) // 153
-    day = day_of_year - (153 * months_since_march + 2) // 5 + 1
-
-    year, month_index = divmod((era * 400 + year_of_era) * 12 + months_since_march + 2, 12)
-    return f"{year:04}-{month_index + 1:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"
+    """Return a time in RFC 3339."""
+    try:
+        moment = _EPOCH + timedelta(milliseconds=at_ms)
+    except OverflowError:  # `apply` must not fail, whatever a command says
+        return f"{at_ms} ms after 1970"
+    return moment.isoformat(timespec="seconds").replace("+00:00", "Z")
 
 
 def _by_field(command: Change | AdmitNode) -> str:
