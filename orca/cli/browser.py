@@ -2,6 +2,7 @@
 
 import sys
 import webbrowser
+from contextlib import suppress
 
 import trio
 
@@ -13,4 +14,6 @@ async def open_in_browser(console: Console, url: str) -> None:
     # Without a display, `webbrowser` starts a text browser, which cannot run the page's scripts.
     has_display = sys.platform != "linux" or any(map(console.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
     if has_display and not console.as_json:
-        await trio.to_thread.run_sync(webbrowser.open, url, abandon_on_cancel=True)
+        # On macOS, a launcher that fails can break its pipe. The user can still open the printed link.
+        with suppress(OSError):
+            await trio.to_thread.run_sync(webbrowser.open, url, abandon_on_cancel=True)

@@ -127,6 +127,8 @@ def sign_in(world, account):
     """Open a session, and return the name that the release gives its user."""
     identity = identity_of(CLAIMS[account], {}, SSO.groups_claim)
     session = token_fields(f"{SESSION_ID_PREFIX}{world.index:08}")
+    if "subject" in SignIn.__struct_fields__:  # since 0.5.0
+        session["subject"] = identity.subject
     principals = tuple(identity.principals)
     world.order_as(identity.name, SignIn, issuer=SSO.issuer, user=identity.name, principals=principals, **session)
     return identity.name
