@@ -1,4 +1,4 @@
-# The quick half of `python -m tests` before every commit; nothing is fetched.
+# The quick half of `python -m tests` before every commit. Only Biome is fetched, on its first use.
 repos:
   - repo: local
     hooks:
@@ -8,3 +8,9 @@ repos:
         language: system
         pass_filenames: false
         types: [python]
+      - id: javascript
+        name: format and lint of the JavaScript
+        entry: .venv/bin/python -m tests --only javascript
+        language: system
+        pass_filenames: false
+        types: [javascript]

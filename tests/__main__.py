@@ -60,11 +60,12 @@ NOTHING_SELECTED = 5
 
 @dataclass(frozen=True)
 class Check:
-    """A command that counts as one test."""
+    """A command that counts as one test. Without the program that it `needs`, it is skipped like one."""
 
     name: str
     command: tuple[str, ...]
     hint: str = ""
+    needs: str = ""
 
 
 @dataclass(frozen=True)
@@ -90,6 +91,7 @@ PYTHON = (sys.executable, "-m")
 CHECKS = (
     Check("format", (*PYTHON, "ruff", "format", "--check", "."), "fix with: python -m ruff format ."),
     Check("lint", (*PYTHON, "ruff", "check", "--quiet", "."), "fix some with: python -m ruff check --fix ."),
+    Check("javascript", (*PYTHON, "tests.javascript"), "fix some with: python -m tests.javascript --write", "npm"),
     Check("types", (*PYTHON, "mypy")),
     Check("imports", (str(Path(sys.executable).parent / "lint-imports"), "--no-logo")),
     Check("simulation", (*PYTHON, "simulations", "--seed", "1")),
@@ -189,6 +191,10 @@ def run_check(check, run=run_in_foreground, say=print):
     """Run a check with `run`, report through `say`, and return the outcome."""
     began = time.monotonic()
     say(heading(check.name, check.command))
+    if check.needs and not shutil.which(check.needs):
+        counts = Counts(failed=1) if os.environ.get("CI") == "true" else Counts(skipped=1)
+        return Outcome(check.name, counts, 0, f"install {check.needs} to run it")
+
     if shutil.which(check.command[0]):
         code = run(check.command, environ())
     else:

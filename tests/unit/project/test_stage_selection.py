@@ -62,9 +62,9 @@ def test_only_the_long_run_has_the_newest_python(arguments, is_included):
 @pytest.mark.parametrize(
     ("arguments", "background"),
     [
-        ("", ["format", "lint", "types", "imports", "simulation"]),
-        ("--ci", ["format", "lint", "types", "imports", "simulation", "unit"]),
-        ("--nightly", ["format", "lint", "types", "imports", "simulation", "newest-unit", "unit"]),
+        ("", ["format", "lint", "javascript", "types", "imports", "simulation"]),
+        ("--ci", ["format", "lint", "javascript", "types", "imports", "simulation", "unit"]),
+        ("--nightly", ["format", "lint", "javascript", "types", "imports", "simulation", "newest-unit", "unit"]),
         ("--only lint --only process", []),
     ],
 )
@@ -85,6 +85,14 @@ def test_every_stage_runs_once_and_none_that_depends_on_real_time_is_in_the_back
     assert runner.run_stages(checks, tiers, options) == names
     assert sorted(name for name, _ in started) == sorted(names)
     assert [name for name, is_in_background in started if is_in_background] == background
+
+
+@pytest.mark.parametrize(("ci", "counts"), [("", Counts(skipped=1)), ("true", Counts(failed=1))])
+def test_javascript_check_without_npm_is_skipped_except_in_ci(monkeypatch, tmp_path, ci, counts):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("CI", ci)
+    (check,), _ = runner.select(runner.parse_arguments(["--only", "javascript"]))
+    assert runner.run_check(check).counts == counts
 
 
 def test_every_test_file_is_in_a_tier():

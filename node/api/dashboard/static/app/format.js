@@ -74,12 +74,14 @@ export function bytes(value) {
   return `${number(value / 1024 ** power)} ${units[power]}`;
 }
 
+// biome-ignore-start lint/suspicious/noControlCharactersInRegex: they are what this function removes
 /** Remove color codes from program output, and replace characters that could hide or reorder text. */
 export function printable(text) {
   return text
     .replace(/\x1b\[[0-9;?]*[A-Za-z]|\r$/g, "")
     .replace(/[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
 }
+// biome-ignore-end lint/suspicious/noControlCharactersInRegex: see above
 
 /** Return whether `text` contains every word of `search`, ignoring case. */
 export function matches(text, search = "") {

@@ -16,7 +16,8 @@ export function useLogSearch() {
 
   async function loadOlder() {
     controller?.abort();
-    const { signal } = (controller = new AbortController());
+    controller = new AbortController();
+    const { signal } = controller;
     // The node sends the oldest millisecond again, because a page may end within it.
     const until_ms = result.lines[0]?.at_ms ?? parameters.until_ms;
     const newer = result.lines.filter((line) => line.at_ms > until_ms);

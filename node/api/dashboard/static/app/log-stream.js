@@ -34,7 +34,8 @@ export function useLogs(query) {
     disconnect();
     if (document.hidden) return; // leave the browser's few connections to the visible tabs
     flush();
-    const { signal } = (controller = new AbortController());
+    controller = new AbortController();
+    const { signal } = controller;
     const seenUntil = new Map(state.lines.map((line) => [line.allocation, line.at_ms])); // a new stream repeats the tail
     try {
       for await (const records of streamLines(path(), signal)) {

@@ -10,7 +10,9 @@ const SLOW_INTERVAL_MS = 10_000;
 const polls = new Set();
 
 /** Reload everything on the page, for example after a change. */
-export const refreshAll = () => polls.forEach((load) => load());
+export function refreshAll() {
+  for (const load of polls) load();
+}
 
 /**
  * Poll `path()`, which may depend on reactive state or be empty to pause. After an error, `data` keeps the last

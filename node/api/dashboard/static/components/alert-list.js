@@ -5,6 +5,7 @@ import { capitalize, printable, serviceName } from "../app/format.js";
 import { SEVERITY_TONES } from "../app/health.js";
 import { alertLink } from "../app/router.js";
 import { el } from "../app/vue.js";
+// biome-ignore lint/correctness/noUnresolvedImports: the node generates this module
 import { MANUAL_SECTIONS } from "../lib/manual.js";
 import { badge, muted, tag, time, withCode, withManualLinks } from "./basics.js";
 

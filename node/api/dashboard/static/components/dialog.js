@@ -31,7 +31,9 @@ const Dialog = component(["options"], ({ options }) => {
   const error = shallowRef(null);
   const isBusy = ref(false);
   const close = () => element.value?.close();
-  const onClose = () => current.value === options && (current.value = null);
+  const onClose = () => {
+    if (current.value === options) current.value = null;
+  };
   onMounted(() => element.value.showModal());
 
   async function onSubmit(event) {

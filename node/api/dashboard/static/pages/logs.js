@@ -43,7 +43,9 @@ function scopes(selected) {
 /** Return Unix milliseconds as the value of a `datetime-local` field. */
 function localTime(text) {
   const date = new Date(Number(text || NaN));
-  return isNaN(date) ? "" : new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+  return Number.isNaN(date.getTime())
+    ? ""
+    : new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
 }
 
 function searchForm(form) {

@@ -17,6 +17,7 @@ export default component([], () => {
   return () => [
     pageHeader({
       title: "Secrets",
+      // biome-ignore lint/suspicious/noTemplateCurlyInString: this is the syntax of a service file
       subtitle: ["Values are never shown. A service refers to one as ", el("code", "${secrets.NAME}")],
       actions: addSecretButton("primary"),
     }),
