@@ -67,6 +67,7 @@ from consensus.state.handlers.notifications import apply_notification
 from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.postgres import apply_postgres
 from consensus.state.handlers.previews import expire_preview, settle_previews
+from consensus.state.handlers.project_limits import check_limits, record_independent_projects
 from consensus.state.handlers.public_address import apply_public_address
 from consensus.state.handlers.quotas import apply_quota
 from consensus.state.handlers.restore_guard import check_not_restoring, settle_restores
@@ -188,9 +189,11 @@ def _check_stamps(state: ClusterState, command: Command, request_id: RequestId |
 
 def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> HandlerResult:
     command = confine(state, command)
+    check_limits(state, command)
     check_claims(state, command)
     check_not_restoring(state, command)
     done = _HANDLERS[type(command)](state, at, command)
+    record_independent_projects(state, command)
     if state.project_copies:
         settle_previews(state, at, command)
     if state.former_services and state.plan_revision == at:

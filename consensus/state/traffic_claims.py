@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from consensus.state.cluster import ClusterState
+from consensus.state.preview_names import with_previews
 from consensus.state.sso_access import access_of, may_deploy
 from orca.model.allowed_hosts import embedded_address
 from orca.model.connectivity import network_of
@@ -44,10 +45,16 @@ class _Port(NamedTuple):
 
 
 def limited_projects(state: ClusterState, actor: str, specs: Iterable[ServiceSpec]) -> Collection[ProjectName]:
-    """Return the projects that `actor` is limited to, or none if it is not.
+    """Return the projects that `actor` is limited to and their previews, or none if it is not limited.
 
     Automatic fixes, and tokens, users and webhooks that were removed meanwhile, are limited to the projects of `specs`.
     """
+    granted = granted_projects(state, actor)
+    return {spec.project for spec in specs} if granted is None else with_previews(state, granted)
+
+
+def granted_projects(state: ClusterState, actor: str) -> tuple[ProjectName, ...] | None:
+    """Return the limit of `actor`, which is empty for all projects; None if it has no rights of its own."""
     kind, _, name = actor.partition(":")
     if kind == "token":
         found = [one.projects for one in state.api_tokens.values() if one.name == name]
@@ -58,7 +65,7 @@ def limited_projects(state: ClusterState, actor: str, specs: Iterable[ServiceSpe
         found = [one.projects for one in state.webhooks.values() if one.id == name]
     else:
         found = [] if actor == REMEDIATION_ACTOR else [()]
-    return found[0] if found else {spec.project for spec in specs}
+    return found[0] if found else None
 
 
 def claim_conflict(

@@ -59,7 +59,7 @@ class AlertDetails:
         found = await self.queries.evaluate(caller, page, has_output=True, uses_model=uses_model)
         (alert,) = await self.queries.with_kept_diagnoses(caller, [find_alert(found.alerts, name)])
         if alert.summary is None:
-            situation = Situation(found.alerts, page.events, page.observation.at_ms, caller.projects)
+            situation = Situation(found.alerts, page.events, page.observation.at_ms, caller.visible_projects)
             alert = await self.queries.diagnoser.diagnose_resolved(alert, situation)
         return AlertCausesReply(observation=found.observation, alert=alert, silent=found.silent)
 
@@ -78,5 +78,5 @@ class AlertDetails:
                     root_service=one.root_service,
                     alert=one.id,
                 )
-        situation = Situation(found.alerts, page.events, found.observation.at_ms, caller.projects)
+        situation = Situation(found.alerts, page.events, found.observation.at_ms, caller.visible_projects)
         return await self.queries.diagnoser.diagnose_service(service, situation, found.observation)

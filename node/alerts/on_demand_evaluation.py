@@ -107,7 +107,7 @@ class AlertQueries:
         # In a thread: 1,000 events from hundreds of services would block the event loop for too long.
         events, found = await trio.to_thread.run_sync(run_rules)
         annotated = with_operator_actions(found, alert_admin.marks, alert_admin.silences(), at_ms)
-        situation = Situation(annotated, events, at_ms, caller.projects)
+        situation = Situation(annotated, events, at_ms, caller.visible_projects)
         alerts = await self.diagnoser.diagnose(situation, has_output=has_output, uses_model=uses_model)
         if uses_model and not (caller.projects or caller.is_relayed):
             self.evaluated(alerts)
@@ -126,7 +126,7 @@ class AlertQueries:
 
     async def with_kept_diagnoses(self, caller: Caller, alerts: Sequence[AlertView]) -> tuple[AlertView, ...]:
         """Give the resolved `alerts` the diagnoses that any node made while they fired."""
-        kept, peers = list(self.diagnoser.history.visible_to(caller.projects)), self.events.peers
+        kept, peers = list(self.diagnoser.history.visible_to(caller.visible_projects)), self.events.peers
 
         async def read(node: NodeId) -> None:
             with suppress(OrcaError):  # it is down, or of an older release

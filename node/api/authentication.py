@@ -177,13 +177,17 @@ class Authenticator:
         return RateLimitedError("too many failed authentication attempts from this address; retry in a few seconds")
 
     def revocation_watcher(self, caller: Caller) -> RevocationWatcher:
-        """Return a function that waits until the token or session of `caller` ends."""
+        """Return a function that waits until the token or session of `caller` ends, or it loses a project."""
+        projects = caller.visible_projects
 
         async def ended() -> OrcaError:
             if not caller.is_revocable:
                 await trio.sleep_forever()
-            while (error := self.revocation_error(caller)) is None:  # noqa: ASYNC110 - an expiry sends no event
-                await trio.sleep(RECHECK_S)
+            while (error := self.revocation_error(caller)) is None:
+                # A stream that follows a preview must not go on with a later project of that name.
+                if not all(map(caller.can_access, projects)):
+                    return ForbiddenError("another project has taken the name of a preview; repeat the request")
+                await trio.sleep(RECHECK_S)  # an expiry sends no event
             return error
 
         return ended

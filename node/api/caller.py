@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 
+from consensus.state.cluster import ClusterState
+from consensus.state.preview_names import SEPARATOR, is_within, preview_name_problem, with_previews
 from node.api.local_access.policy import LocalClient
 from orca.errors import ForbiddenError, OrcaError
 from orca.model.ids import ProjectName, ServiceId, TokenId, split_service_id
@@ -61,6 +63,10 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
 
     `is_relayed` marks a request that another node received from `origin` and forwarded; it is not forwarded again.
     `session` identifies the dashboard session that made the request, if any.
+
+    `projects` is the limit that was granted. Given the cluster's `state`, it also covers the previews that belong to
+    those projects. That is looked up on every use, because a stream or session can outlast a preview.
+    `only_project` is the filter of a list, which hides every other project.
     """
 
     actor: str
@@ -70,6 +76,17 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
     token: TokenId | None = None
     is_relayed: bool = False
     session: bytes | None = None
+    only_project: ProjectName | None = None
+    state: Callable[[], ClusterState] | None = None
+
+    @property
+    def visible_projects(self) -> tuple[ProjectName, ...]:
+        """The projects that the caller may access at this moment, for a filter; empty for all. Never store them."""
+        if self.only_project is not None:
+            return (self.only_project,)
+        if not self.projects or self.state is None:
+            return self.projects
+        return with_previews(self.state(), self.projects)
 
     @property
     def is_revocable(self) -> bool:
@@ -87,7 +104,11 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
 
     def can_access(self, project: ProjectName) -> bool:
         """Return whether the caller may access `project`."""
-        return not self.projects or project in self.projects
+        if self.only_project not in {None, project}:
+            return False
+        if self.state is None:
+            return not self.projects or project in self.projects
+        return is_within(self.state(), self.projects, project)
 
     def can_access_service(self, service: ServiceId) -> bool:
         """Return whether the caller may access `service`."""
@@ -97,7 +118,17 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
         """Raise ForbiddenError unless the caller may access `project`."""
         if not self.can_access(project):
             own = ", ".join(self.projects)
-            raise ForbiddenError(f"{self.actor} has no access to project {project[:80]!r}; allowed projects: {own}")
+            raise ForbiddenError(
+                f"{self.actor} has no access to project {project[:80]!r}; allowed projects: {own}",
+                hint=f"a preview needs an unused name of the form {self.projects[0]}{SEPARATOR}LABEL",
+            )
+
+    def check_deploy(self, project: ProjectName, source: ProjectName | None) -> None:
+        """Raise ForbiddenError unless the caller may deploy `project`, as a preview of `source` if that is set."""
+        self.check_project(source or project)
+        if self.state is not None and (problem := preview_name_problem(self.state(), self.projects, project, source)):
+            raise ForbiddenError(f"permission denied for {self.actor}: {problem}")
+        self.check_project(project)
 
 
 def caller_of(grant: TokenGrant, origin: str, *, is_relayed: bool = False) -> Caller:

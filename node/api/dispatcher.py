@@ -115,6 +115,8 @@ class Dispatcher:
         if entrance.peer.is_ingress and route.path == "/":  # people type the bare domain
             return Response(status=302, headers=(("location", "/ui"),))
 
+        if caller.projects:
+            caller = msgspec.structs.replace(caller, state=self.reader.current_state)
         call: Call[Any, Any] = Call(
             request,
             caller,
@@ -127,7 +129,7 @@ class Dispatcher:
         )
         try:
             _check_node_is_chosen(entrance, route)
-            reply = await self._perform(call, route)
+            reply = await self._perform(entrance, call, route)
         except OrcaError as error:
             self._audit_rejection(rule, call.caller, call.subject, error)
             raise
@@ -137,11 +139,14 @@ class Dispatcher:
             return until_revoked(reply, call.standing, route.encode_error)
         return reply
 
-    async def _perform(self, call: Call[Any, Any], route: Route) -> Reply:
+    async def _perform(self, entrance: ConnectionAuth, call: Call[Any, Any], route: Route) -> Reply:
         """Validate and authorize `call`, then run its handler."""
         call.query = decode_query(call.request, route.query)
         authorize(call.caller, route.permission, call.path, call.query)
         call.caller = narrowed_caller(call.caller, call.query)
+        call.standing = entrance.revocation_watcher(
+            call.caller
+        )  # the filter may name a preview that does not exist yet
         if route.permission.action not in _ALLOWED_AFTER_REMOVAL:
             self._check_member()
         call.subject = subject_of(call.path, call.query)

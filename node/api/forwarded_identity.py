@@ -25,18 +25,23 @@ class ForwardedIdentity(msgspec.Struct, frozen=True, kw_only=True):
     projects: tuple[ProjectName, ...] = ()
     token: TokenId | None = None
     revision: StateRevision
+    only_project: ProjectName | None = None
 
 
 def encode_identity(caller: Caller, revision: StateRevision) -> bytes:
     """Encode `caller` as a stream subject. It must be authenticated and not already forwarded."""
     assert caller.role is not None, "anonymous requests are not forwarded"
     assert not caller.is_relayed, "a request is forwarded only once"
+    projects = caller.projects
+    if caller.only_project in projects:
+        projects = caller.visible_projects  # older nodes ignore `only_project`, and take the filter from here
     return msgspec.msgpack.encode(
         ForwardedIdentity(
             actor=caller.actor,
             origin=caller.origin,
             role=caller.role,
-            projects=caller.projects,
+            projects=projects,
+            only_project=caller.only_project,
             token=caller.token,
             revision=revision,
         )
@@ -67,8 +72,15 @@ def verify_identity(passport: ForwardedIdentity, peer: NodeId, grant: TokenGrant
         caller = caller_of(grant, origin, is_relayed=True)
         # A project filter narrows the caller on the first node. It can never widen the grant.
         if passport.projects and all(caller.can_access(project) for project in passport.projects):
-            return msgspec.structs.replace(caller, projects=passport.projects)
+            return msgspec.structs.replace(caller, projects=passport.projects, only_project=passport.only_project)
         return caller
     if passport.actor.startswith(("token:", "sso:")):
         raise ForbiddenError(f"{peer} forwarded a request from {passport.actor[:80]} without its token ID")
-    return Caller(actor=passport.actor, origin=origin, role=passport.role, projects=passport.projects, is_relayed=True)
+    return Caller(
+        actor=passport.actor,
+        origin=origin,
+        role=passport.role,
+        projects=passport.projects,
+        only_project=passport.only_project,
+        is_relayed=True,
+    )

@@ -73,6 +73,8 @@ def authorize(caller: Caller, permission: Permission, path: Mapping[str, str], q
         )
     if not caller.projects:
         return
+    if caller.only_project is not None:  # the filter of a forwarded request must not widen the access either
+        caller.check_project(caller.only_project)
     if permission.scope is Scope.CLUSTER:
         raise ForbiddenError(
             f"permission denied: {caller.actor} is limited to {', '.join(caller.projects)}, but this requires "
@@ -87,7 +89,7 @@ def narrowed_caller(caller: Caller, query: msgspec.Struct) -> Caller:
     if not isinstance(query, ProjectQuery | ProjectReadQuery) or query.project is None:
         return caller
     caller.check_project(query.project)  # a filter must never widen the access
-    return msgspec.structs.replace(caller, projects=(query.project,))
+    return msgspec.structs.replace(caller, projects=caller.projects or (query.project,), only_project=query.project)
 
 
 def projects_named(permission: Permission, path: Mapping[str, str], query: msgspec.Struct) -> tuple[ProjectName, ...]:

@@ -267,7 +267,8 @@ LIMITS: Final = (
     Limit(
         Reach.CHECKED,
         "Previews",
-        "Creates, extends or opens up a [preview](previews.md) only if it has both that project and its source",
+        "Has the [previews named `PROJECT--LABEL`](previews.md#previews-of-a-team) of its projects. Creates, extends "
+        "or opens up any other preview only if it has both that project and its source",
         fields={DeployRequest: "copy", CopyRequest: "source at_ms expires_s allows budget_bytes"},
     ),
     Limit(

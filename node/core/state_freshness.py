@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from consensus.driver import ReplicaDriver
+from consensus.state.cluster import ClusterState
 from orca.clock_rng_ids import Clock
 from orca.model.core_api_view import Observation
 from orca.model.ids import LogIndex, NodeId, StateRevision
@@ -18,6 +19,10 @@ class StateReader:
         self._replica = replica
         self._age_s = age_s
         self._caught_up_at: Instant | None = None
+
+    def current_state(self) -> ClusterState:
+        """Return the state as this node has applied it."""
+        return self._replica.state
 
     def observation(self) -> Observation:
         """Return the observer, revision and age that every API response carries."""

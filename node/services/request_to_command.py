@@ -359,7 +359,8 @@ def _job(spec: ServiceSpec, when: str) -> ServiceId | None:
 def quota_refused(state: ClusterState, request: DeployRequest) -> str:
     """Return the reason why a quota rejects `request`, or an empty string."""
     pruned = _pruned(state, request) if request.prune else ()
-    return quota_violation(state, quota_changes_of_deploy(state, request.specs, pruned))
+    preview = None if request.copy is None else request.specs[0].project
+    return quota_violation(state, quota_changes_of_deploy(state, request.specs, pruned), preview)
 
 
 def review_writers(state: ClusterState, planned: ClusterState, request: DeployRequest) -> tuple[str, tuple[str, ...]]:

@@ -172,7 +172,7 @@ class ClusterReplicas:
 
 def _selection(caller: Caller, query: LogsQuery | StatsQuery) -> ReplicaSelector:
     """Return the query's selection, limited to the caller's projects."""
-    return ReplicaSelector(service=query.service, allocation=query.allocation, projects=caller.projects)
+    return ReplicaSelector(service=query.service, allocation=query.allocation, projects=caller.visible_projects)
 
 
 class _LogGatherer:

@@ -58,6 +58,7 @@ LeaseEpoch = NewType("LeaseEpoch", int)
 """Fencing token. Each new lease holder gets a higher one than all before."""
 
 DEFAULT_PROJECT = ProjectName("default")
+PROJECT_NAME = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 
 
 def service_id(project: ProjectName, name: ServiceName) -> ServiceId:

@@ -81,7 +81,10 @@ class ScheduleView(_View, frozen=True, kw_only=True):
 
 
 class ProjectReply(_View, frozen=True, kw_only=True):
-    """A project in detail. `deploys` are those whose revisions are still kept, newest first."""
+    """A project in detail. `deploys` are those whose revisions are still kept, newest first.
+
+    `preview_name` is a name that the caller could give a new preview. `preview_obstacle` says why it cannot start one.
+    """
 
     observation: Observation
     project: ProjectView
@@ -91,6 +94,8 @@ class ProjectReply(_View, frozen=True, kw_only=True):
     deploys: tuple[DeployView, ...]
     schedules: tuple[ScheduleView, ...]
     previews: tuple[ProjectView, ...]
+    preview_name: str = ""
+    preview_obstacle: str = ""
 
 
 class ActionPlan(_View, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from msgspec import UNSET
 from consensus.state.approvals import adopt_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
+from consensus.state.handlers.project_limits import adopt_independent_projects
 from consensus.state.handlers.results_and_validation import (
     NOTHING,
     CommandRejected,
@@ -104,6 +105,7 @@ def _raise_schema(state: ClusterState, at: StateRevision, command: RaiseSchema) 
         raise CommandRejected("conflict", f"not every node supports schema {command.to}: {lag}")
     adopt_approvals(state, command.to)
     adopt_owners(state, command.to)
+    adopt_independent_projects(state, command.to, command.at_ms)
     state.schema = command.to
     adopt_volumes(state)
     if state.schema >= SchemaGate.HOST_HOMES:

@@ -6,9 +6,12 @@ project that is over its quota (after it was lowered or a node joined) can still
 Quotas never block the cluster's own actions: replacing replicas, admitting nodes and automatic rollbacks.
 
 Under a CPU or memory quota, new replicas without a limit of their own are rejected, since they would defeat it.
+
+The previews that belong to a project count towards its quota, because its team can start any number of them.
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, assert_never
 
@@ -25,6 +28,7 @@ from consensus.state.handlers.results_and_validation import (
     check_text,
     touch,
 )
+from consensus.state.preview_names import owner_of
 from consensus.state.records import QuotaRecord
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import ProjectName, ServiceId, StateRevision, display_name, split_service_id
@@ -99,13 +103,20 @@ def _limit(measure: _Dimension, given: int | UnsetType | None, before: int | Non
 
 
 def project_usage(
-    state: ClusterState, project: ProjectName, arriving: Mapping[ServiceId, ServiceSpec | None] | None = None
+    state: ClusterState,
+    project: ProjectName,
+    arriving: Mapping[ServiceId, ServiceSpec | None] | None = None,
+    preview: ProjectName | None = None,
 ) -> ResourceUsage:
-    """Return the usage of `project` after applying `arriving`: new specs, or None for services that stop."""
+    """Return the usage of `project` after applying `arriving`: new specs, or None for services that stop.
+
+    `preview` is the project that this change makes a preview, if any.
+    """
     arriving = arriving or {}
     specs = [one.spec for one in state.services.values() if one.id not in arriving and not _is_exempt(one)]
     specs += [spec for spec in arriving.values() if spec is not None]
-    counted = [(spec, _replica_count(state, spec)) for spec in specs if spec.project == project]
+    charged = [spec for spec in specs if project in _charged_projects(state, spec.project, preview)]
+    counted = [(spec, _replica_count(state, spec)) for spec in charged]
     return ResourceUsage(
         copies=sum(number for _, number in counted),
         cpu_milli=sum(number * (spec.resources.cpu_milli or 0) for spec, number in counted),
@@ -113,6 +124,14 @@ def project_usage(
         cpu_unbound=sum(number for spec, number in counted if not spec.resources.cpu_milli),
         memory_unbound=sum(number for spec, number in counted if not spec.resources.memory_bytes),
     )
+
+
+def _charged_projects(state: ClusterState, project: ProjectName, preview: ProjectName | None) -> list[ProjectName]:
+    """Return the projects towards whose quotas the services of `project` count."""
+    is_preview = project == preview or project in state.project_copies
+    if is_preview and (owner := owner_of(state, project)):
+        return [project, *_charged_projects(state, owner, preview)]
+    return [project]
 
 
 def _is_exempt(record: ServiceRecord) -> bool:
@@ -129,17 +148,23 @@ def _replica_count(state: ClusterState, spec: ServiceSpec) -> int:
     return max(1, len(state.nodes)) if spec.is_global else spec.instances
 
 
-def quota_violation(state: ClusterState, arriving: Mapping[ServiceId, ServiceSpec | None]) -> str:
+def quota_violation(
+    state: ClusterState, arriving: Mapping[ServiceId, ServiceSpec | None], preview: ProjectName | None = None
+) -> str:
     """Return why `arriving` (see `project_usage`) exceeds a quota, or an empty string."""
     if not state.quotas:
         return ""
-    for project in sorted({split_service_id(service)[0] for service in arriving} & state.quotas.keys()):
-        quota, before, after = (
-            state.quotas[project],
-            project_usage(state, project),
-            project_usage(state, project, arriving),
-        )
-        specs = [spec for _, spec in sorted(arriving.items()) if spec is not None and spec.project == project]
+    charged: defaultdict[ProjectName, list[ServiceSpec]] = defaultdict(list)
+    for service, spec in sorted(arriving.items()):
+        if spec is not None:
+            for project in _charged_projects(state, split_service_id(service)[0], preview):
+                charged[project].append(spec)
+
+    for project in sorted(charged.keys() & state.quotas.keys()):
+        quota = state.quotas[project]
+        before = project_usage(state, project)
+        after = project_usage(state, project, arriving, preview)
+        specs = charged[project]
         for measure in _MEASURES:
             limit = getattr(quota, measure.field)
             if limit is None:
@@ -157,9 +182,11 @@ def quota_violation(state: ClusterState, arriving: Mapping[ServiceId, ServiceSpe
     return ""
 
 
-def check_quotas(state: ClusterState, arriving: Mapping[ServiceId, ServiceSpec | None]) -> None:
+def check_quotas(
+    state: ClusterState, arriving: Mapping[ServiceId, ServiceSpec | None], preview: ProjectName | None = None
+) -> None:
     """Reject `arriving` (see `project_usage`) if it increases a project's usage beyond its quota."""
-    refused = quota_violation(state, arriving)
+    refused = quota_violation(state, arriving, preview)
     if refused:
         raise CommandRejected("quota_exceeded", refused)
 

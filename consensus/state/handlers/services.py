@@ -155,7 +155,8 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     check_writers(state, [entry.spec for entry in command.entries], pruned)
     templates = [_template_for_jobs(state, entry, pins[entry.spec.id]) for entry in command.entries]
     check_jobs(state, {entry.spec.id: entry.spec for entry in command.entries}, templates)
-    check_quotas(state, quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned))
+    arriving = quota_changes_of_deploy(state, (entry.spec for entry in command.entries), pruned)
+    check_quotas(state, arriving, None if command.copy is None else command.copy.project)
     set_marks(state, command.ticket or at, subjects_of(affected, command.prune_projects, carried), "deploy", command)
     make_present(state, list(changed.values()))
     if command.copy is not None and command.copy.sources is not None:  # a failed attempt has ended its deploy jobs

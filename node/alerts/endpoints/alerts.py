@@ -59,7 +59,7 @@ class AlertEndpoints:
 
     async def _list(self, call: Call[AlertsQuery, NoBody]) -> AlertsReply:
         if call.query.kept:
-            kept = self.queries.diagnoser.history.visible_to(call.caller.projects)
+            kept = self.queries.diagnoser.history.visible_to(call.caller.visible_projects)
             return AlertsReply(observation=self.reader.observation(), alerts=kept)
         found = await self.queries.alerts(call.caller, call.query.service)
         if call.query.resolved:
@@ -169,7 +169,7 @@ class AlertEndpoints:
 def _is_within_projects(caller: Caller, service: ServiceId | None, project: str | None) -> bool:
     """Return whether a silence on this service or project is confined to the caller's projects."""
     of = project if service is None else split_service_id(service)[0]
-    return not caller.projects or of in caller.projects
+    return not caller.projects or of in caller.visible_projects
 
 
 def _check_scope(caller: Caller, service: ServiceId | None, project: str | None) -> None:

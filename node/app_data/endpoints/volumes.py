@@ -5,6 +5,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from node.api.permissions import ADMIN, DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import ProjectReadQuery, RemoveQuery
@@ -66,8 +67,12 @@ class VolumeAdminEndpoints:
         tag="volumes",
     )
     async def list_volumes(self, call: Call[VolumesQuery, NoBody]) -> VolumesReply:
-        request = InventoryRequest(volume=call.query.volume, projects=tuple(call.caller.projects))
-        return await self.volumes.list(request, asks_nodes=call.query.sizes)
+        request = InventoryRequest(volume=call.query.volume, projects=call.caller.visible_projects)
+        reply = await self.volumes.list(request, asks_nodes=call.query.sizes)
+
+        # The inventory includes the previews of those projects, even removed ones, which a filter must hide.
+        volumes = tuple(view for view in reply.volumes if call.caller.can_access(view.project))
+        return replace(reply, volumes=volumes)
 
     @route(
         "DELETE",

@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 import msgspec
 import trio
 
+from consensus.state.preview_names import is_within
 from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import owners, reference
 from node.app_data.volumes.transfer.context import TransferContext
@@ -15,7 +16,7 @@ from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc
 from node.mesh.stream_purpose import Purpose
 from orca.errors import ConflictError, RuntimeUnavailableError
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, ProjectName
 
 SIZES_S: Final = 4.0
 """A volume that is not measured by then is listed without a size."""
@@ -26,7 +27,7 @@ class InventoryRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Asks about one `volume`, or about all volumes of `projects`; empty means all."""
 
     volume: str = ""
-    projects: tuple[str, ...] = ()
+    projects: tuple[ProjectName, ...] = ()
 
 
 class FoundVolume(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,7 +83,8 @@ async def list_local_volumes(context: TransferContext, request: InventoryRequest
             refs.pop(record.id, None)  # not the volume that the name stands for
     found = {}
     for name, ref in sorted(refs.items()):
-        if request.volume in {"", name} and (not request.projects or name.partition("/")[0] in request.projects):
+        project = ProjectName(name.partition("/")[0])
+        if request.volume in {"", name} and is_within(state, request.projects, project):
             found[name] = FoundVolume()
             with trio.move_on_at(deadline), suppress(RuntimeUnavailableError, ConflictError):
                 if request.volume and name in state.volumes:

@@ -17,6 +17,7 @@ from consensus.state.commands.volume_transfers import (
 from consensus.state.declared_standbys import declaring_service
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.volume_standbys import require_copyable
+from consensus.state.preview_names import is_within
 from consensus.state.replicated_data.lookup import failover_group_of, transfer_conflict
 from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
@@ -80,7 +81,7 @@ class VolumeOperations:
         silent = (one.name for one in self._context.state.nodes.values() if asks_nodes and one.id not in found)
         return VolumesReply(
             observation=self._reader.observation(),
-            volumes=tuple(one for one in views if not request.projects or one.project in request.projects),
+            volumes=tuple(one for one in views if is_within(situation.state, request.projects, one.project)),
             unreachable=tuple(sorted(silent)),
             failover=tuple(one for one in failover if not request.volume or request.volume in one.volumes),
         )

@@ -1,6 +1,5 @@
 """Domains that an admin has shared between projects: `/v1/shared-domains`."""
 
-import re
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Final
@@ -16,11 +15,10 @@ from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from orca.errors import InvalidRequestError
 from orca.model.domains import ANY_DOMAIN, SharedDomain, SharedDomainsReply, ShareDomainRequest, pattern_of
-from orca.model.ids import ProjectName, RequestId
+from orca.model.ids import PROJECT_NAME, ProjectName, RequestId
 from orca.model.spec import RouteSpec
 from orca.specs.routes import find_route_faults
 
-_PROJECT: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _route: Final = partial(
     route, tag="deploys", variables={"domain": "A domain, `*.DOMAIN`, or `*` for routes without a domain"}
 )
@@ -60,7 +58,7 @@ class SharedDomainEndpoints:
         pattern, projects = pattern_of(call.path["domain"]), call.body.projects
         for fault in () if pattern == ANY_DOMAIN else find_route_faults("", RouteSpec(domain=pattern)):
             raise InvalidRequestError(f"{fault.message}: must be {fault.allowed}, or * for routes without a domain")
-        for project in (one for one in projects if not _PROJECT.fullmatch(one)):
+        for project in (one for one in projects if not PROJECT_NAME.fullmatch(one)):
             raise InvalidRequestError(
                 f"invalid project name {project[:80]!r}: must be up to 63 lower-case letters, digits and inner '-'"
             )

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import trio
 
+from node.api.caller import Caller
 from node.api.permissions import DEPLOYER, VIEWER, Permission, Scope
 from node.api.query_param_types import BuildQuery, SpecsQuery
 from node.api.routing import (
@@ -107,7 +108,7 @@ class DeployEndpoints:
         for digest, content in blobs.items():
             if not self.operations.has_blob(digest):
                 await self.operations.put_blob(digest, _Once(content))
-        deployer = Deployer(call.caller.projects, partial(self.registries.store_login, call))
+        deployer = Deployer(deployer_projects(call.caller, request), partial(self.registries.store_login, call))
         return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
 
     @_route(
@@ -124,7 +125,9 @@ class DeployEndpoints:
         request, _ = await _read_specs(call)
         request = await self.checked(call, request, is_plan=True)
         return await self.operations.plan(
-            request, deployer=Deployer(call.caller.projects), may_compare_secrets=call.caller.has_role(DEPLOYER)
+            request,
+            deployer=Deployer(deployer_projects(call.caller, request)),
+            may_compare_secrets=call.caller.has_role(DEPLOYER),
         )
 
     async def deploy_derived(self, call: Call[Any, Any], request: DeployRequest) -> ChangeReply:
@@ -133,16 +136,15 @@ class DeployEndpoints:
         for spec in request.specs:
             for digest in blobs_of(spec):
                 await self.operations.fetch_blob(digest)
-        deployer = Deployer(call.caller.projects)
+        deployer = Deployer(deployer_projects(call.caller, request))
         return await self.operations.deploy(request, by=call.author, deployer=deployer, remote=self._remote(call))
 
     async def checked(self, call: Call[Any, Any], request: DeployRequest, *, is_plan: bool = False) -> DeployRequest:
         """Return `request` with its hidden settings, which the caller must be allowed to deploy as well."""
         caller = call.caller
+        source = None if request.copy is None else request.copy.source
         for project in dict.fromkeys(spec.project for spec in request.specs):
-            caller.check_project(project)
-        if request.copy is not None and request.copy.source is not None:
-            caller.check_project(request.copy.source)
+            caller.check_deploy(project, source)
         complete = await self.hidden.restore(call.request, request, is_plan=is_plan)
         if caller.projects:  # what a preview does not get needs no permission
             confined, entry, _ = await self.operations.prepare(complete)
@@ -218,6 +220,14 @@ class DeployEndpoints:
             aclosing(_build_lines(lines, order.tag)) as pieces,
         ):
             yield pieces
+
+
+def deployer_projects(caller: Caller, request: DeployRequest) -> tuple[ProjectName, ...]:
+    """Return the projects of `caller` once `request`, which may start a preview, is deployed; empty for all."""
+    if not caller.projects:
+        return ()
+    deployed = (spec.project for spec in request.specs if caller.can_access(spec.project))
+    return tuple(dict.fromkeys((*caller.visible_projects, *deployed)))
 
 
 async def _build_lines(lines: AsyncIterator[str], tag: str) -> AsyncGenerator[bytes, None]:

@@ -13,7 +13,7 @@ from node.api.routing import CHANGE_ERRORS, BodyKind, Call, NoQuery, route
 from node.core.plan_digests import check_plan
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
-from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.deploys import DeployEndpoints, deployer_projects
 from node.services.operations import ServiceOperations
 from node.services.previews.cloning import ProjectCloner
 from node.services.queries import ServiceQueries
@@ -52,12 +52,12 @@ class PreviewAndRunEndpoints:
         summary="Show what a new preview of a project would run",
     )
     async def plan_preview(self, call: Call[NoQuery, PreviewRequest]) -> ActionPlan:
-        call.caller.check_project(call.body.name)
+        call.caller.check_deploy(call.body.name, ProjectName(call.path["project"]))
         await self.reader.catch_up()
         clone = await self.cloner.clone(ProjectName(call.path["project"]), call.body)
 
         request = await self.deploys.checked(call, clone.deploy, is_plan=True)
-        plan = await self.operations.plan(request, deployer=Deployer(call.caller.projects))
+        plan = await self.operations.plan(request, deployer=Deployer(deployer_projects(call.caller, request)))
         if plan.refusal:
             raise ConflictError(plan.refusal)
         text = replace(clone.text, warnings=(*clone.text.warnings, *plan.warnings))
@@ -71,7 +71,7 @@ class PreviewAndRunEndpoints:
         status=202,
     )
     async def start_preview(self, call: Call[NoQuery, PreviewRequest]) -> ChangeReply:
-        call.caller.check_project(call.body.name)
+        call.caller.check_deploy(call.body.name, ProjectName(call.path["project"]))
         await self.reader.catch_up()
         # A repeated request would otherwise be rejected because of the preview that it has started.
         if earlier := self.operations.earlier_reply(call.body.request_id, call.body.name):

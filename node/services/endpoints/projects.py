@@ -44,7 +44,7 @@ class ProjectEndpoints:
         name = ProjectName(call.path["project"])
         has_previews = any(preview.source == name for preview in self.log.state.project_copies.values())
         visible = await self.services.visible_to(call.caller, None if has_previews else name)
-        return project_reply(self.log.state, visible, name)
+        return project_reply(self.log.state, visible, name, call.caller.projects)
 
     @_route(
         "GET",

@@ -98,8 +98,8 @@ class ServiceEndpoints:
         reply = seen_by(call.caller, self.membership.members(), await self.queries.status())
         reply = msgspec.structs.replace(
             reply,
-            nodes=tuple(with_pool_reports_of(node, call.caller.projects) for node in reply.nodes),
-            services=with_alerts(reply.services, alerts, call.caller.projects),
+            nodes=tuple(with_pool_reports_of(node, call.caller.visible_projects) for node in reply.nodes),
+            services=with_alerts(reply.services, alerts, call.caller.visible_projects),
             locks=tuple(one for one in reply.locks if call.caller.can_access(one.project)),
             project_copies=tuple(one for one in reply.project_copies if call.caller.can_access(one.project)),
         )
@@ -107,7 +107,7 @@ class ServiceEndpoints:
 
     @_route("GET", "/v1/node", Permission(VIEWER, Scope.SHARED), summary="Get this node", tag="cluster")
     async def show_node(self, call: Call[NoQuery, NoBody]) -> NodeView:
-        return with_pool_reports_of(self.queries.node(), call.caller.projects)
+        return with_pool_reports_of(self.queries.node(), call.caller.visible_projects)
 
     @_route("GET", "/v1/services", Permission(VIEWER, Scope.LIST), summary="List services with their replicas")
     async def list_services(self, call: Call[ServicesQuery, NoBody]) -> ServicesReply:
@@ -119,7 +119,7 @@ class ServiceEndpoints:
         """Return the services as `caller` sees them: with their alerts, conditions and counts."""
         alerts = await self.alerts.current()
         reply = seen_by(caller, self.membership.members(), await self.queries.services(project, only))
-        services = with_alerts(reply.services, alerts, caller.projects)
+        services = with_alerts(reply.services, alerts, caller.visible_projects)
         return with_conditions(msgspec.structs.replace(reply, services=services))
 
     @_route(
@@ -253,7 +253,7 @@ class ServiceEndpoints:
             if service.count("/") != 1:
                 raise InvalidRequestError(f"invalid service {service[:80]!r}: expected PROJECT/NAME")
             call.caller.check_project(ProjectName(service.partition("/")[0]))
-        return await self.operations.remove_together(call.body, by=call.author, visible=call.caller.projects)
+        return await self.operations.remove_together(call.body, by=call.author, visible=call.caller.visible_projects)
 
 
 def _with_condition(service: ServiceView) -> ServiceView:

@@ -62,7 +62,7 @@ class WatchEndpoints:
             alerts_seen = self.alerts.changed.count
             # Every deploy watches, so this must not start an evaluation of the alerts.
             reply = msgspec.structs.replace(
-                reply, services=with_alerts(reply.services, self.alerts.latest(), caller.projects)
+                reply, services=with_alerts(reply.services, self.alerts.latest(), caller.visible_projects)
             )
             shown = without_ages(reply.services), reply.failover
             if shown != told:

@@ -1,7 +1,6 @@
 """Receive pushes: limit their concurrency, run `git receive-pack` and clean up."""
 
 import os
-import re
 import signal
 import tempfile
 import time
@@ -20,7 +19,7 @@ from orca.child_processes import helper_process, last_line, run_program
 from orca.clock_rng_ids import IdSource
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.deploy_ticket import TICKET_VARIABLE
-from orca.model.ids import ProjectName
+from orca.model.ids import PROJECT_NAME, ProjectName
 from orca.model.units import format_duration
 
 PUSHES_MAX: Final = 4
@@ -33,7 +32,6 @@ CHUNK_BYTES: Final = 2**16
 STDERR_BYTES: Final = 2**12
 UNUSED_S: Final = 30 * 86_400.0
 """A repository unused for this long is deleted, since its project may be gone."""
-_PROJECT: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _NO_NAMESPACE: Final = "none"
 
 
@@ -101,7 +99,7 @@ class PushReceiver:
                         yield pieces
 
     def _check(self, project: ProjectName) -> None:
-        if _PROJECT.fullmatch(project) is None:
+        if PROJECT_NAME.fullmatch(project) is None:
             raise InvalidRequestError(
                 f"invalid project name {project[:80]!r}: must be up to 63 lower-case letters, digits and inner '-'"
             )

@@ -53,11 +53,11 @@ class LossPredictor:
             raft=replica.raft.config,
             holders=await self._find_holders(state, observed),
         )
-        reports, found = predict_losses(facts, [one.id for one in nodes], caller.projects), []
+        reports, found = predict_losses(facts, [one.id for one in nodes], caller.visible_projects), []
         while report := await trio.to_thread.run_sync(lambda: next(reports, None), limiter=self._limiter):
             found.append(report)
 
-        views = failover_views(replica.situation(), caller.projects)
+        views = failover_views(replica.situation(), caller.visible_projects)
         protection = {str(view.project): view.protection for view in views if view.protection is not None}
         return NodeLossReply(observation=observation, nodes=tuple(found), protection=protection)
 

@@ -5,8 +5,11 @@ from collections.abc import Iterator
 
 from consensus.state.cluster import ClusterState
 from consensus.state.former_services import former_revisions
+from consensus.state.preview_names import SEPARATOR, preview_name_problem
+from consensus.state.preview_queries import has_failed, is_in_use
 from consensus.state.records import RevisionRecord
 from consensus.state.releases import release_number, services_of
+from consensus.state.schema_gates import SchemaGate
 from node.services.cron.views import schedule_views
 from node.services.previews.status import preview_views
 from node.services.views import workload_name
@@ -15,7 +18,7 @@ from orca.errors import NotFoundError
 from orca.model.conditions import count_services, project_condition
 from orca.model.core_api_view import RolloutState, ServicesReply, ServiceView
 from orca.model.failover_view import FailoverView
-from orca.model.ids import ProjectName, ServiceId
+from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceId
 from orca.model.project_view import DataHolderView, DeployView, ProjectReply, ProjectView
 from orca.model.wording import Condition, Remark, Tone
 from orca.project_texts import lag_text, preview_text
@@ -54,8 +57,10 @@ def _failover_of(visible: ServicesReply, name: ProjectName) -> FailoverView | No
     return next((view for view in visible.failover if view.project == name), None)
 
 
-def project_reply(state: ClusterState, visible: ServicesReply, name: ProjectName) -> ProjectReply:
-    """Return one project in detail. Raises NotFoundError."""
+def project_reply(
+    state: ClusterState, visible: ServicesReply, name: ProjectName, limit: tuple[ProjectName, ...] = ()
+) -> ProjectReply:
+    """Return one project in detail, for a caller with the project `limit`. Raises NotFoundError."""
     projects = {view.name: view for view in project_views(state, visible)}
     if name not in projects and not former_revisions(state, name):  # a removed one may yet be restored from a backup
         raise NotFoundError(f"there is no project {name[:80]!r}", hint="see `orca ls`")
@@ -63,6 +68,7 @@ def project_reply(state: ClusterState, visible: ServicesReply, name: ProjectName
     now_ms = visible.observation.at_ms
     failover = _failover_of(visible, name)
     services = [service for service in visible.services if service.project == name]
+    preview_name = _free_preview_name(state, name, limit)
     return ProjectReply(
         observation=visible.observation,
         project=projects.get(name) or _project_view(state, visible, name, []),
@@ -72,7 +78,34 @@ def project_reply(state: ClusterState, visible: ServicesReply, name: ProjectName
         deploys=tuple(_deploys(state, name)),
         schedules=tuple(schedule_views(state, services, now_ms)),
         previews=tuple(view for view in projects.values() if view.preview and view.preview.source == name),
+        preview_name=preview_name,
+        preview_obstacle=_preview_obstacle(state, name, preview_name),
     )
+
+
+def _free_preview_name(state: ClusterState, source: ProjectName, limit: tuple[ProjectName, ...]) -> str:
+    """Return a name under which a caller with `limit` can start a preview of `source`; empty if there is none."""
+    taken = len(state.project_copies) + len(state.independent_projects)
+    labels = ("staging", *range(1, taken + 2))
+    names = [ProjectName(f"{source}{SEPARATOR}{label}") for label in labels]
+    for name in (*names, *limit):
+        if name == DEFAULT_PROJECT or preview_name_problem(state, limit, name, source):
+            continue
+        if not is_in_use(state, name) or has_failed(state, name):
+            return name
+    return ""
+
+
+def _preview_obstacle(state: ClusterState, source: ProjectName, free_name: str) -> str:
+    if all(record.is_stopped for record in services_of(state, source)):
+        return "no service is running"
+    if has_failed(state, source):
+        return "this preview did not get its data"
+    if free_name:
+        return ""
+    if state.schema < SchemaGate.TEAM_PREVIEWS:
+        return "requires access to an unused project name until every node is upgraded"
+    return "requires access to an unused project name"
 
 
 def _holders(view: FailoverView, now_ms: int) -> Iterator[DataHolderView]:

@@ -98,7 +98,7 @@ class ExecEndpoints:
             rows=query.rows,
             columns=query.columns,
         )
-        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.projects)
+        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
         (replica,) = self.replicas.placed(selection)
         call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: {query.command[0]}"
         return Upgrade(run=partial(serve_session, call, partial(self.replicas.exec, call.caller, replica, request)))
@@ -121,7 +121,7 @@ class ExecEndpoints:
             return refusal
         query = call.query
         request = ExecRequest(command=(), tty=query.tty, stdin=query.stdin, rows=query.rows, columns=query.columns)
-        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.projects)
+        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
         (replica,) = self.replicas.placed(selection)
         call.subject = display_name(replica.service)
         enter = partial(self.replicas.exec, call.caller, replica, request)

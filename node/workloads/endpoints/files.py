@@ -74,7 +74,7 @@ class FileEndpoints:
         return Response()
 
     def _replica(self, call: Call[FilesQuery, NoBody]) -> PlacedReplica:
-        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.projects)
+        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
         (replica,) = self.replicas.placed(selection)
         call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: {call.query.path}"
         return replica

@@ -57,7 +57,7 @@ class PortForwardEndpoints:
         if not (text.isdecimal() and 1 <= int(text[:6]) <= 65_535):
             raise InvalidRequestError(f"invalid port {text[:20]!r}: must be between 1 and 65535")
         (replica,) = self.replicas.placed(
-            ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.projects)
+            ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
         )
         call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: port {text}"
         return Upgrade(run=partial(serve_session, call, partial(self._connect, replica, int(text))))

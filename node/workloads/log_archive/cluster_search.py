@@ -109,7 +109,7 @@ class ClusterSearch:
             await send.send(list(newest))
 
     async def _read_local(self, query: LogsQuery, send: _Send) -> None:
-        batches = self.local.batches(LogSelection(query, self.caller.projects), self._pattern)
+        batches = self.local.batches(LogSelection(query, self.caller.visible_projects), self._pattern)
         async with send, aclosing(batches):
             async for batch in batches:
                 if batch:
@@ -159,7 +159,7 @@ class ClusterSearch:
 
     async def _is_selected(self, query: LogsQuery, record: LogRecord) -> bool:
         return (
-            LogSelection(query, self.caller.projects).has_replica(record.service, record.allocation)
+            LogSelection(query, self.caller.visible_projects).has_replica(record.service, record.allocation)
             and (query.until_ms is None or record.at_ms <= query.until_ms)
             and (record.stream == "orca" or await self._matches(record))
         )

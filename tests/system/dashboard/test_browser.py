@@ -7,8 +7,10 @@ import pwd
 import re
 import secrets
 import shutil
+import subprocess
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -30,7 +32,7 @@ from tests.support.waiting import WaitTimeoutError, until
 from tests.system.dashboard import separate_hosts
 from tests.system.dashboard.api_examples import check_examples
 from tests.system.dashboard.page import Page
-from tests.system.dashboard.shop import LICENSE, POOL_CONFIG, Shop, unmount_pools
+from tests.system.dashboard.shop import LICENSE, POOL_CONFIG, SERVICES, Shop, unmount_pools
 
 pytestmark = [pytest.mark.medium, pytest.mark.browser, pytest.mark.docker]
 
@@ -43,6 +45,10 @@ ZONE = "Australia/Adelaide"
 PLAN_IN_UTC = """const plan = document.querySelector(".action-plan").cloneNode(true);
 plan.querySelectorAll("time").forEach((time) => time.replaceWith(time.dateTime));
 return [...plan.querySelectorAll("th, td, li")].map((part) => part.textContent).join(" ")"""
+BUILT_PREVIEW = """
+services:
+  app: {build: ., command: [sh, -c, "echo began; sleep 999"], stop_grace_period: 0s}
+"""
 SESSION = "return localStorage.getItem('orca.session')"
 
 
@@ -534,7 +540,7 @@ def shop(bed, driver):
 
     driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": ""})
     projects = {service["project"] for service in bed.first.read("status")["services"]}
-    for project in sorted(projects & {"pr-7", "shop", "staging", "tools"}):
+    for project in sorted(projects & {"pr-7", "shop", "shop--staging", "staging", "tools"}):
         bed.first.cli("down", project, "--volumes", "--yes").good()
 
 
@@ -713,6 +719,56 @@ class TestLifeOfAProject:
         shop.expect("v3", ["tea", "cake"])
         page.go("/projects/shop")
         page.see(".card", "Previews", "staging", "Healthy")
+
+    def test_team_starts_extends_and_removes_a_preview_with_its_limited_token(self, bed, shop, page):
+        token = bed.token("team", "deployer", "--project", "shop")
+        sign_in(page, token)
+        page.go("/projects/shop")
+        page.click("Start a preview")
+        page.type("dialog [name=name]", "trial\n")
+        page.see("dialog [role=alert]", "shop--LABEL")
+        page.click("Cancel", within="dialog")
+
+        page.click("Start a preview")
+        page.driver.find_element("name", "copies_secrets").click()
+        page.click("Show plan", within="dialog")
+        page.confirm("Start preview")
+        page.see("tr", "shop--staging/orders")
+        page.see("button:disabled", "Start a preview")
+        shop.expect("v3", ["tea", "cake"], prefix="shop--staging.")
+        page.go("/projects/staging")
+        page.see(".empty", "No access")
+
+        team = partial(bed.nodes[1].cli, "--token", token)
+        services = SERVICES.format(release="v4").replace('"shop"', '"shop--staging"')
+        deploy = ("deploy", bed.first.file("preview.toml", services))
+        team(*deploy, "--expires", "5d").good()
+        shop.expect("v4", ["tea", "cake"], prefix="shop--staging.")
+        assert "deleted volume shop--staging/orders" in team("down", "shop--staging", "--volumes", "--yes").good().out
+        assert "--data-from shop" in team(*deploy).err
+
+    def test_team_builds_a_preview_and_loses_its_name_to_a_later_project(self, bed, shop, tmp_path):
+        token = bed.token("pipeline", "deployer", "--project", "shop")
+        team = partial(bed.first.cli, "--token", token)
+        (tmp_path / "Dockerfile").write_text(f"FROM {bed.image}\nENV BRANCH=pr-8\n")
+        (tmp_path / "compose.yaml").write_text(BUILT_PREVIEW)
+        compose = str(tmp_path / "compose.yaml")
+        team("secrets", "set", "shop--pr-8/key", stdin=b"k3y").good()
+        try:
+            # Nodes that share a host cannot all write the firewall rules that seal a preview.
+            team("deploy", compose, "-p", "shop--pr-8", "--data-from", "shop", "--allow", "outgoing").good()
+            for node in bed.nodes:
+                shown = node.cli("--token", token, "exec", "shop--pr-8/app", "--", "sh", "-c", "echo $BRANCH").good()
+                assert shown.out == "pr-8\n"
+                assert "began" in node.cli("--token", token, "logs", "shop--pr-8/app").good().out
+            team("down", "shop--pr-8", "--volumes", "--yes").good()
+
+            bed.first.cli("deploy", compose, "-p", "shop--pr-8").good()
+            assert "shop--pr-8" not in team("ls").good().out
+            assert bed.post(token, "services/shop--pr-8/app/stop", {}).status == 403
+        finally:
+            bed.first.cli("down", "shop--pr-8", "--volumes", "--yes")
+            subprocess.run(["docker", "rmi", "--force", "shop--pr-8-app"], capture_output=True, check=False)
 
     @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="needs curl and jq")
     def test_api_examples_of_the_manual_work(self, bed, shop):

@@ -411,6 +411,9 @@ class FakeControl(FakeBlobs):
         if self.reject:
             raise self.reject.pop(0)
 
+    def current_state(self):
+        return self.admitted.state
+
     async def wait_state(self, revision: StateRevision) -> None:
         await trio.lowlevel.checkpoint()
 

@@ -10,7 +10,6 @@ const RANKS = { viewer: 1, deployer: 2, admin: 3 };
 export const session = shallowReactive({ user: null, notice: "", error: null, isChecking: true });
 
 export const hasAllProjects = () => session.user.projects.length === 0;
-export const canAccess = (project) => hasAllProjects() || session.user.projects.includes(project);
 
 /** Return why the user may not perform an action that needs `role`, or "" if they may. The node checks again. */
 export function denial(role) {

@@ -19,7 +19,7 @@ const LIFETIMES_IN_HOURS = [
 const ALLOWANCES = { outgoing: "Allow outgoing connections", schedules: "Run schedules" };
 
 function form(choices) {
-  const name = choiceInput(choices, "name", { required: true, placeholder: "staging", autocapitalize: "none" });
+  const name = choiceInput(choices, "name", { required: true, autocapitalize: "none" });
   const allowances = Object.entries(ALLOWANCES).map(([allowance, label]) => choiceCheckbox(choices, allowance, label));
   return [
     el("div.columns", field("Name", name), choiceSelect(choices, "hours", "Delete", LIFETIMES_IN_HOURS)),
@@ -27,12 +27,11 @@ function form(choices) {
   ];
 }
 
-/** Without `atMs`, the preview gets the present data. */
-export function confirmPreview(project, atMs) {
+function confirmPreview(project, name, atMs) {
   openPlanDialog({
     title: `Start a preview of ${project}`,
     asksFirst: true,
-    choices: { name: "", hours: "72", copies_secrets: false, outgoing: false, schedules: false },
+    choices: { name, hours: "72", copies_secrets: false, outgoing: false, schedules: false },
     form,
     request: (choices) => ({
       name: choices.name.trim(),
@@ -52,13 +51,20 @@ export function confirmPreview(project, atMs) {
   });
 }
 
+/** Without `atMs`, the preview gets the present data. */
+export function previewButton(label, { project, preview_name, preview_obstacle }, atMs) {
+  const options = { role: "deployer", kind: "small", disabled: capitalize(preview_obstacle) };
+  return button(label, () => confirmPreview(project.name, preview_name, atMs), options);
+}
+
 function previewItem({ name, condition, preview_text }) {
   const title = el("div.row", el("a.name", { href: projectLink(name) }, name), badge(condition));
   return el("li", { key: name }, title, muted(nodeText(capitalize(preview_text))));
 }
 
-export function previewCard({ project, previews }) {
-  const start = button("Start a preview", () => confirmPreview(project.name), { role: "deployer", kind: "small" });
+export function previewCard(details) {
+  const { previews } = details;
+  const start = previewButton("Start a preview", details);
   const whenEmpty = empty("No previews", "A preview runs beside the project, on a copy of its data.");
   return card("Previews", previews.length > 0 ? el("ul.items", previews.map(previewItem)) : whenEmpty, start);
 }

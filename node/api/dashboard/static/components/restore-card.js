@@ -7,7 +7,7 @@ import { usePoll } from "../app/polling.js";
 import { denial } from "../app/session.js";
 import { component, el, h } from "../app/vue.js";
 import { button, card, empty, exactTime, muted, nodeText, notice, time, withCode } from "./basics.js";
-import { confirmPreview } from "./preview-card.js";
+import { previewButton } from "./preview-card.js";
 import { confirmCancel, confirmRestoreOf, confirmRestoreToTime, confirmUndo } from "./restore-actions.js";
 import { table } from "./table.js";
 
@@ -56,10 +56,10 @@ const Timeline = component(["project", "points", "deploys"], (props) => () => {
   );
 });
 
-function pointTable(project, points) {
+function pointTable(details, points) {
   const actions = (point) => [
-    button("Preview", () => confirmPreview(project, point.at_ms), SMALL_ACTION),
-    button("Restore", () => confirmRestoreOf(project, point), SMALL_ACTION),
+    previewButton("Preview", details, point.at_ms),
+    button("Restore", () => confirmRestoreOf(details.project.name, point), SMALL_ACTION),
   ];
   const columns = [
     {
@@ -72,8 +72,8 @@ function pointTable(project, points) {
   return table(columns, points, null, { pageSize: 6, rowKey: pointKey });
 }
 
-export const RestoreCard = component(["project", "deploys"], (props) => {
-  const { project } = props;
+export const RestoreCard = component(["details"], (props) => {
+  const project = props.details.project.name;
   // They are polled separately, because the backups are needed most when the owner of the snapshots is gone.
   const polls = {
     snapshots: usePoll(() => projectPath(project, "/restore?snapshots=true"), 5000),
@@ -88,7 +88,11 @@ export const RestoreCard = component(["project", "deploys"], (props) => {
       .map(([kind, poll]) => notice("warn", `Cannot list the ${kind}: ${poll.error.message}`));
 
     if (points.length > 0)
-      return [problems, h(Timeline, { project, points, deploys: props.deploys }), pointTable(project, points)];
+      return [
+        problems,
+        h(Timeline, { project, points, deploys: props.details.deploys }),
+        pointTable(props.details, points),
+      ];
     if (problems.length > 0) return problems;
     if (sources.some(([, poll]) => !poll.data)) return el("div.empty", { "aria-busy": "true" }, "Loading…");
     return empty(

@@ -5,7 +5,6 @@ import { cluster, servicesOfAlert, withUserNames } from "../app/cluster.js";
 import { capitalize, count } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
 import { logsLink } from "../app/router.js";
-import { canAccess } from "../app/session.js";
 import { component, el, h } from "../app/vue.js";
 import { alertList } from "../components/alert-list.js";
 import { badge, card, empty, link, loaded, nodeText, notice, pageHeader } from "../components/basics.js";
@@ -35,8 +34,6 @@ function header({ name, condition, protection, counts }, services) {
 }
 
 export default component(["id"], ({ id: project }) => {
-  if (!canAccess(project))
-    return () => empty(`No access to project ${project}`, link("#/projects", "View your projects"));
   const details = usePoll(() => projectPath(project));
   const restore = usePoll(() => projectPath(project, "/restore"));
   const secrets = usePoll(() => "/v1/secrets", 5000);
@@ -72,7 +69,7 @@ export default component(["id"], ({ id: project }) => {
         serviceTable(byUrgency(services), empty("No services")),
         link(logsLink({ scope: project }), "Search logs"),
       ),
-      el("div.columns.top-aligned", deployCard(reply), h(RestoreCard, { project, deploys: reply.deploys })),
+      el("div.columns.top-aligned", deployCard(reply), h(RestoreCard, { details: reply })),
       !isDataDown && failoverCard(reply),
       reply.schedules.map(scheduleCard),
       previewCard(reply),
@@ -81,6 +78,8 @@ export default component(["id"], ({ id: project }) => {
   }
 
   return () => {
+    if (details.error?.status === 403)
+      return empty(`No access to project ${project}`, link("#/projects", "View your projects"));
     if (details.error?.status !== 404) return loaded(cluster.status, () => loaded(details, content));
     // Secrets can be set before the first deploy, and volumes outlive the last service.
     return [
