@@ -723,6 +723,10 @@ class TestLifeOfAProject:
     def test_team_starts_extends_and_removes_a_preview_with_its_limited_token(self, bed, shop, page):
         token = bed.token("team", "deployer", "--project", "shop")
         sign_in(page, token)
+        page.see("tr", "shop", "Protected", "Never")
+        page.see(".node-card .chip", "shop/web.1")
+        link = page.driver.find_element("link text", "www.shop.test/")
+        assert link.get_attribute("href") == f"http://www.shop.test:{bed.first.ingress}/"
         page.go("/projects/shop")
         page.click("Start a preview")
         page.type("dialog [name=name]", "trial\n")

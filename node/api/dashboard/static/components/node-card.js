@@ -1,6 +1,6 @@
 // A node with its role, load and replicas.
 
-import { count, duration, replicaName, serviceName } from "../app/format.js";
+import { count, duration, serviceName } from "../app/format.js";
 import { nodeHealth, replicaHealth, URGENCY } from "../app/health.js";
 import { nodeLink, serviceLink } from "../app/router.js";
 import { el } from "../app/vue.js";
@@ -16,7 +16,7 @@ function chip({ replica, health }) {
   return el(
     "a.chip",
     { key: replica.id, class: health.tone, href: serviceLink(replica.service), title },
-    replicaName(replica),
+    `${serviceName(replica.service)}.${replica.slot + 1}`,
   );
 }
 

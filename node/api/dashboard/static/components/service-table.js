@@ -5,9 +5,10 @@ import { URGENCY } from "../app/health.js";
 import { serviceLink } from "../app/router.js";
 import { el, ref } from "../app/vue.js";
 import { badge, button, none, time } from "./basics.js";
+import { routeLink } from "./route-link.js";
 import { table } from "./table.js";
 
-export const routeText = (route) => `${route.domain ?? "*"}${route.path ?? "/"}`;
+const routeLinks = (routes) => routes.map((route, index) => [index > 0 && ", ", routeLink(route)]);
 const alertRank = (service) => service.alert_rank || Number.MAX_SAFE_INTEGER;
 export const byUrgency = (services) =>
   services.toSorted((a, b) => URGENCY[a.health.tone] - URGENCY[b.health.tone] || alertRank(a) - alertRank(b));
@@ -52,7 +53,7 @@ const COLUMNS = [
   {
     title: "Routes",
     kind: "wide",
-    cell: (one) => (one.routes.length > 0 ? el("span.clamp", one.routes.map(routeText).join(", ")) : none()),
+    cell: (one) => (one.routes.length > 0 ? el("span.clamp", routeLinks(one.routes)) : none()),
   },
   { title: "Restarts", kind: "number wide", sort: (one) => one.restarts, cell: (one) => one.restarts },
   { title: "Updated", kind: "number wide", sort: (one) => -one.updated_at_ms, cell: (one) => time(one.updated_at_ms) },

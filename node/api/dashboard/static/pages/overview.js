@@ -5,16 +5,18 @@ import { count } from "../app/format.js";
 import { nodeHealth, URGENCY } from "../app/health.js";
 import { useNodeUsage } from "../app/metrics.js";
 import { alertLink } from "../app/router.js";
-import { component, el } from "../app/vue.js";
+import { component, el, h } from "../app/vue.js";
 import { alertList, alertTitle } from "../components/alert-list.js";
 import { card, empty, link, loaded, pageHeader } from "../components/basics.js";
 import { eventTable, useEvents } from "../components/event-table.js";
 import { nodeCard } from "../components/node-card.js";
+import { ProjectTable } from "../components/project-table.js";
 import { byUrgency, serviceTable } from "../components/service-table.js";
 
 const ALERTS_MAX = 4;
 const ALERT_LINKS_MAX = 12;
 const NODES_MAX = 12;
+const PROJECTS_MAX = 8;
 const SERVICES_MAX = 8;
 
 function tile(href, label, value, note, tone) {
@@ -113,6 +115,8 @@ export default component([], () => {
         alertTile(firing),
       ),
       firing.length > 0 && alertsCard(firing),
+      services.length > 0 &&
+        card("Projects", h(ProjectTable, { pageSize: PROJECTS_MAX }), link("#/projects", "View all")),
       card(
         "Nodes and replica placement",
         el(

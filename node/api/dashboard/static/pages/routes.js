@@ -16,7 +16,7 @@ import {
   searchField,
   time,
 } from "../components/basics.js";
-import { routeText } from "../components/service-table.js";
+import { routeLink, routeText } from "../components/route-link.js";
 import { table } from "../components/table.js";
 
 const TARGETS_MAX = 8;
@@ -46,7 +46,7 @@ const ROUTE_COLUMNS = [
     title: "Route",
     sort: routeText,
     cell: (one) => [
-      el("strong", routeText(one)),
+      el("strong", routeLink(one)),
       [...(one.conditions ?? []), ...(one.rules ?? [])].map((text) => el("div.detail", text)),
     ],
   },

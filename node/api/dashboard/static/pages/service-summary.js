@@ -8,9 +8,9 @@ import { component, el } from "../app/vue.js";
 import { badge, card, facts, loaded, muted, notice, time, withCode } from "../components/basics.js";
 import { postgresCard } from "../components/postgres-card.js";
 import { replicaTable } from "../components/replica-table.js";
+import { routeLink } from "../components/route-link.js";
 import { scheduleCard } from "../components/schedule-card.js";
 import { actionButton } from "../components/service-actions.js";
-import { routeText } from "../components/service-table.js";
 
 const ROLLOUT_STATES = {
   progressing: { label: "In progress", tone: "info" },
@@ -84,7 +84,7 @@ function detailsCard(service, { resources = {}, mounts = [], deploy = {} }) {
     ],
     ["Strategy", capitalize(deploy.strategy ?? "rolling")],
     ["Limits", limits.filter(Boolean).join(", ") || "None"],
-    ["Routes", service.routes.map((route) => el("div", routeText(route)))],
+    ["Routes", service.routes.map((route) => el("div", routeLink(route)))],
     ["Mounts", mounts.map((mount) => el("div.mono", `${mount.source || "tmpfs"} → ${mount.target}`))],
   ]);
   return card("Details", el("div.card-body", list));

@@ -6,7 +6,8 @@ import { needsAttention } from "../app/health.js";
 import { navigate, route, setQuery } from "../app/router.js";
 import { component, el, onMounted } from "../app/vue.js";
 import { button, card, empty, filterSelect, link, loaded, pageHeader, searchField } from "../components/basics.js";
-import { byUrgency, routeText, serviceTable } from "../components/service-table.js";
+import { routeText } from "../components/route-link.js";
+import { byUrgency, serviceTable } from "../components/service-table.js";
 
 const STATUSES = [
   ["", "Any status"],
