@@ -802,7 +802,7 @@ def test_keyboard_theme_and_phone_width(admin):
     admin.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", phone)
     try:
         titles = ("Overview", "Projects", "Services", "Nodes", "Routes", "Volumes", "Secrets", "Logs", "Audit log")
-        for title in (*titles, "Deploy"):
+        for title in (*titles, "Access", "Deploy"):
             admin.click("Menu", within="header")
             admin.click(title, within="aside")
             admin.see("h1", title)

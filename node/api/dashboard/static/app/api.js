@@ -80,13 +80,17 @@ async function send(method, path, { body, type, signal, credential = secret }) {
 /** Make a request and return its JSON response. Options: `body`, its media `type`, and another `credential`. */
 export async function request(method, path, options = {}) {
   const signal = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
-  return (await send(method, path, { signal, ...options })).json();
+  const response = await send(method, path, { signal, ...options });
+  return response.status === 204 ? null : response.json();
 }
 
 export const get = (path) => request("GET", path);
 
 // A change has a request ID, which makes the node apply it only once, even if it is retried.
-const withRequestId = (fields) => ({ ...fields, request_id: crypto.getRandomValues(new Uint32Array(4)).join("-") });
+export const withRequestId = (fields) => ({
+  ...fields,
+  request_id: crypto.getRandomValues(new Uint32Array(4)).join("-"),
+});
 const change = (method, path, fields) =>
   request(method, path, { body: JSON.stringify(withRequestId(fields)), type: "application/json" });
 

@@ -29,6 +29,7 @@ export const SECTIONS = [
   { path: "alerts", label: "Alerts", icon: "alert", key: "a", page: lazy("alerts"), detail: lazy("alert") },
   { path: "logs", label: "Logs", icon: "log", key: "l", page: lazy("logs") },
   { path: "events", label: "Events", icon: "event", key: "e", page: lazy("events") },
+  { path: "access", label: "Access", icon: "person", key: "c", page: lazy("access") },
   { path: "audit", label: "Audit log", icon: "audit", key: "u", page: lazy("audit") },
   { path: "deploy", label: "Deploy", icon: "deploy", key: "d", page: lazy("deploy") },
 ];
