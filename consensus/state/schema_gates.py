@@ -57,4 +57,4 @@ class SchemaGate:
 
     SSO_SUBJECTS: Final = 6  # a user of single sign-on is identified by the provider's subject, and not by a name
     DATA_SUBJECTS: Final = 6  # the audit log names the source of a preview and the time of a restore
-    TEAM_PREVIEWS: Final = 6  # a project limit can cover previews, and names that match a pattern
+    TEAM_PREVIEWS: Final = 6  # a project's limit and quota cover its previews, and limits are validated

@@ -15,7 +15,7 @@ from simulations.bench.browser import running_browser
 from tests.support.hosts.host import WAIT_S
 from tests.support.hosts.network import entered
 from tests.support.knot import ZONE
-from tests.support.oidc.provider import CLIENT_SECRET, log_in, running_provider, sign_in_browser
+from tests.support.oidc.provider import CLIENT_SECRET, installation, log_in, running_provider, sign_in_browser
 from tests.system.dashboard.page import Page
 from tests.unit.docs.pages import DOCS, blocks, section
 
@@ -54,6 +54,7 @@ class Teammate(contextlib.ExitStack):
 
     def start_provider(self):
         """Start the provider, and return the manual's commands that select it."""
+        installation()  # the namespace does not reach npm
         with self._network():
             provider = self.enter_context(running_provider([f"https://{DASHBOARD_DOMAIN}"], self._client.address))
 
@@ -92,6 +93,10 @@ class Teammate(contextlib.ExitStack):
     def browser(self):
         with self._network():
             yield self._page
+
+    def node_of_browser(self):
+        with self.browser() as page:
+            return re.search(r"Connected to (\w+)", page.see("body", "Connected to n"))[1]
 
     def sign_in_browser(self):
         with self.browser() as page:

@@ -284,7 +284,10 @@ def test_team_signs_in_at_the_domain_of_the_dashboard(cluster, laptop, knot, tea
 
     wait_for_dns(cluster, laptop, knot, DASHBOARD_DOMAIN)
     (key,) = {wait_for(partial(teammate.certified_key, host), "it has its certificate") for host in cluster.hosts}
-    resolve(laptop, DASHBOARD_DOMAIN, [protected_owner(cluster).address])  # the next step cuts this host's power
+
+    # Clients take the first address, and the next step cuts that host's power.
+    owner = protected_owner(cluster)
+    resolve(laptop, DASHBOARD_DOMAIN, [host.address for host in (owner, *cluster.others(owner))])
 
     teammate.open_dashboard(key)
     teammate.sign_in_browser()
@@ -296,9 +299,10 @@ def test_team_signs_in_at_the_domain_of_the_dashboard(cluster, laptop, knot, tea
     assert origins == {cluster.client.address, laptop.address}
 
 
-def test_comments_and_their_address_survive_the_owner(cluster, laptop, knot):
+def test_comments_and_their_address_survive_the_owner(cluster, laptop, knot, teammate):
     owner = protected_owner(cluster)
-    assert f"{owner.address} {DASHBOARD_DOMAIN}" in laptop.path("/etc/hosts").read_text()
+    assert teammate.node_of_browser() == owner.name
+    assert f"as seen by {owner.name}" in teammate.orca("nodes").good().out
     (post,) = tutorial("Write a comment")
     follow(laptop, post.replace("http://n2.example.com:8080", f"https://{COMMENTS_DOMAIN}").replace("First!", "Last!"))
 
@@ -312,13 +316,13 @@ def test_comments_and_their_address_survive_the_owner(cluster, laptop, knot):
     assert "Last!" in shown
 
 
-def test_sessions_and_signing_in_survive_the_node_that_served_them(teammate):
+def test_sessions_and_signing_in_survive_the_node_that_served_them(cluster, teammate):
     assert "admin@example.com" in teammate.orca("whoami").good().out
     assert "admin@example.com" in teammate.sign_in_cli("orca login")
 
+    survivors = {host.name for host in cluster.live}
+    wait_for(lambda: teammate.node_of_browser() in survivors, "the open page reconnects by itself")
     with teammate.browser() as page:
-        page.go("#/nodes")
-        page.see("main", "failed")  # only a survivor can report this
         page.click("Sign out", within="body")
     teammate.sign_in_browser()
 
