@@ -144,9 +144,8 @@ class Dispatcher:
         call.query = decode_query(call.request, route.query)
         authorize(call.caller, route.permission, call.path, call.query)
         call.caller = narrowed_caller(call.caller, call.query)
-        call.standing = entrance.revocation_watcher(
-            call.caller
-        )  # the filter may name a preview that does not exist yet
+        # The filter may name a preview that does not exist yet, so it has to be watched too.
+        call.standing = entrance.revocation_watcher(call.caller)
         if route.permission.action not in _ALLOWED_AFTER_REMOVAL:
             self._check_member()
         call.subject = subject_of(call.path, call.query)

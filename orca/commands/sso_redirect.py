@@ -11,6 +11,7 @@ from orca.http import Request, Response, serve_http
 from orca.model.sso import CLI_PORT
 
 PATIENCE_S: Final = 600
+_SCOPE_HINT: Final = "an admin can allow each `--scope` for this client there, or run `orca sso set --reset scope`"
 _HEADERS: Final = (("content-type", "text/plain; charset=utf-8"), ("cache-control", "no-store"))
 
 
@@ -58,5 +59,6 @@ class RedirectReceiver:
 
         if "error" in self._parameters:
             reason = self._parameters.get("error_description") or self._parameters["error"]
-            raise UnauthorizedError(f"the provider did not sign you in: {reason[:300]}")
+            hint = _SCOPE_HINT if self._parameters["error"] == "invalid_scope" else ""
+            raise UnauthorizedError(f"the provider did not sign you in: {reason[:300]}", hint=hint)
         return self._parameters["code"]

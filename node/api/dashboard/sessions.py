@@ -130,6 +130,7 @@ class Sessions:
         self, table: dict[bytes, _Entry], key: bytes, caller: Caller, ttl_s: float, issuer: NodeId | None = None
     ) -> None:
         now = self._now()
+        caller = msgspec.structs.replace(caller, state=None)  # it may go to another node; each request sets it again
         table[key] = _Entry(caller, now + ttl_s, issuer)
         expired = [one for one, entry in table.items() if entry.expires_at_s <= now]
         own = [one for one, entry in table.items() if entry.caller.actor == caller.actor]

@@ -120,14 +120,16 @@ def test_limits_and_the_audit_log_use_the_address_of_the_client(site):
 
 
 def test_login_link_and_its_session_work_whichever_node_the_domain_leads_to(site):
-    code = site.request(site.first, "/v1/login-codes", "POST", bearer=site.token).json()["code"]
+    created = site.first.cli("token", "create", "--api", "team", "--role=viewer", "--project=shop", "--json").good()
+    site.second.get("/v1/status?consistency=linearizable")
+    code = site.request(site.first, "/v1/login-codes", "POST", bearer=created.json()["token"]).json()["code"]
     assert site.request(site.second, "/v1/status", bearer=code).status == 401, "a code only signs in"
 
     secret = site.request(site.second, "/v1/session", "POST", bearer=code).json()["secret"]
 
     for node in site.nodes:
         assert site.request(node, "/v1/session", "POST", bearer=code).status == 401
-        assert site.request(node, "/v1/session", bearer=secret).json()["actor"] == "token:ops"
+        assert site.request(node, "/v1/session", bearer=secret).json()["projects"] == ["shop"]
         assert site.request(node, "/v1/session", bearer=f"{secret}x").status == 401
 
     assert site.request(site.first, "/v1/session", "DELETE", bearer=secret).status == 200

@@ -6,6 +6,7 @@ import { replaceLocation } from "./router.js";
 // Session storage belongs to one tab, so only the tab that began a sign-in can finish it.
 const ATTEMPT_KEY = "orca.sign-in";
 const REDIRECT_PATH = "/ui/sso";
+const SCOPE_HINT = "an admin can allow each `--scope` for this client there, or run `orca sso set --reset scope`";
 const redirectUri = location.origin + REDIRECT_PATH;
 
 export const isBackFromProvider = () => location.pathname === REDIRECT_PATH;
@@ -31,7 +32,8 @@ export async function finishSignIn() {
   }
   if (!response.code) {
     const reason = response.error_description ?? response.error ?? "it sent no code";
-    throw new ApiError(400, { message: `the provider did not sign you in: ${reason}` });
+    const hint = response.error === "invalid_scope" ? SCOPE_HINT : "";
+    throw new ApiError(400, { message: `the provider did not sign you in: ${reason}`, hint });
   }
 
   const fields = { redirect_uri: redirectUri, secret: attempt.secret, state: response.state, code: response.code };
