@@ -23,9 +23,9 @@ DASHBOARD_DOMAIN = f"orca.{ZONE}"
 ROOTS = "/etc/site-roots.pem"
 OWN_ACCOUNT = ("env", "XDG_CONFIG_HOME=/tmp/teammate", f"SSL_CERT_FILE={ROOTS}")
 """The teammate has no SSH context, and a system that trusts the public CA."""
-WITH_HOSTS = """\
+WITH_RESOLVER = """\
 #!/bin/sh
-exec unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' {hosts} {chromium} "$@"
+exec unshare --mount sh -c 'mount --bind "$0" /etc/resolv.conf && exec "$@"' {resolver} {chromium} "$@"
 """
 
 
@@ -74,10 +74,22 @@ class Teammate(contextlib.ExitStack):
             return base64.b64encode(hashlib.sha256(key).digest()).decode()
         return None
 
-    def open_dashboard(self, key):
-        """Type the domain into a browser that resolves names as the laptop does, and that accepts only `key`."""
+    @contextlib.contextmanager
+    def reaching_only(self, host):
+        """Make the browser choose `host` among the domain's addresses. It then keeps that connection."""
+        rule = f"OUTPUT ! -d {host.address} -p tcp --dport 443 -j REJECT --reject-with tcp-reset".split()
+        self._client.run("iptables", "-A", *rule)
+        yield
+        self._client.run("iptables", "-D", *rule)
+
+    def open_dashboard(self, knot, key):
+        """Type the domain into a browser that asks the zone's name server, and that accepts only `key`."""
+        resolver = self._laptop.directory / "browser-resolv.conf"
+        resolver.write_text(f"nameserver {self._client.address}\n")
+        self._client.run(*f"iptables -t nat -A OUTPUT -p udp --dport 53 -j DNAT --to {knot.server}".split())
+
         program = self._laptop.directory / "chromium"
-        program.write_text(WITH_HOSTS.format(hosts=self._laptop.path("/etc/hosts"), chromium=shutil.which("chromium")))
+        program.write_text(WITH_RESOLVER.format(resolver=resolver, chromium=shutil.which("chromium")))
         program.chmod(0o755)
         arguments = (
             f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE {DASHBOARD_DOMAIN}",

@@ -285,12 +285,12 @@ def test_team_signs_in_at_the_domain_of_the_dashboard(cluster, laptop, knot, tea
     wait_for_dns(cluster, laptop, knot, DASHBOARD_DOMAIN)
     (key,) = {wait_for(partial(teammate.certified_key, host), "it has its certificate") for host in cluster.hosts}
 
-    # Clients take the first address, and the next step cuts that host's power.
+    # Both clients begin with the host whose power the next step cuts.
     owner = protected_owner(cluster)
     resolve(laptop, DASHBOARD_DOMAIN, [host.address for host in (owner, *cluster.others(owner))])
-
-    teammate.open_dashboard(key)
-    teammate.sign_in_browser()
+    with teammate.reaching_only(owner):
+        teammate.open_dashboard(knot, key)
+        teammate.sign_in_browser()
     assert "admin@example.com" in teammate.sign_in_cli(manual("Sign in"))
 
     assert "comments.db" in teammate.orca("exec", "comments/isso", "--", "ls", "/db").good().out
