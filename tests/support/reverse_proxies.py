@@ -1,4 +1,4 @@
-"""Run Caddy, nginx or socat in front of an address, as the current user and with their default behaviour."""
+"""Run Caddy, HAProxy, nginx or socat in front of an address, as the current user and with their default behaviour."""
 
 import contextlib
 import getpass
@@ -15,7 +15,7 @@ import pytest
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-PROGRAMS = ("caddy", "nginx", "socat")
+PROGRAMS = ("caddy", "haproxy", "nginx", "socat")
 needs_proxies = pytest.mark.skipif(not all(map(shutil.which, PROGRAMS)), reason=f"needs {', '.join(PROGRAMS)}")
 
 CADDYFILE = """\
@@ -26,6 +26,12 @@ http://:{port} {{
     bind 127.0.0.1
     reverse_proxy {upstream}
 }}
+"""
+HAPROXY_CFG = """\
+listen api
+    mode http
+    bind 127.0.0.1:{port}
+    server node {upstream}
 """
 NGINX_CONF = """\
 user {user};
@@ -64,6 +70,9 @@ def _command(program, port, upstream, config):
     if program == "caddy":
         config.write_text(CADDYFILE.format(port=port, upstream=f"unix/{upstream}" if is_socket else address))
         return ["caddy", "run", "--adapter", "caddyfile", "--config", config]
+    if program == "haproxy":
+        config.write_text(HAPROXY_CFG.format(port=port, upstream=upstream if is_socket else address))
+        return ["haproxy", "-f", config]
     if program == "nginx":
         target = f"unix:{upstream}" if is_socket else address
         config.write_text(NGINX_CONF.format(user=getpass.getuser(), port=port, upstream=target))

@@ -44,10 +44,14 @@ def exposure_of(pid: int, parent_pid: int) -> Exposure:
     clients = _without_this_node(_accepted(connections, table), table)
     peers = [_endpoint(socket.remote).address for socket in connections]
 
+    client_port = _endpoint(clients[0].local).port if clients else None
+    if client_port is None and listeners and _has_reset_connection(pid, table):
+        client_port = listeners[0].port
+
     return Exposure(
         listens=bool(listeners),
         network_port=next((listener.port for listener in listeners if not listener.address.is_loopback), None),
-        client_port=_endpoint(clients[0].local).port if clients else None,
+        client_port=client_port,
         remote_peer=next((str(peer) for peer in peers if not peer.is_loopback), ""),
     )
 
@@ -82,14 +86,29 @@ def _without_this_node(accepted: list[_Socket], table: list[_Socket]) -> list[_S
     return [socket for socket in accepted if (socket.local, socket.remote) not in from_node]
 
 
-def _socket_inodes(pid: int | str) -> set[int]:
-    inodes = set()
+def _has_reset_connection(pid: int, table: list[_Socket]) -> bool:
+    """Return whether the process holds a TCP socket that the kernel no longer lists.
+
+    A visitor can vanish from the list by resetting its connection, and HAProxy still passes on its request.
+    """
+    listed = {socket.inode for socket in table}
+    for inode, path in _socket_inodes(pid).items():
+        with suppress(OSError):  # it was closed meanwhile
+            if inode not in listed and os.getxattr(path, "system.sockprotoname").startswith((b"TCP", b"MPTCP")):
+                return True
+    return False
+
+
+def _socket_inodes(pid: int | str) -> dict[int, str]:
+    """Return the inodes of the sockets that a process holds, each with the path of its descriptor."""
+    inodes = {}
     with os.scandir(f"/proc/{pid}/fd") as descriptors:
         for descriptor in descriptors:
             with suppress(FileNotFoundError):
                 target = os.readlink(descriptor.path)  # noqa: PTH115 - much faster than a Path per descriptor
                 if target.startswith(_SOCKET_PREFIX):
-                    inodes.add(int(target.removeprefix(_SOCKET_PREFIX).removesuffix("]")))
+                    inode = int(target.removeprefix(_SOCKET_PREFIX).removesuffix("]"))
+                    inodes[inode] = descriptor.path
     return inodes
 
 

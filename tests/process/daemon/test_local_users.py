@@ -117,7 +117,7 @@ def test_visitor_of_a_proxy_that_root_runs_needs_a_token(node, program, transpor
     token = node.cli("token", "create", "--api", name, "--role", "viewer", "--json").good().json()["token"]
 
     with running_proxy(program, node.api if transport == "port" else node.data / "api.sock") as port:
-        # The second visitor writes the header of a local script, so nginx and socat show only in the kernel.
+        # The second visitor writes the header of a local script, so all but Caddy show only in the kernel.
         for host in (NAME, f"127.0.0.1:{node.api}"):
             assert fetch(port, "GET", "/v1/session", headers={"host": host}).status in DENIED
 
@@ -128,7 +128,7 @@ def test_visitor_of_a_proxy_that_root_runs_needs_a_token(node, program, transpor
 
 
 @needs_proxies
-@pytest.mark.parametrize("program", ["nginx", "socat"])
+@pytest.mark.parametrize("program", ["haproxy", "socat"])
 def test_visitor_who_hangs_up_at_once_changes_nothing(node, program):
     def results():
         records = node.get("/v1/audit").json()["records"]

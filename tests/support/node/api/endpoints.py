@@ -1,6 +1,5 @@
 """Every endpoint and query class of a node, on top of the in-memory fake."""
 
-
 from node.alerts.alert_details import AlertDetails
 from node.alerts.diagnosis.cluster_reader import ClusterReader
 from node.alerts.diagnosis.collector import Collector
