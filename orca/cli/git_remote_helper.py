@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from orca.cli.interrupt import exit_on_interrupt
-from orca.cli.operating_system import exit_unless_unix
+from orca.cli.operating_system import exit_unless_unix, name_process
 from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session, first_error, report_error
 from orca.client.retrying_caller import Caller
@@ -109,6 +109,7 @@ async def push(session: Session, remote: str, project: str) -> int:
 def main() -> None:
     """Run `git-remote-orca REMOTE ADDRESS`."""
     exit_unless_unix()
+    name_process()
     exit_on_interrupt()
     console = Console()
     try:

@@ -18,11 +18,11 @@ def main() -> None:
     text = _static_output(given)
     if text:
         sys.exit(_print(text))
-    from orca.cli.operating_system import exit_unless_unix
+    from orca.cli.operating_system import exit_unless_unix, name_process
 
     exit_unless_unix()
     _use_utf8()
-    _name_process()
+    name_process()
     from orca.cli.interrupt import EXIT_INTERRUPTED, exit_on_interrupt
 
     exit_on_interrupt()
@@ -37,15 +37,6 @@ def main() -> None:
     # every command. It skips frozen objects. Exit handlers still run, and the standard streams are still flushed.
     gc.freeze()
     sys.exit(code)
-
-
-def _name_process() -> None:
-    """Be `orca` to the kernel however Python was started. By that name, a node tells `orca forward` from a proxy."""
-    try:
-        with open("/proc/self/comm", "wb", buffering=0) as name:  # noqa: PTH123 - importing pathlib slows every command
-            name.write(b"orca")
-    except OSError:  # not Linux, so there is no local node
-        pass
 
 
 def _use_utf8() -> None:

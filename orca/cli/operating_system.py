@@ -23,3 +23,12 @@ def check_command_runs_here(command: str) -> None:
         f"`orca {command}` needs Linux, because it runs a node on this machine",
         hint="set up Linux servers or virtual machines from here with `orca init USER@HOST`",
     )
+
+
+def name_process() -> None:
+    """Be `orca` to the kernel however Python was started. By that name, a node tells `orca forward` from a proxy."""
+    try:
+        with open("/proc/self/comm", "wb", buffering=0) as name:  # noqa: PTH123 - importing pathlib slows every command
+            name.write(b"orca")
+    except OSError:  # not Linux, so there is no local node
+        pass

@@ -12,6 +12,7 @@ from node.api.local_access.client_socket import Endpoint
 from node.api.local_access.policy import Exposure
 
 _LISTEN: Final = "0A"
+_TIME_WAIT: Final = " 06 "
 _SOCKET_PREFIX: Final = "socket:["
 
 
@@ -24,17 +25,23 @@ class _Socket(NamedTuple):
     inode: int
 
 
-def exposure_of(pid: int, parent_pid: int) -> Exposure:
-    """Return who can talk to a process. Raises OSError, also if the process has closed all its sockets."""
-    inodes = _socket_inodes(pid)
-    if not inodes:
+def exposure_of(pid: int, parent_pid: int, api_inode: int | None) -> Exposure:
+    """Return who can talk to a process. `api_inode` is its socket to the API, if that is a TCP socket.
+
+    Raises OSError, also if the process has closed all its sockets.
+    """
+    protocols = _socket_protocols(pid)
+    if not protocols:
         raise ProcessLookupError(f"process {pid} no longer holds its connection")
 
     # A server that forks for each client keeps its listener in the parent.
     with suppress(OSError):
         if Path(f"/proc/{pid}/cmdline").read_bytes() == Path(f"/proc/{parent_pid}/cmdline").read_bytes():
-            inodes |= _socket_inodes(parent_pid)
-    if len(inodes) == 1:  # only its connection to the API
+            protocols |= _socket_protocols(parent_pid)
+
+    # Most clients have no other TCP socket. That spares the host's table, which takes milliseconds to read.
+    inodes = {inode for inode, protocol in protocols.items() if b"TCP" in protocol and inode != api_inode}
+    if not inodes:
         return Exposure()
 
     table = list(_tcp_sockets(pid))
@@ -45,7 +52,10 @@ def exposure_of(pid: int, parent_pid: int) -> Exposure:
     peers = [_endpoint(socket.remote).address for socket in connections]
 
     client_port = _endpoint(clients[0].local).port if clients else None
-    if client_port is None and listeners and _has_reset_connection(pid, table):
+
+    # A visitor can vanish from the table by resetting its connection, and HAProxy still passes on its request.
+    has_unlisted_socket = bool(inodes - {socket.inode for socket in held})
+    if client_port is None and listeners and has_unlisted_socket:
         client_port = listeners[0].port
 
     return Exposure(
@@ -76,40 +86,34 @@ def _without_this_node(accepted: list[_Socket], table: list[_Socket]) -> list[_S
         return []
     import psutil  # imported lazily: few nodes ever get here
 
-    own_inodes = _socket_inodes("self")
+    own_inodes = set(_socket_protocols("self"))
     with suppress(psutil.Error):
         for child in psutil.Process().children(recursive=True):
             with suppress(OSError):
-                own_inodes |= _socket_inodes(child.pid)
+                own_inodes.update(_socket_protocols(child.pid))
 
     from_node = {(socket.remote, socket.local) for socket in table if socket.inode in own_inodes}
     return [socket for socket in accepted if (socket.local, socket.remote) not in from_node]
 
 
-def _has_reset_connection(pid: int, table: list[_Socket]) -> bool:
-    """Return whether the process holds a TCP socket that the kernel no longer lists.
-
-    A visitor can vanish from the list by resetting its connection, and HAProxy still passes on its request.
-    """
-    listed = {socket.inode for socket in table}
-    for inode, path in _socket_inodes(pid).items():
-        with suppress(OSError):  # it was closed meanwhile
-            if inode not in listed and os.getxattr(path, "system.sockprotoname").startswith((b"TCP", b"MPTCP")):
-                return True
-    return False
-
-
-def _socket_inodes(pid: int | str) -> dict[int, str]:
-    """Return the inodes of the sockets that a process holds, each with the path of its descriptor."""
-    inodes = {}
+def _socket_protocols(pid: int | str) -> dict[int, bytes]:
+    """Return the protocol of each socket that a process holds, by its inode."""
+    protocols = {}
     with os.scandir(f"/proc/{pid}/fd") as descriptors:
         for descriptor in descriptors:
             with suppress(FileNotFoundError):
                 target = os.readlink(descriptor.path)  # noqa: PTH115 - much faster than a Path per descriptor
                 if target.startswith(_SOCKET_PREFIX):
                     inode = int(target.removeprefix(_SOCKET_PREFIX).removesuffix("]"))
-                    inodes[inode] = descriptor.path
-    return inodes
+                    protocols[inode] = _protocol(descriptor.path)
+    return protocols
+
+
+def _protocol(descriptor_path: str) -> bytes:
+    try:
+        return os.getxattr(descriptor_path, "system.sockprotoname")
+    except OSError:  # it was closed meanwhile, or a sandbox lacks the attribute, so assume the worst
+        return b"TCP"
 
 
 def _tcp_sockets(pid: int) -> Iterator[_Socket]:
@@ -119,6 +123,8 @@ def _tcp_sockets(pid: int) -> Iterator[_Socket]:
         with Path(f"/proc/{pid}/net/{table}").open(encoding="ascii") as lines:
             lines.readline()  # the heading
             for line in lines:
+                if _TIME_WAIT in line:  # no process holds these, and they are most of the table
+                    continue
                 row = line.split()
                 yield _Socket(local=row[1], remote=row[2], is_listener=row[3] == _LISTEN, inode=int(row[9]))
 

@@ -23,6 +23,8 @@ _ENGINES: Final = frozenset(
     | {"podman", "rootlesskit", "slirp4netns", "pasta", "pasta.avx2"}
 )
 """Programs that connect on behalf of containers and builds, as for `ADD http://127.0.0.1/` in a Dockerfile."""
+_OWN_COMMANDS: Final = frozenset({"orca", "git-remote-orca"})
+"""These have clients but lend them no rights: git's relay has a secret, and `orca web` marks its connections."""
 _INITIAL_PID_NAMESPACE: Final = 0xEFFFFFFC
 _ANCESTORS_MAX: Final = 64
 _RECENT_MAX: Final = 4
@@ -66,7 +68,7 @@ class ProcessFinder:
                 if pid not in self._recent:
                     self._recent.appendleft(pid)
                 # A socket from another cgroup was handed to this process.
-                return _with_exposure(pid, _describe(pid)) if _may_have_created(pid, client) else None
+                return _with_exposure(pid, _describe(pid), client.inode) if _may_have_created(pid, client) else None
         if not unreadable or not _sees_all_candidates(client):
             return None
         near = _neighbors(pids, client)
@@ -88,14 +90,13 @@ def unix_client(pid: int, uid: int) -> Process:
         return process
 
 
-def _with_exposure(pid: int, process: Process) -> Process:
+def _with_exposure(pid: int, process: Process, api_inode: int | None = None) -> Process:
     status = _status(pid)
     name = " ".join(status["Name"])
 
-    # `orca forward` and `orca login` have clients, but never pass their requests to the API. `orca web` says so itself.
-    if name == "orca" or pid == _own_pid():
+    if name in _OWN_COMMANDS or pid == _own_pid():
         return replace(process, name=name, exposure=Exposure())
-    return replace(process, name=name, exposure=exposure_of(pid, int(status["PPid"][0])))
+    return replace(process, name=name, exposure=exposure_of(pid, int(status["PPid"][0]), api_inode))
 
 
 def _own_pid() -> int:
