@@ -72,8 +72,10 @@ def test_follow_up_question_is_about_the_service_of_the_previous_one(node: Node)
 
 def test_slow_link_does_not_block_commands_or_typing(node: Node, tmp_path: Path) -> None:
     node.cli("secrets", "set", "password", stdin=b"x").good()
+    token = node.cli("token", "create", "--api", "slow", "--role", "admin", "--json").good().json()["token"]
     with slow_link(node.api, 0.15) as (port, flowing):
         environ = {**node.environ(), "XDG_STATE_HOME": str(tmp_path), "ORCA_NODE": f"127.0.0.1:{port}"}
+        environ["ORCA_TOKEN"] = token  # the link is a forwarder, so it has no local rights
         with screen("shell", environ=environ, columns=160) as shell:
             shell.wait_for(PROMPT)
             flowing.clear()
