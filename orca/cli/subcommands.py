@@ -109,7 +109,7 @@ HOST_COMMANDS = frozenset(("init", "up", "join", "system", "demo", "context", "g
 READ_ONLY_COMMANDS = frozenset(
     (
         *("status", "ls", "ps", "inspect", "export", "why", "routes", "ask", "logs", "stats", "events", "history"),
-        *("audit", "doctor", "version", "whoami"),
+        *("audit", "doctor", "version"),
     )
 )
 """Commands that are read-only with any arguments, and therefore safe to retry."""
@@ -129,6 +129,7 @@ READ_ONLY_FORMS = frozenset(
         "sso show",
         "volume",
         "volume ls",
+        "whoami",
         "volume inspect",
         "webhook",
         "webhook ls",
