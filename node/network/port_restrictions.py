@@ -123,7 +123,7 @@ class PortRestrictions:
         routes = msgspec.json.decode(output, type=list[_Route])
         routes.sort(key=lambda route: route.dst != "default")
 
-        interfaces = []
+        interfaces: list[str] = []
         networks = [str(self._cluster_range())] if is_ipv4 else []
         for route in routes:
             if route.dev.startswith(_CONTAINER_INTERFACES) and route.dev != routes[0].dev and route.dst != "default":

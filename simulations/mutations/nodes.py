@@ -133,7 +133,7 @@ class ForgetsQuotas:
     """Lets a project exceed its quota."""
 
     @staticmethod
-    def put(_state: ClusterState, _arriving: Mapping[ServiceId, ServiceSpec | None]) -> None:
+    def put(_state: ClusterState, _arriving: Mapping[ServiceId, ServiceSpec | None], _preview: object = None) -> None:
         """Accept everything."""
 
 

@@ -248,7 +248,7 @@ class PortAccess:
 
 
 def _parse_rule(words: list[str]) -> _Rule:
-    conditions = []
+    conditions: list[_Condition] = []
     is_negated = False
     while words:
         option = words.pop(0)

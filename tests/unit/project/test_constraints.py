@@ -116,6 +116,8 @@ def test_every_package_that_is_imported_is_declared(all_modules) -> None:
             ("orca/examples/", "tests/support/apps/docs/", "tests/support/apps/office/", *clients)
         ):
             continue  # these run in containers, with their own packages
+        if module.path == "tests/support/oidc/django_server.py":
+            continue  # it runs with the pinned packages that its harness installs
         is_measuring = module.is_test or module.path.startswith(("simulations/subjects/", "simulations/bench/"))
         allowed = run | dev if is_measuring else run
         if module.path == "orca/setuptools_commands.py":
