@@ -12,6 +12,7 @@ import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
+from node.core.callback_hooks import Hook
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc
@@ -55,10 +56,22 @@ class PortRestrictions:
         self._node = mesh.node
         self._state = state
         self._cluster_range = cluster_range
+        self._answers: dict[tuple[int, int], bool | None] = {}
+        self._listen_failures: dict[int, str] = {}
+        self.changed = Hook[[]]()
+        """Called when an answer of `may_open` has changed."""
 
         read_request = reader(msgspec.msgpack.Decoder(_Request), "firewall request")
         read_response = reader(msgspec.msgpack.Decoder(HostFilter), "firewall rules")
         self.rpc = Rpc(mesh, Purpose.FIREWALL, self._read_filter, read_request, read_response, timeout_s=TIMEOUT_S)
+
+    def may_open(self, port: int, version: int) -> bool | None:
+        """Return whether this node may listen on a published port; None to leave the listener as it is for now."""
+        return self._answers.get((port, version), True)
+
+    def set_listen_failure(self, port: int, reason: str) -> None:
+        """Record why this node cannot listen on `port`. An empty `reason` means that it can."""
+        self._listen_failures[port] = reason
 
     async def check(self, specs: Sequence[ServiceSpec]) -> None:
         """Raise ConflictError if running `specs` would open a port, or NotAvailableError if that is unknown."""

@@ -29,6 +29,14 @@ class HeldPort(msgspec.Struct, frozen=True, kw_only=True):
     holder: str
 
 
+class ClosedPort(msgspec.Struct, frozen=True, kw_only=True):
+    """A published port that the ingress should serve on a node, but that clients cannot reach there."""
+
+    port: int
+    reason: str
+    fix: str
+
+
 class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     """A node's self-reported properties, used by the scheduler.
 
@@ -63,6 +71,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     pool: PoolReport | None = None
     owner_uid: int | None = None
     owner_name: str = ""
+    closed_ports: tuple[ClosedPort, ...] = ()
 
 
 class NodeAvailability(enum.Enum):

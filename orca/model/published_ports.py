@@ -49,6 +49,15 @@ def relays_of(spec: ServiceSpec) -> tuple[RelayedPort, ...]:
     return tuple(RelayedPort(listen=number, port=targets[number]) for number in spec.relayed_ports if number in targets)
 
 
+def ipv6_ports(spec: ServiceSpec) -> tuple[int, ...]:
+    """Return the published ports that the ingress serves on IPv6 too.
+
+    Orca gives Docker the address `0.0.0.0` for a port that names none, so Docker's port needs `[::]` for IPv6 as well.
+    """
+    on_ipv6 = {port.host_port for port in spec.ports if spec.is_relayed(port) and ":" in port.host_ip}
+    return tuple(number for number in spec.relayed_ports if number in on_ipv6)
+
+
 def describe_ports(numbers: Iterable[int]) -> str:
     """Return `port 80` or `ports 80, 443`. Of a long list, only the first are named."""
     distinct = sorted(set(numbers))

@@ -1,0 +1,22 @@
+"""Find the published ports that clients cannot reach on some nodes. No I/O."""
+
+from collections.abc import Iterable, Iterator
+
+from consensus.scheduler.context import SchedulingContext
+from orca.model.node import ClosedPort
+from orca.model.protection import GapKind, ProtectionGap
+from orca.model.spec import ServiceSpec
+
+
+def closed_port_gaps(situation: SchedulingContext, specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:
+    """Yield a gap for each port of `specs` that live nodes report as closed. Nodes with the same cause share one."""
+    nodes: dict[ClosedPort, list[str]] = {}
+    for site in situation.places.sites.values():
+        for closed in site.facts.closed_ports:
+            nodes.setdefault(closed, []).append(site.facts.name)
+
+    for spec in specs:
+        for closed, names in nodes.items():
+            if closed.port in spec.relayed_ports:
+                problem = f"port {closed.port} of {spec.name} is closed on {', '.join(sorted(names))}: {closed.reason}"
+                yield ProtectionGap(kind=GapKind.PORT, problem=problem, fix=closed.fix)
