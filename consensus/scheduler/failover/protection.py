@@ -7,6 +7,7 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.capacity import crowded_nodes, shortages
 from consensus.scheduler.failover.members import ownership_obstacle
 from consensus.scheduler.failover.obstacles import node_names
+from consensus.scheduler.failover.port_gaps import closed_port_gaps
 from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_static_fit
@@ -42,6 +43,7 @@ def protection_of(situation: SchedulingContext, project: FailoverProject, view: 
         gaps += service_gaps(spec)
     gaps += _stranded_services(situation, project)
     gaps += _dns_gaps(situation, project)
+    gaps += closed_port_gaps(situation, project.specs)
     return protection_with(gaps)
 
 
