@@ -56,5 +56,6 @@ class SchemaGate:
     SWITCHOVER_SUBJECTS: Final = 5  # the audit log names the project of a switchover, and not only its node
 
     SSO_SUBJECTS: Final = 6  # a user of single sign-on is identified by the provider's subject, and not by a name
+    PORT_RESTRICTIONS: Final = 6  # every node reports the firewall rules that restrict its published ports
     DATA_SUBJECTS: Final = 6  # the audit log names the source of a preview and the time of a restore
     TEAM_PREVIEWS: Final = 6  # a project's limit and quota cover its previews, and limits are validated

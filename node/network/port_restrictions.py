@@ -1,118 +1,274 @@
-"""Keep a published port from opening to more clients when the ingress takes it over from Docker.
+"""Keep a published port open to the same clients when the ingress takes it over from Docker.
 
 Orca does not copy an administrator's rules between chains or hosts. It reads those of every node, and refuses a deploy
-until they keep the same clients out. `iptables.port_access` makes that comparison.
+until they keep the same clients out. From then on, each node watches its own rules. It keeps a port closed while they
+admit too many clients, and reports each closed port in its facts. The package `firewall` makes the decisions.
+
+Nodes talk only after a restriction has changed or a daemon has started. Without such ports, a node reads no rules.
 """
 
-from collections.abc import Callable, Sequence
-from ipaddress import IPv4Network
-from typing import Final, NamedTuple
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
 
 import msgspec
+import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from consensus.state.schema_gates import SchemaGate
 from node.core.callback_hooks import Hook
+from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
-from node.mesh.rpc import Rpc
+from node.mesh.rpc import Rpc, ask_all
 from node.mesh.stream_purpose import Purpose
-from node.network.host_commands import run_command
-from node.network.iptables.commands import Kernel
-from node.network.iptables.port_access import USER_CHAIN, HostFilter, PortAccess
-from orca.errors import ConflictError, NotAvailableError, OrcaError
+from node.network.firewall.host_rules import without_rules
+from node.network.firewall.known_restrictions import KnownRestrictions, Restriction
+from node.network.firewall.port_decisions import Decision, ServedPort, decide_ports, review_new_ports, served_ports
+from node.network.iptables.port_access import HostFilter, filter_program, restricting_rules
+from node.runtime.volume_directory import write_durably
+from orca.errors import UNREADABLE, NotAvailableError, RuntimeUnavailableError
 from orca.model.doctor import NetworkLimit
 from orca.model.ids import NodeId, ServiceId, display_name
-from orca.model.ingress import RelayedPort
-from orca.model.published_ports import relays_of
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.node import ClosedPort
+from orca.model.spec import ServiceSpec
 
+_log = structlog.get_logger("orca.network")
+FILE_NAME: Final = "port-restrictions.json"
 TIMEOUT_S: Final = 10.0
+EXCHANGE_S: Final = 2.0
 DOCTOR_S: Final = 4.0
-_CONTAINER_INTERFACES: Final = ("br-", "docker", "orca", "veth")
+PAUSE_S: Final = 0.1
+IDLE_INTERVAL_S: Final = 30.0
+WATCH_INTERVAL_S: Final = 5.0
+"""The time between two readings of the rules while a node has restrictions, or a port is closed."""
+REPORTED_PER_SERVICE_MAX: Final = 3
+REPORTED_MAX: Final = 64
+"""Keeps a node's facts within the size that gossip carries."""
 
 
 class _Request(msgspec.Struct, frozen=True):
-    version: int
+    """Offers what the sender knows. With an IP `version`, it also asks for the receiver's present rules."""
+
+    known: KnownRestrictions
+    version: int | None = None
 
 
-class _Route(msgspec.Struct, frozen=True):
-    """A line of `ip -json route`."""
-
-    dst: str
-    dev: str = "lo"
-
-
-class _Port(NamedTuple):
-    service: ServiceId
-    relay: RelayedPort
-    version: int
+class _Response(msgspec.Struct, frozen=True):
+    known: KnownRestrictions
+    rules: HostFilter | None = None
 
 
 class PortRestrictions:
-    """The client and server of `Purpose.FIREWALL`."""
+    """The client and server of `Purpose.FIREWALL`. `read_filter` takes this node's name and an IP version."""
 
-    def __init__(self, mesh: Mesh, state: Callable[[], ClusterState], cluster_range: Callable[[], IPv4Network]) -> None:
+    def __init__(
+        self,
+        mesh: Mesh,
+        state: Callable[[], ClusterState],
+        observed: WatchedObservedTable,
+        data_path: Path,
+        read_filter: Callable[[str, int], Awaitable[HostFilter]],
+    ) -> None:
         self._node = mesh.node
         self._state = state
-        self._cluster_range = cluster_range
+        self._observed = observed
+        self._path = data_path / FILE_NAME
+        self._read_filter = read_filter
+
+        self._known = self._saved = _load(self._path)
+        self._known_by_peer: dict[NodeId, KnownRestrictions] = {}
+        self._own_rules: dict[int, HostFilter] = {}
+        self._own_restrictions: dict[int, HostFilter | None] = {}
+        self._refreshing = trio.Lock()
+
+        self._decided_from: object = None
+        self._decisions: dict[ServedPort, Decision] = {}
         self._answers: dict[tuple[int, int], bool | None] = {}
         self._listen_failures: dict[int, str] = {}
+        self._closed: tuple[ClosedPort, ...] = ()
         self.changed = Hook[[]]()
         """Called when an answer of `may_open` has changed."""
+        self.closed_changed = Hook[[tuple[ClosedPort, ...]]]()
 
         read_request = reader(msgspec.msgpack.Decoder(_Request), "firewall request")
-        read_response = reader(msgspec.msgpack.Decoder(HostFilter), "firewall rules")
-        self.rpc = Rpc(mesh, Purpose.FIREWALL, self._read_filter, read_request, read_response, timeout_s=TIMEOUT_S)
+        read_response = reader(msgspec.msgpack.Decoder(_Response), "firewall rules")
+        self.rpc = Rpc(mesh, Purpose.FIREWALL, self._respond, read_request, read_response, timeout_s=TIMEOUT_S)
 
     def may_open(self, port: int, version: int) -> bool | None:
         """Return whether this node may listen on a published port; None to leave the listener as it is for now."""
-        return self._answers.get((port, version), True)
+        return self._answers.get((port, version))
 
     def set_listen_failure(self, port: int, reason: str) -> None:
         """Record why this node cannot listen on `port`. An empty `reason` means that it can."""
-        self._listen_failures[port] = reason
+        if reason != self._listen_failures.get(port, ""):
+            self._listen_failures[port] = reason
+            self._report()
 
-    async def check(self, specs: Sequence[ServiceSpec]) -> None:
-        """Raise ConflictError if running `specs` would open a port, or NotAvailableError if that is unknown."""
+    async def check(self, specs: Sequence[ServiceSpec]) -> dict[NodeId, list[ClosedPort]]:
+        """Return the new ports of `specs` that each node's firewall would close.
+
+        Raises ConflictError if running `specs` would open a port, or NotAvailableError if that is unknown.
+        """
         services = self._state().services
-        present = _served_ports([services[spec.id].spec for spec in specs if spec.id in services])
-        added = [port for port in _served_ports(specs) if port not in present]
+        present = served_ports(services[spec.id].spec for spec in specs if spec.id in services)
+        added = [port for port in served_ports(specs) if port not in present]
 
-        for _, limit in await self._openings(added):
-            raise ConflictError(f"{limit.problem}; nothing was changed", hint=limit.fix)
+        closed: dict[NodeId, list[ClosedPort]] = {}
+        for version in sorted({port.version for port in added}):
+            ports = [port for port in added if port.version == version]
+            for node, found in (await self._review(ports, version)).items():
+                closed.setdefault(node, []).extend(found)
+        return closed
 
     async def diagnose(self) -> list[NetworkLimit]:
-        """Return the ports that this node's `DOCKER-USER` chain restricts, and that are open all the same."""
-        ports = _served_ports([record.spec for record in self._state().services.values()])
+        """Return the ports that are closed on this node, after a fresh look at its rules."""
         with trio.move_on_after(DOCTOR_S):
-            try:
-                # Few hosts have such rules, so the others do not ask around.
-                if await self._openings(ports, asks_others=False):
-                    return [limit for name, limit in await self._openings(ports) if name == self._name(self._node)]
-            except OrcaError as error:
-                return [NetworkLimit(problem=error.message, fix=error.hint)]
-        return []
+            await self.refresh()
+        return [
+            NetworkLimit(problem=f"published port {closed.port} is closed: {closed.reason}", fix=closed.fix)
+            for closed in self._closed
+        ]
 
-    async def _openings(self, ports: Sequence[_Port], *, asks_others: bool = True) -> list[tuple[str, NetworkLimit]]:
-        """Return each port that is too open, with the name of the node whose rules restrict it."""
-        found = []
-        for version in sorted({port.version for port in ports}):
-            nodes = self._state().nodes if asks_others else (self._node,)
-            filters = await self.rpc.call_all(nodes, _Request(version))
-            if asks_others:
-                self._check_hosts_responded(ports, filters)
+    async def run(self) -> None:
+        """Refresh regularly, and at once when the ports, the nodes or the restrictions change, until cancelled."""
+        checked = None
+        due_at = 0.0
+        while True:
+            seen = self._observed.changes
+            inputs = (self._ports(), self._known, set(self._state().nodes), set(self._observed.nodes))
+            if inputs != checked or trio.current_time() >= due_at:
+                await self.refresh()
+                checked = inputs
+                is_watching = self._closed or any(entry.rules for entry in self._known.entries.values())
+                due_at = trio.current_time() + (WATCH_INTERVAL_S if is_watching else IDLE_INTERVAL_S)
 
-            # A node that does not respond will serve the port too, so it counts as one without any rule.
-            silent = [node for node in self._state().nodes if node not in filters]
-            unknown = [
-                HostFilter(name=f"{self._name(node)} (rules unknown)", listing="", interfaces=("?",)) for node in silent
-            ]
-            wanted = [port for port in ports if port.version == version]
-            found += await trio.to_thread.run_sync(_compare, [*filters.values(), *unknown], wanted, version)
-        return found
+            await trio.sleep(PAUSE_S)
+            with trio.move_on_at(due_at):
+                await self._observed.wait_change(seen)
 
-    def _check_hosts_responded(self, ports: Sequence[_Port], filters: dict[NodeId, HostFilter]) -> None:
+    async def refresh(self) -> None:
+        """Read this host's rules, exchange any news with the other nodes, and decide about each port."""
+        async with self._refreshing:
+            state = self._state()
+            ports = self._ports()
+            numbers = tuple(sorted({port.relay.listen for port in ports}))
+            self._known = self._known.pruned(state.nodes, numbers, state.revision)
+
+            for version in {port.version for port in ports}:
+                await self._read_own_rules(version, numbers)
+            if ports:
+                await self._exchange()
+            await self._decide(ports)
+            await self._save()
+
+    async def _read_own_rules(self, version: int, ports: tuple[int, ...]) -> None:
+        """If the rules cannot be read, or the host's links are down, the last reading stands."""
+        name = self._name(self._node)
+        self._own_rules.setdefault(version, without_rules(name))
+        with suppress(RuntimeUnavailableError, ValueError):
+            host = await self._read_filter(name, version)
+            if host.interfaces and host != self._own_rules[version]:
+                self._own_restrictions[version] = await trio.to_thread.run_sync(restricting_rules, host)
+                self._own_rules[version] = host
+
+        if version in self._own_restrictions:
+            rules = self._own_restrictions[version]
+            revision = self._state().revision
+            entry = Restriction(node=self._node, version=version, rules=rules, ports=ports, revision=revision)
+            self._known = self._known.with_entry(entry)
+
+    async def _exchange(self) -> None:
+        """Compare the restrictions with each live node that may know others."""
+        state = self._state()
+        peers = state.nodes.keys() - {self._node}
+        older = {node for node in peers if max(state.schema, state.nodes[node].schema) < SchemaGate.PORT_RESTRICTIONS}
+        live = peers.intersection(self._observed.nodes) - older
+
+        behind = [node for node in live if self._known_by_peer.get(node) != self._known]
+        responses = await ask_all(behind, lambda node: self.rpc.call(node, _Request(self._known)), EXCHANGE_S)
+        for node, response in responses.items():
+            self._learn(node, response.known)
+
+        # A node that has just joined sees nobody alive, and must not conclude that nobody restricts a port.
+        has_heard_all = live <= self._known_by_peer.keys() and bool(live or older or not peers)
+        if has_heard_all and self._node in state.nodes:
+            self._known = replace(self._known, is_complete=True)
+
+    def _learn(self, peer: NodeId, known: KnownRestrictions) -> None:
+        self._known_by_peer[peer] = known
+        merged = self._known.merged(known)
+        if merged != self._known:
+            self._known = merged
+            self._observed.bump()  # wakes `run`
+
+    async def _respond(self, peer: NodeId, request: _Request) -> _Response:
+        self._learn(peer, request.known)
+        if request.version is None:
+            return _Response(self._known)
+        return _Response(self._known, await self._read_filter(self._name(self._node), request.version))
+
+    async def _decide(self, ports: Sequence[ServedPort]) -> None:
+        inputs = (ports, dict(self._own_rules), self._known, set(self._state().nodes))
+        if inputs == self._decided_from:
+            return
+        self._decisions = await trio.to_thread.run_sync(decide_ports, *inputs) if ports else {}
+        self._decided_from = inputs
+
+        answers = {(port.relay.listen, port.version): decision.may_open for port, decision in self._decisions.items()}
+        if answers != self._answers:
+            self._answers = answers
+            self.changed()
+        self._report()
+
+    def _report(self) -> None:
+        by_service: dict[ServiceId, dict[int, ClosedPort]] = {}
+        for port, (may_open, closed) in self._decisions.items():
+            number = port.relay.listen
+            found = by_service.setdefault(port.service, {})
+            if may_open and (reason := self._listen_failures.get(number)):
+                fix = f"see what has the port with `ss -ltnp sport = :{number}`, and free it or publish another"
+                found[number] = ClosedPort(port=number, reason=reason, fix=fix)
+            elif closed is not None:
+                found.setdefault(number, closed)
+
+        listed = [closed for found in by_service.values() for closed in list(found.values())[:REPORTED_PER_SERVICE_MAX]]
+        reported = tuple(listed[:REPORTED_MAX])
+        if reported != self._closed:
+            self._closed = reported
+            self.closed_changed(reported)
+
+    async def _save(self) -> None:
+        known = self._known
+        if known == self._saved:
+            return
+        try:
+            await trio.to_thread.run_sync(write_durably, self._path, msgspec.json.encode(known))
+        except OSError as error:
+            _log.warning("cannot record the port restrictions", path=str(self._path), reason=str(error))
+        else:
+            self._saved = known
+
+    async def _review(self, ports: Sequence[ServedPort], version: int) -> dict[NodeId, list[ClosedPort]]:
+        responses = await self.rpc.call_all(self._state().nodes, _Request(self._known, version))
+        filters = {node: response.rules for node, response in responses.items() if response.rules is not None}
+        self._check_hosts_responded([port for port in ports if port.is_container], filters)
+
+        # A node that does not respond will serve the port too, so it counts as one without any rule.
+        for node in self._state().nodes:
+            filters.setdefault(node, without_rules(f"{self._name(node)} (rules unknown)"))
+        try:
+            return await trio.to_thread.run_sync(review_new_ports, ports, filters, version)
+        except ValueError as error:
+            raise NotAvailableError(
+                f"cannot read a node's firewall rules: {error}",
+                hint=f"look for that rule in `{filter_program(version)} -S`",
+            ) from error
+
+    def _check_hosts_responded(self, ports: Sequence[ServedPort], filters: dict[NodeId, HostFilter]) -> None:
         """Raise NotAvailableError if the rules are unknown where a service runs, which is where they would be."""
         state = self._state()
         for port in ports:
@@ -124,72 +280,17 @@ class PortRestrictions:
                         hint="check that the node is up and upgraded, and that `iptables -S` works there",
                     )
 
-    async def _read_filter(self, _peer: NodeId, request: _Request) -> HostFilter:
-        name = self._name(self._node)
-        is_ipv4 = request.version == 4
-        if not is_ipv4 and not await trio.Path("/proc/net/if_inet6").exists():
-            return HostFilter(name=name, listing="", interfaces=())
-        if Kernel.unsupported_reason():
-            return HostFilter(name=name, listing="", interfaces=("?",))
-
-        output = await run_command(["ip", "-4" if is_ipv4 else "-6", "-json", "route"])
-        routes = msgspec.json.decode(output, type=list[_Route])
-        routes.sort(key=lambda route: route.dst != "default")
-
-        interfaces: list[str] = []
-        networks = [str(self._cluster_range())] if is_ipv4 else []
-        for route in routes:
-            if route.dev.startswith(_CONTAINER_INTERFACES) and route.dev != routes[0].dev and route.dst != "default":
-                networks.append(route.dst)
-            elif route.dev not in (*interfaces, "lo"):
-                interfaces.append(route.dev)
-
-        # Orca's own rules grow with the cluster, and do not concern clients.
-        output = await run_command(["iptables" if is_ipv4 else "ip6tables", "--wait", "-S"])
-        listing = "\n".join(line for line in output.splitlines() if not line.startswith(("-A ORCA-", "-N ")))
-        return HostFilter(name=name, listing=listing, interfaces=tuple(interfaces), container_networks=tuple(networks))
+    def _ports(self) -> list[ServedPort]:
+        return served_ports(record.spec for record in self._state().services.values())
 
     def _name(self, node: NodeId) -> str:
         record = self._state().nodes.get(node)
         return node if record is None else record.name
 
 
-def _served_ports(specs: Sequence[ServiceSpec]) -> list[_Port]:
-    """Return the published ports of containers that the ingress serves, once for each IP version."""
-    ports = []
-    for spec in specs:
-        if spec.runtime is not RuntimeKind.DOCKER:
-            continue
-        for relay in relays_of(spec):
-            ports.append(_Port(spec.id, relay, 4))
-            if any(port.host_port == relay.listen and ":" in port.host_ip for port in spec.ports):
-                ports.append(_Port(spec.id, relay, 6))
-    return ports
-
-
-def _compare(hosts: Sequence[HostFilter], ports: Sequence[_Port], version: int) -> list[tuple[str, NetworkLimit]]:
-    program = "iptables" if version == 4 else "ip6tables"
+def _load(path: Path) -> KnownRestrictions:
+    """Without a readable file, the node asks the others before it opens a port."""
     try:
-        access = PortAccess(hosts, version)
-        openings = {port: access.opening(port.relay) for port in ports}
-    except ValueError as error:
-        raise NotAvailableError(
-            f"cannot read a node's firewall rules: {error}", hint=f"look for that rule in `{program} -S`"
-        ) from error
-
-    found = []
-    for port, opening in openings.items():
-        if opening is None:
-            continue
-        number = port.relay.listen
-        problem = (
-            f"{USER_CHAIN} on {opening.restricted_on} keeps clients such as {opening.client} from port {number} of "
-            f"{display_name(port.service)}, but that chain does not apply to a port that the ingress serves, and INPUT "
-            f"lets them in on {', '.join(opening.open_on)}"
-        )
-        fix = (
-            f"keep the same clients out in INPUT on every node, as with `{program} -I INPUT -i INTERFACE "
-            f"! -s ALLOWED_NETWORK -p tcp --dport {number} -j DROP`, and make that rule permanent"
-        )
-        found.append((opening.restricted_on, NetworkLimit(problem=problem, fix=fix)))
-    return found
+        return msgspec.json.decode(path.read_bytes(), type=KnownRestrictions)
+    except (OSError, *UNREADABLE):
+        return KnownRestrictions()

@@ -22,6 +22,7 @@ from node.network.discovery_startup import ServiceDiscovery
 from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.engine_firewall import EngineFirewall
+from node.network.firewall.host_rules import read_filter
 from node.network.guest_access import GuestAccess
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
@@ -92,7 +93,14 @@ class Network:
         self.tunnels = Tunnels(context, cluster, self._subnets, None if docker is None else self._firewall_backend)
         self._kernel: Kernel | None = None
         self._client_addresses = ClientAddresses()
-        self.port_restrictions = PortRestrictions(cluster.mesh, state, self._subnets.cluster_range)
+        self.port_restrictions = PortRestrictions(
+            cluster.mesh,
+            state,
+            context.observed,
+            context.data_path,
+            lambda name, version: read_filter(name, version, self._subnets.cluster_range()),
+        )
+        self.port_restrictions.closed_changed.subscribe(lambda ports: cluster.local_node.update(closed_ports=ports))
         self.remote = RemoteReplicas(cluster.mesh, self._local_endpoint, self._connect_as)
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
@@ -114,7 +122,7 @@ class Network:
         """Return the mesh handlers and tasks."""
         return Feature(
             mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve, Purpose.FIREWALL: self.port_restrictions.rpc.serve},
-            tasks={"address leases": self.addresses.run}
+            tasks={"address leases": self.addresses.run, "port restrictions": self.port_restrictions.run}
             | ({} if self.discovery is None else {"Docker's firewall rules": self._engine_firewall.run}),
             early_tasks={"tunnels": self.tunnels.run}
             | ({} if self.discovery is None else {"service discovery": self.discovery.run}),

@@ -10,6 +10,7 @@ import msgspec
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.scheduler.failover.port_gaps import gaps_on_nodes
 from consensus.scheduler.forecast import Forecast
 from consensus.scheduler.placement.architecture import unrunnable_update
 from consensus.state.cluster import ClusterState
@@ -98,6 +99,7 @@ from orca.model.core_api_view import (
 )
 from orca.model.ids import (
     BlobDigest,
+    NodeId,
     ProjectName,
     RequestId,
     SecretId,
@@ -105,6 +107,7 @@ from orca.model.ids import (
     StateRevision,
 )
 from orca.model.job_derivation import is_run
+from orca.model.node import ClosedPort, NodeFacts
 from orca.model.options_for_older_nodes import OWNERS_PENDING, PLATFORM_PENDING, without_file_owners, without_platform
 from orca.model.plan_view import FailoverPlan, PlanReply, ServicePlan
 from orca.model.project_view import ActionPlan, ProjectRollbackRequest
@@ -114,6 +117,8 @@ from orca.model.route_view import MaintenanceRequest
 from orca.model.spec import ServiceSpec, blobs_of
 
 REPLICAS_MAX = 10_000
+CheckPorts = Callable[[Sequence[ServiceSpec]], Awaitable[dict[NodeId, list[ClosedPort]]]]
+"""Raises an error for specs that would open a port. Returns the ports that each node's firewall would close."""
 _Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService
 
 
@@ -136,7 +141,7 @@ class ServiceOperations:
         storage: StorageService,
         egress: Egress,
         node_claims: Callable[[], NodeClaims],
-        check_ports: Callable[[Sequence[ServiceSpec]], Awaitable[None]],
+        check_ports: CheckPorts,
         engine_networks: Callable[[], Awaitable[set[str]]],
         sources: SourceFinder,
     ) -> None:
@@ -190,7 +195,7 @@ class ServiceOperations:
             self._replica.state, request.specs, lambda _: True, request.secrets, prune=request.prune, keep=request.keep
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
-        await self.check_ports(request.specs)
+        closed_ports = await self.check_ports(request.specs)
         self._check_certificates(request)
         check_cluster_addresses(self._replica.state, request.specs, self._observed.nodes.values())
         comparison = await compare_credentials(self._encryption, request, is_allowed=may_compare_secrets)
@@ -201,9 +206,10 @@ class ServiceOperations:
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
         conflict, notes = self._review_data(request, storage, deployer)
         notes += (*prepared.warnings, *adapted, *await self._review_omissions(request))
+        notes += self._port_warnings(request.specs, closed_ports)
         secrets, unknown = self._compare_secrets(request, is_allowed=may_compare_secrets)
         plans = request_to_command.plan_services(state, request, secrets)
-        plans, remarks, failover = await self._forecast(state, request, plans, prepared.entry)
+        plans, remarks, failover = await self._forecast(state, request, plans, prepared.entry, closed_ports)
         undone = undone_by_deploy(self._replica.state, request.specs)
         notes += (*remarks, *comparison.warnings, *undone)
         return PlanReply(
@@ -271,12 +277,32 @@ class ServiceOperations:
             )
         return warnings
 
+    def _nodes_with(self, closed_ports: dict[NodeId, list[ClosedPort]]) -> dict[NodeId, NodeFacts]:
+        """Return the facts that the live nodes would report once those ports are closed too."""
+        nodes = dict(self._observed.nodes)
+        for node in nodes.keys() & closed_ports.keys():
+            ports = (*nodes[node].closed_ports, *closed_ports[node])
+            nodes[node] = msgspec.structs.replace(nodes[node], closed_ports=ports)
+        return nodes
+
+    def _port_warnings(
+        self, specs: Sequence[ServiceSpec], closed_ports: dict[NodeId, list[ClosedPort]]
+    ) -> tuple[str, ...]:
+        gaps = gaps_on_nodes(self._nodes_with(closed_ports).values(), specs)
+        return tuple(f"after this deploy, {gap.text}" for gap in gaps)
+
     async def _forecast(
-        self, state: ClusterState, request: DeployRequest, plans: Sequence[ServicePlan], preview: PreviewEntry | None
+        self,
+        state: ClusterState,
+        request: DeployRequest,
+        plans: Sequence[ServicePlan],
+        preview: PreviewEntry | None,
+        closed_ports: dict[NodeId, list[ClosedPort]],
     ) -> tuple[tuple[ServicePlan, ...], tuple[str, ...], tuple[FailoverPlan, ...]]:
         """Return `plans` with their placements, warnings about those, and the changes to failover."""
         command = self._put_command(request, self._proposer.request_id(), Author(actor=""), preview)
-        forecast = Forecast(state, self._observed.view(), command.at_ms)
+        observed = msgspec.structs.replace(self._observed.view(), nodes=self._nodes_with(closed_ports))
+        forecast = Forecast(state, observed, command.at_ms)
         placed, warnings = await trio.to_thread.run_sync(with_placements, forecast, command, plans)
         projects = {spec.project for spec in request.specs}
         return placed, warnings, tuple(failover_plans(self._replica.state, forecast.situation(), projects))
@@ -287,7 +313,7 @@ class ServiceOperations:
         is_tied = any(one.id not in state.services and host_tie(one) for one in request.specs)
         if len(state.nodes) < 2 or not is_tied or request.copy is not None:
             return ()
-        return (await self._forecast(state, request, request_to_command.plan_services(state, request), None))[1]
+        return (await self._forecast(state, request, request_to_command.plan_services(state, request), None, {}))[1]
 
     def _put_command(
         self, request: DeployRequest, request_id: RequestId, by: Author, preview: PreviewEntry | None
@@ -336,7 +362,7 @@ class ServiceOperations:
             self._replica.state, request.specs, self._blobs.has, request.secrets, prune=request.prune, keep=request.keep
         )
         await check_destinations(self._egress, request.specs if deployer.projects else ())
-        await self.check_ports(request.specs)
+        closed_ports = await self.check_ports(request.specs)
         self._check_certificates(request)
         check_cluster_addresses(self._replica.state, request.specs, self._observed.nodes.values())
         request_to_command.check_locks(self._replica.state, request, self._proposer.clock.wall())
@@ -353,6 +379,7 @@ class ServiceOperations:
         if conflict:
             raise ConflictError(conflict, hint="nothing was changed")
         notes += (*data_warnings, *adapted, *await self._review_omissions(request))
+        notes += self._port_warnings(request.specs, closed_ports)
         notes += undone_by_deploy(self._replica.state, request.specs)
         await self._storage.reserve(storage)
         notes += await self._host_warnings(request)

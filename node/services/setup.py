@@ -1,6 +1,6 @@
 """Build the services feature: deploys, locks, quotas, git push, cron and autoscaling."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from node.api.routing import routes_of
@@ -35,7 +35,7 @@ from node.services.git.webhook_management import WebhookService
 from node.services.hidden_settings import HiddenSettings
 from node.services.node_claims import claims_of
 from node.services.node_loss.driver import LossPredictor
-from node.services.operations import ServiceOperations
+from node.services.operations import CheckPorts, ServiceOperations
 from node.services.previews.cloning import ProjectCloner
 from node.services.previews.controller import PreviewController
 from node.services.queries import ServiceQueries
@@ -44,7 +44,6 @@ from node.services.restores.operations import RestoreOperations
 from node.services.restores.prerequisites import Prerequisites
 from node.workloads.setup import Workloads
 from orca.model.core_api_view import NodeView
-from orca.model.spec import ServiceSpec
 
 
 class Services:
@@ -65,7 +64,7 @@ class Services:
         describe_node: Callable[[], NodeView],
         serve_as: ServeAs,
         apply_routes: Callable[[], Awaitable[None]],
-        check_ports: Callable[[Sequence[ServiceSpec]], Awaitable[None]],
+        check_ports: CheckPorts,
         engine_networks: Callable[[], Awaitable[set[str]]],
         sources: SourceFinder,
     ) -> None:

@@ -45,6 +45,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     to the reason. `store_problem` is set while it cannot write its Raft log, and so cannot vote. `dial_problem`
     is set while peers cannot connect to it, and `subnet_problem` while its containers can get no cluster address.
     `owner_uid` and `owner_name` identify the user that runs it, who may use its socket besides root.
+    `closed_ports` has the first few of each service.
     """
 
     id: NodeId

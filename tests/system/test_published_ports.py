@@ -122,20 +122,24 @@ def test_one_line_protects_it_and_keeps_its_data(cluster, office, writers):
     assert_nothing_lost(writers)
 
 
-def test_held_port_stays_restricted_and_doctor_reports_a_node_without_the_rule(cluster, office):
+def test_node_that_loses_the_rule_closes_the_port_until_the_restriction_ends(cluster, office):
+    def level():
+        return failover_view(office)["protection"]["level"]
+
     assert hosts_open_to_stranger(cluster) == []
-    assert "lets them in" not in office.host.orca("doctor").out
+    assert "is closed" not in office.host.orca("doctor").out
 
     for host in cluster.others(office.host):
         host.network.unblock()
 
-    assert hosts_open_to_stranger(cluster) == list(cluster.others(office.host))
+    wait_for("the port to close", lambda: level() == "partial" and not hosts_open_to_stranger(cluster))
     findings = cluster.hosts[1].orca("doctor", "--json").out
-    assert "lets them in on n2, n3" in findings
+    assert "port 8000 is closed: INPUT would admit clients that DOCKER-USER on n1 keeps out" in findings
     assert "publishes port 8000 on every node" in findings
 
-    office.host.network.unblock()
     office.host.network.run("iptables", "-D", "DOCKER-USER", *restriction(cluster))
+    office.host.network.unblock()
+    wait_for("the port to open", lambda: level() == "protected" and len(hosts_open_to_stranger(cluster)) == 3)
 
 
 def test_rollback_to_before_the_line_keeps_the_protection(cluster, office, writers):

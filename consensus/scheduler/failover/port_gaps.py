@@ -3,17 +3,22 @@
 from collections.abc import Iterable, Iterator
 
 from consensus.scheduler.context import SchedulingContext
-from orca.model.node import ClosedPort
+from orca.model.node import ClosedPort, NodeFacts
 from orca.model.protection import GapKind, ProtectionGap
 from orca.model.spec import ServiceSpec
 
 
 def closed_port_gaps(situation: SchedulingContext, specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:
-    """Yield a gap for each port of `specs` that live nodes report as closed. Nodes with the same cause share one."""
+    """Yield a gap for each port of `specs` that live nodes report as closed."""
+    return gaps_on_nodes((site.facts for site in situation.places.sites.values()), specs)
+
+
+def gaps_on_nodes(reports: Iterable[NodeFacts], specs: Iterable[ServiceSpec]) -> Iterator[ProtectionGap]:
+    """Yield a gap for each port of `specs` that is closed in `reports`. Nodes with the same cause share one."""
     nodes: dict[ClosedPort, list[str]] = {}
-    for site in situation.places.sites.values():
-        for closed in site.facts.closed_ports:
-            nodes.setdefault(closed, []).append(site.facts.name)
+    for facts in reports:
+        for closed in facts.closed_ports:
+            nodes.setdefault(closed, []).append(facts.name)
 
     for spec in specs:
         for closed, names in nodes.items():

@@ -11,6 +11,7 @@ is tried as true and as false, with the same value wherever it appears.
 import shlex
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
+from fnmatch import fnmatchcase
 from ipaddress import IPv4Address, IPv6Address, ip_network
 from itertools import product
 from typing import Final, NamedTuple
@@ -20,21 +21,53 @@ import msgspec
 from orca.model.ingress import RelayedPort
 
 USER_CHAIN: Final = "DOCKER-USER"
-_BLOCKING: Final = frozenset({"DROP", "REJECT", "NFQUEUE"})
+ANY_INTERFACE: Final = "?"
+BLOCKING: Final = frozenset({"DROP", "REJECT", "NFQUEUE"})
 _NOT_CONDITIONS: Final = frozenset({"-m", "--comment"})
+
+
+class Condition(NamedTuple):
+    """A match of a rule, such as `! -s 192.0.2.0/24`."""
+
+    option: str
+    value: str
+    is_negated: bool
+
+    @property
+    def text(self) -> str:
+        """The match without its negation."""
+        return f"{self.option} {self.value}"
+
+
+class Rule(NamedTuple):
+    """Sends the packets that meet all `conditions` to `target`, a verdict or a chain."""
+
+    conditions: tuple[Condition, ...]
+    target: str
+    is_goto: bool
+
+
+class InputChain(NamedTuple):
+    """A chain that incoming packets enter, with the `rules` of its whole `table`. iptables' table has no name here."""
+
+    table: str
+    name: str
+    drops: bool
+    rules: dict[str, list[Rule]]
 
 
 class HostFilter(msgspec.Struct, frozen=True, kw_only=True):
     """A node's filter table for one IP version, as `iptables -S` lists it.
 
     Clients arrive on the `interfaces`, of which the first has the default route. Containers have their addresses in the
-    `container_networks`.
+    `container_networks`. A client must also pass the `native_chains` of nftables.
     """
 
     name: str
     listing: str
     interfaces: tuple[str, ...]
     container_networks: tuple[str, ...] = ()
+    native_chains: tuple[InputChain, ...] = ()
 
 
 class Opening(NamedTuple):
@@ -45,35 +78,19 @@ class Opening(NamedTuple):
     open_on: tuple[str, ...]
 
 
-class _Condition(NamedTuple):
-    option: str
-    value: str
-    is_negated: bool
-
-    @property
-    def text(self) -> str:
-        return f"{self.option} {self.value}"
-
-
-class _Rule(NamedTuple):
-    conditions: tuple[_Condition, ...]
-    target: str
-    is_goto: bool
-
-
-class _Table:
+class Table:
     """The parsed rules of a host."""
 
     def __init__(self, host: HostFilter) -> None:
         self.host = host
         self.drops_input = "-P INPUT DROP" in host.listing.splitlines()
-        self.chains: dict[str, list[_Rule]] = {}
+        self.chains: dict[str, list[Rule]] = {}
         for line in host.listing.splitlines():
             if line.startswith("-A "):
                 _, chain, *words = shlex.split(line)
                 self.chains.setdefault(chain, []).append(_parse_rule(words))
 
-    def rules_from(self, chain: str) -> Iterator[_Rule]:
+    def rules_from(self, chain: str) -> Iterator[Rule]:
         """Yield the rules of `chain` and of the chains that it leads to. The kernel allows no loops."""
         rules = self.chains.get(chain, [])
         yield from rules
@@ -81,6 +98,7 @@ class _Table:
             yield from self.rules_from(target)
 
     def source_networks(self) -> Iterator[str]:
+        """Yield the networks by which the rules tell clients apart."""
         yield from self.host.container_networks
         for rule in (*self.rules_from(USER_CHAIN), *self.rules_from("INPUT")):
             yield from (condition.value for condition in rule.conditions if condition.option == "-s")
@@ -103,13 +121,51 @@ class _Clients:
         return str(self._address(self._starts[ranges.bit_length() - 1]))
 
 
+class Packet(NamedTuple):
+    """The first packet of a connection to `port`, from any client. Docker has translated it if `is_forwarded`."""
+
+    host: HostFilter
+    port: RelayedPort
+    interface: str
+    is_forwarded: bool
+
+    def decide(self, option: str, value: str) -> bool | None:  # noqa: PLR0911 - one for each kind of condition
+        """Return whether the packet meets a condition; None if that depends on more than is known."""
+        host = self.host
+        match option:
+            case "-p":
+                return not {"tcp", "all"}.isdisjoint(value.split(","))
+            case "-i":
+                return any(fnmatchcase(self.interface, name.replace("+", "*")) for name in value.split(","))
+            case "-o" if value in host.interfaces:
+                return False
+            case "-d" if self.is_forwarded:
+                may_be_container = any(ip_network(value).overlaps(ip_network(own)) for own in host.container_networks)
+                return None if may_be_container else False
+            case "--dport" | "--dports":
+                return _has_port(value, self.port.port if self.is_forwarded else self.port.listen)
+            case "--ctorigdstport":
+                return _has_port(value, self.port.listen)
+            case "--ctstate" | "--state":
+                return "NEW" in value or (self.is_forwarded and "DNAT" in value)
+            case "--ctdir":
+                return value == "ORIGINAL"
+            case "--tcp-flags":
+                examined, required = value.split()
+                return required == ("SYN" if "SYN" in examined else "NONE")
+            case "--dst-type":
+                return ("UNICAST" if self.is_forwarded else "LOCAL") in value
+            case _:
+                return None
+
+
 class _Walk(NamedTuple):
     """Follows the first packets of all clients through a table. Docker has translated them if `is_forwarded`.
 
     Of the conditions that the listing does not decide, the `assumed` ones hold.
     """
 
-    table: _Table
+    table: Table
     clients: _Clients
     port: RelayedPort
     interface: str
@@ -151,7 +207,7 @@ class _Walk(NamedTuple):
                     matched &= ~meeting if condition.is_negated else meeting
             pending &= ~matched
 
-            if rule.target in _BLOCKING:
+            if rule.target in BLOCKING:
                 blocked |= matched
             elif rule.target == "RETURN":
                 returned |= matched
@@ -164,7 +220,7 @@ class _Walk(NamedTuple):
                     pending |= back
         return blocked, returned | pending
 
-    def _meeting(self, condition: _Condition) -> int:
+    def _meeting(self, condition: Condition) -> int:
         if condition.option == "-s":
             return self.clients.within(condition.value)
 
@@ -173,57 +229,56 @@ class _Walk(NamedTuple):
             holds = condition.text in self.assumed
         return self.clients.all if holds else 0
 
-    def _decide(self, option: str, value: str) -> bool | None:  # noqa: PLR0911 - one for each kind of condition
-        host = self.table.host
-        match option:
-            case "-p":
-                return value in {"tcp", "all"}
-            case "-i":
-                return self.interface.startswith(value[:-1]) if value.endswith("+") else self.interface == value
-            case "-o" if value in host.interfaces:
-                return False
-            case "-d" if self.is_forwarded:
-                may_be_container = any(ip_network(value).overlaps(ip_network(own)) for own in host.container_networks)
-                return None if may_be_container else False
-            case "--dport" | "--dports":
-                return _has_port(value, self.port.port if self.is_forwarded else self.port.listen)
-            case "--ctorigdstport":
-                return _has_port(value, self.port.listen)
-            case "--ctstate" | "--state":
-                return "NEW" in value or (self.is_forwarded and "DNAT" in value)
-            case "--ctdir":
-                return value == "ORIGINAL"
-            case "--tcp-flags":
-                examined, required = value.split()
-                return required == ("SYN" if "SYN" in examined else "NONE")
-            case "--dst-type":
-                return ("UNICAST" if self.is_forwarded else "LOCAL") in value
-            case _:
-                return None
+    def _decide(self, option: str, value: str) -> bool | None:
+        return Packet(self.table.host, self.port, self.interface, self.is_forwarded).decide(option, value)
 
 
 class PortAccess:
-    """Compares the two ways to a port on `hosts`. Raises ValueError for a listing that it cannot read."""
+    """Compares the two ways to a port on `hosts`. Raises ValueError for a listing that it cannot read.
 
-    def __init__(self, hosts: Sequence[HostFilter], version: int) -> None:
-        self._tables = [_Table(host) for host in hosts if host.interfaces]
-        self._clients = _Clients((network for table in self._tables for network in table.source_networks()), version)
+    `restrictions` are the `DOCKER-USER` chains that count, if not those of the `hosts` themselves.
+    """
+
+    def __init__(
+        self, hosts: Sequence[HostFilter], version: int, restrictions: Sequence[HostFilter] | None = None
+    ) -> None:
+        self._tables = [Table(host) for host in hosts if host.interfaces]
+        self._restricting = self._tables if restrictions is None else [Table(host) for host in restrictions]
+        tables = (*self._tables, *self._restricting)
+        self._clients = _Clients((network for table in tables for network in table.source_networks()), version)
 
     def opening(self, port: RelayedPort) -> Opening | None:
         """Return a client that would gain access if the ingress served `port`, or None."""
-        for table, assumed in product(self._tables, self._assumptions(port)):
+        return next(filter(None, map(self._compare, self._walks_to_docker(port))), None)
+
+    def is_restricted(self, port: RelayedPort) -> bool:
+        """Return whether `DOCKER-USER` keeps any client from `port`."""
+        return any(walk.blocked() for walk in self._walks_to_docker(port))
+
+    def loses_clients(self, port: RelayedPort) -> bool:
+        """Return whether `INPUT` blocks a client that every `DOCKER-USER` chain admits."""
+        admitted = self._clients.all
+        for table in self._restricting:
+            admitted &= ~self._default_walk(table, port, is_forwarded=True).blocked()
+            for network in table.host.container_networks:
+                admitted &= ~self._clients.within(network)
+        return any(admitted & self._default_walk(table, port, is_forwarded=False).blocked() for table in self._tables)
+
+    def _default_walk(self, table: Table, port: RelayedPort, *, is_forwarded: bool) -> _Walk:
+        return _Walk(table, self._clients, port, table.host.interfaces[0], is_forwarded, frozenset())
+
+    def _walks_to_docker(self, port: RelayedPort) -> Iterator[_Walk]:
+        for table, assumed in product(self._restricting, self._assumptions(port)):
             for interface in table.host.interfaces:
-                walk = _Walk(table, self._clients, port, interface, is_forwarded=True, assumed=assumed)
-                if opening := self._compare(walk):
-                    return opening
-        return None
+                yield _Walk(table, self._clients, port, interface, is_forwarded=True, assumed=assumed)
 
     def _assumptions(self, port: RelayedPort) -> list[frozenset[str]]:
         """Return the cases to try: no undecided condition holds, those of one rule do, and all do."""
         cases = [frozenset[str]()]
-        for table, is_forwarded in product(self._tables, (True, False)):
-            walk = _Walk(table, self._clients, port, table.host.interfaces[0], is_forwarded, frozenset())
-            cases += walk.assumptions()
+        for table in self._restricting:
+            cases += self._default_walk(table, port, is_forwarded=True).assumptions()
+        for table in self._tables:
+            cases += self._default_walk(table, port, is_forwarded=False).assumptions()
 
         cases.append(cases[0].union(*cases))
         return list(dict.fromkeys(cases))
@@ -239,7 +294,8 @@ class PortAccess:
         for table in self._tables:
             interface = table.host.interfaces[0] if is_default else to_docker.interface
             to_ingress = to_docker._replace(table=table, interface=interface, is_forwarded=False)
-            if interface in table.host.interfaces and (clients := excluded & ~to_ingress.blocked()):
+            has_interface = interface in table.host.interfaces or ANY_INTERFACE in table.host.interfaces
+            if has_interface and (clients := excluded & ~to_ingress.blocked()):
                 gaining[table.host.name] = clients
 
         if not gaining:
@@ -247,13 +303,28 @@ class PortAccess:
         return Opening(self._clients.example(max(gaining.values())), to_docker.table.host.name, tuple(sorted(gaining)))
 
 
-def _parse_rule(words: list[str]) -> _Rule:
-    conditions: list[_Condition] = []
+def filter_program(version: int) -> str:
+    """Return the program that lists and changes the rules of an IP version."""
+    return "iptables" if version == 4 else "ip6tables"
+
+
+def restricting_rules(host: HostFilter) -> HostFilter | None:
+    """Return `host` with only `DOCKER-USER` and the chains that it leads to; None if they block nothing."""
+    targets = {rule.target for rule in Table(host).rules_from(USER_CHAIN)}
+    if targets.isdisjoint(BLOCKING) or not host.interfaces:
+        return None
+    prefixes = tuple(f"-A {chain} " for chain in (USER_CHAIN, *targets))
+    listing = "\n".join(line for line in host.listing.splitlines() if line.startswith(prefixes))
+    return msgspec.structs.replace(host, listing=listing, native_chains=())
+
+
+def _parse_rule(words: list[str]) -> Rule:
+    conditions: list[Condition] = []
     is_negated = False
     while words:
         option = words.pop(0)
         if option in {"-j", "-g"}:
-            return _Rule(tuple(conditions), words[0], is_goto=option == "-g")
+            return Rule(tuple(conditions), words[0], is_goto=option == "-g")
 
         if option in _NOT_CONDITIONS:
             words.pop(0)
@@ -261,9 +332,9 @@ def _parse_rule(words: list[str]) -> _Rule:
             values = []
             while words and not words[0].startswith(("-", "!")):
                 values.append(words.pop(0))
-            conditions.append(_Condition(option, " ".join(values), is_negated))
+            conditions.append(Condition(option, " ".join(values), is_negated))
         is_negated = option == "!"
-    return _Rule(tuple(conditions), "", is_goto=False)  # it only counts packets
+    return Rule(tuple(conditions), "", is_goto=False)  # it only counts packets
 
 
 def _bounds(text: str) -> tuple[int, int]:
@@ -272,5 +343,5 @@ def _bounds(text: str) -> tuple[int, int]:
 
 
 def _has_port(ranges: str, port: int) -> bool:
-    bounds = (item.split(":") for item in ranges.split(","))
+    bounds = (item.split(":") for item in ranges.split(",") if item)
     return any(int(ends[0]) <= port <= int(ends[-1]) for ends in bounds)

@@ -41,7 +41,7 @@ class RestoreOperations:
     proposer: Proposer
     sources: SourceFinder
     check_revisions: Callable[[Sequence[RevisionRecord], Author], None]
-    check_ports: Callable[[Sequence[ServiceSpec]], Awaitable[None]]
+    check_ports: Callable[[Sequence[ServiceSpec]], Awaitable[object]]
     prerequisites: Prerequisites
 
     async def show(self, project: ProjectName, *, with_snapshots: bool = False) -> RestoreReply:

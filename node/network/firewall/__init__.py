@@ -1,0 +1,8 @@
+"""What the hosts' firewalls mean for the published ports that the ingress serves. `port_restrictions` drives this.
+
+`host_rules` reads the kernel's rules, whichever program wrote them, and `nftables` translates the native ones.
+`known_restrictions` remembers every node's `DOCKER-USER` chain. From these, `closed_ports` decides which ports a node
+must keep closed, and which its firewall closes.
+
+A test connection cannot replace the rules. Only other nodes could make it, and firewalls treat them unlike clients.
+"""

@@ -1,0 +1,101 @@
+"""Judge all the published ports that the ingress serves: before a deploy, and on a running node. No I/O."""
+
+from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import cache
+from typing import NamedTuple
+
+from node.network.firewall.closed_ports import HostPorts, restriction_fix
+from node.network.firewall.known_restrictions import KnownRestrictions
+from node.network.iptables.port_access import USER_CHAIN, HostFilter, PortAccess, filter_program, restricting_rules
+from orca.errors import ConflictError
+from orca.model.ids import NodeId, ServiceId, display_name
+from orca.model.ingress import RelayedPort
+from orca.model.node import ClosedPort
+from orca.model.published_ports import ipv6_ports, relays_of
+from orca.model.spec import RuntimeKind, ServiceSpec
+
+
+class ServedPort(NamedTuple):
+    """A published port on one IP version. `DOCKER-USER` concerns only that of a container."""
+
+    service: ServiceId
+    relay: RelayedPort
+    version: int
+    is_container: bool
+
+
+class Decision(NamedTuple):
+    """Whether a node may listen on a port, or None if it cannot tell yet, and why clients do not reach it there."""
+
+    may_open: bool | None
+    closed: ClosedPort | None
+
+
+def served_ports(specs: Iterable[ServiceSpec]) -> list[ServedPort]:
+    """Return the published ports that the ingress serves, once for each IP version."""
+    ports = []
+    for spec in specs:
+        if not spec.relayed_ports:
+            continue
+        on_ipv6 = ipv6_ports(spec)
+        for relay in relays_of(spec):
+            for version in (4, 6) if relay.listen in on_ipv6 else (4,):
+                ports.append(ServedPort(spec.id, relay, version, spec.runtime is RuntimeKind.DOCKER))
+    return ports
+
+
+def review_new_ports(
+    ports: Sequence[ServedPort], hosts: Mapping[NodeId, HostFilter], version: int
+) -> dict[NodeId, list[ClosedPort]]:
+    """Return the `ports` that each host's firewall would close.
+
+    Raises ConflictError if one would be open to more clients than Docker's, or ValueError for an unreadable rule.
+    """
+    restrictions = list(filter(None, map(restricting_rules, hosts.values())))
+    access = PortAccess(list(hosts.values()), version, restrictions)
+    for port in ports:
+        if port.is_container and (opening := access.opening(port.relay)):
+            raise ConflictError(
+                f"{USER_CHAIN} on {opening.restricted_on} keeps clients such as {opening.client} from port "
+                f"{port.relay.listen} of {display_name(port.service)}, but that chain does not apply to a port that "
+                f"the ingress serves, and INPUT lets them in on {', '.join(opening.open_on)}; nothing was changed",
+                hint=restriction_fix(port.relay.listen, version),
+            )
+
+    blocked = {}
+    for node, host in hosts.items():
+        firewall = HostPorts(host, restrictions, version)
+        blocked[node] = [closed for port in ports if (closed := firewall.blocked(port.relay))]
+    return blocked
+
+
+def decide_ports(
+    ports: Sequence[ServedPort], own: Mapping[int, HostFilter], known: KnownRestrictions, nodes: Container[NodeId]
+) -> dict[ServedPort, Decision]:
+    """Decide about the `ports` of a node, which has its `own` rules for each IP version."""
+
+    @cache
+    def firewall(restrictions: tuple[HostFilter, ...], version: int) -> HostPorts:
+        return HostPorts(own[version], restrictions, version)
+
+    def decide(port: ServedPort) -> Decision:
+        number = port.relay.listen
+        restrictions = known.applying_to(number, port.version, nodes) if port.is_container else ()
+        try:
+            too_open = firewall(restrictions, port.version).too_open(port.relay)
+            blocked = firewall(restrictions, port.version).blocked(port.relay)
+        except ValueError as error:
+            fix = f"look for that rule in `{filter_program(port.version)} -S`"
+            unreadable = ClosedPort(port=number, reason=f"Orca cannot read a firewall rule: {error}", fix=fix)
+            too_open = unreadable if restrictions else None
+            blocked = None
+
+        if too_open is not None:
+            return Decision(may_open=False, closed=too_open)
+        if port.is_container and not known.is_complete:
+            reason = "the other nodes have not reported their firewall rules yet"
+            fix = "if that lasts, check the connections between the nodes with `orca doctor`"
+            return Decision(may_open=None, closed=ClosedPort(port=number, reason=reason, fix=fix))
+        return Decision(may_open=True, closed=blocked)
+
+    return {port: decide(port) for port in ports}
