@@ -139,7 +139,7 @@ class PortRestrictions:
         due_at = 0.0
         while True:
             seen = self._observed.changes
-            inputs = (self._ports(), self._known, set(self._state().nodes), set(self._observed.nodes))
+            inputs = (self._ports(), self._known, self._closed, set(self._state().nodes), set(self._observed.nodes))
             if inputs != checked or trio.current_time() >= due_at:
                 await self.refresh()
                 checked = inputs

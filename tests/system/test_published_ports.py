@@ -132,14 +132,14 @@ def test_node_that_loses_the_rule_closes_the_port_until_the_restriction_ends(clu
     for host in cluster.others(office.host):
         host.network.unblock()
 
-    wait_for("the port to close", lambda: level() == "partial" and not hosts_open_to_stranger(cluster))
+    wait_for(lambda: level() == "partial" and not hosts_open_to_stranger(cluster), "the port closes")
     findings = cluster.hosts[1].orca("doctor", "--json").out
     assert "port 8000 is closed: INPUT would admit clients that DOCKER-USER on n1 keeps out" in findings
     assert "publishes port 8000 on every node" in findings
 
     office.host.network.run("iptables", "-D", "DOCKER-USER", *restriction(cluster))
     office.host.network.unblock()
-    wait_for("the port to open", lambda: level() == "protected" and len(hosts_open_to_stranger(cluster)) == 3)
+    wait_for(lambda: level() == "protected" and len(hosts_open_to_stranger(cluster)) == 3, "the port opens")
 
 
 def test_rollback_to_before_the_line_keeps_the_protection(cluster, office, writers):
