@@ -313,7 +313,7 @@ def restricting_rules(host: HostFilter) -> HostFilter | None:
     targets = {rule.target for rule in Table(host).rules_from(USER_CHAIN)}
     if targets.isdisjoint(BLOCKING) or not host.interfaces:
         return None
-    prefixes = tuple(f"-A {chain} " for chain in (USER_CHAIN, *targets))
+    prefixes = tuple(f"-A {chain} " for chain in (USER_CHAIN, *sorted(targets)))
     listing = "\n".join(line for line in host.listing.splitlines() if line.startswith(prefixes))
     return msgspec.structs.replace(host, listing=listing, native_chains=())
 
