@@ -23,6 +23,9 @@ that it believes to be synchronous (1). Each of those is a witness (2), and has 
 the takeover (3). A write that it confirmed earlier is in the newest snapshot of the witnesses, which wins the election.
 Nor can the new owner confirm a write that went to the old one, because that request began in another epoch (1).
 
+While nothing changes, a standby's earlier word counts for a second, and it delays its report (3) for that long. This
+*lease* keeps reads current. `node.app_data.replication` says why no write depends on it.
+
 There are two exceptions. An owner that may confirm alone (`is_asynchronous`) is never replaced automatically. And an
 operator can force a takeover without the witnesses (`accepts_loss`), which gives up the guarantee.
 

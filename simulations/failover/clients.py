@@ -1,8 +1,9 @@
-"""Clients that send modifying requests through the ingress of any host, and a worker whose writes nobody waits for."""
+"""Clients that send held requests through the ingress of any host, and a worker whose writes nobody waits for."""
 
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from typing import Final
 
+from node.app_data.replication import lease
 from node.ingress.route_builder import hold_of
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import WriteHold
@@ -21,7 +22,10 @@ _DONE: Final = object()
 
 
 class Clients:
-    """`successes` counts the responses that clients have seen. While it `is_quiet`, nothing new is written."""
+    """`successes` counts the responses that clients have seen. While it `is_quiet`, nothing new is written.
+
+    The host `reader`, if there is one, reads from the database all the time.
+    """
 
     def __init__(self, world: World, hosts: Mapping[NodeId, Host], ledger: Ledger) -> None:
         self._world, self._hosts, self._ledger = world, hosts, ledger
@@ -31,6 +35,7 @@ class Clients:
         self._requests: list[Steps] = []
         self.successes = 0
         self.is_quiet = False
+        self.reader: Host | None = None
 
     def tick(self) -> None:
         """Begin a request, perhaps, and let each take a step."""
@@ -40,11 +45,21 @@ class Clients:
             for host in self._hosts.values():
                 for container in host.containers.running.values():
                     self._write(container)
+        if self.reader is not None:
+            self._requests.append(self._read(self.reader.machine))
         self._requests = [one for one in self._requests[-REQUESTS_MAX:] if next(one, _DONE) is not _DONE]
 
     def request(self, ingress: Host, service: ServiceId) -> None:
         """Begin a request."""
         self._requests.append(self._request(ingress.machine, service))
+
+    def _read(self, ingress: Machine) -> Steps:
+        hold = hold_of(ingress.state, ingress.state.services[DATABASE])
+        if hold is not None and self._find(ingress, DATABASE) is not None:
+            is_outdated = ingress.plane.state.failover[PROJECT].epoch != hold.epoch
+            is_confirmed = yield from self._confirm(ingress, hold, 0)
+            if is_confirmed and is_outdated:
+                self._ledger.on_outdated_read(hold.epoch)
 
     def _request(self, ingress: Machine, service: ServiceId) -> Steps:
         record = ingress.state.services.get(service)
@@ -88,21 +103,26 @@ class Clients:
             return 0
         return 0 if machine.suffers("hung_disk") else self._ledger.write(machine, container.volume)
 
-    def _confirm(self, ingress: Machine, hold: WriteHold, write: Writes) -> Steps:
-        """Ask the owner until it confirms, the ingress sees the epoch end, or the time is up."""
+    def _confirm(self, ingress: Machine, hold: WriteHold, write: Writes) -> Generator[None, None, bool]:
+        """Ask the owner until it confirms, the ingress sees the epoch end, or the time is up. Return whether it has."""
         deadline, asked = self._world.now + hold.timeout_s, None
         waiting: Steps = iter(())
         while self._world.now < deadline and ingress.has_daemon:
             group = ingress.state.failover.get(PROJECT)
             if group is None or not members.may_confirm(group, hold):
-                return
+                return False
             owner = self._hosts[group.owner]
             member = owner.members.get(hold.group)
             if member is not None and owner.machine.has_daemon and ingress.talks_to(owner.machine):
                 if member is not asked:
-                    asked, waiting = member, member.confirm(hold, may_journal=True)
+                    asked = member
+                    states = (ingress.state, owner.machine.state)
+                    may_use_lease = all(lease.is_confined_to_owner(state, hold) for state in states)
+                    waiting = member.confirm(hold, may_journal=True, may_use_lease=may_use_lease)
                 if next(waiting, _DONE) is _DONE:
                     self.successes += 1
-                    self._ledger.on_confirmed(write, group.owner, member.directory.record.group)
-                    return
+                    if write:
+                        self._ledger.on_confirmed(write, group.owner, member.directory.record.group)
+                    return True
             yield
+        return False

@@ -36,6 +36,7 @@ class Cluster(ControlPlane):
         self.hosts = {node: Host(machine, peers, self.ledger) for node, machine in self.machines.items()}
         self.clients = Clients(world, self.hosts, self.ledger)
         self.has_voters = True
+        self.frontends = 2
         self._heard_at = dict.fromkeys(self.hosts, 0.0)
 
     @property
@@ -62,7 +63,7 @@ class Cluster(ControlPlane):
         """Deploy the project with this setting; return whether that was accepted."""
         common: dict[str, Any] = {"project": PROJECT, "source": ContainerImage(image="shop:1"), "failover": settings}
         database = ServiceSpec(name=ServiceName("db"), mounts=(MountSpec(target="/data", source="data"),), **common)
-        frontend = ServiceSpec(name=ServiceName("web"), replicas=2, **common)
+        frontend = ServiceSpec(name=ServiceName("web"), replicas=self.frontends, **common)
         return self.order(PutServices, entries=tuple(SpecEntry(spec=one, template="1") for one in (database, frontend)))
 
     def tick(self) -> None:

@@ -48,6 +48,10 @@ class Ledger:
         if not (is_stored or write & self.weakened or self.is_rebuilding):
             self._fail("durability", f"{owner} has confirmed a write that is not on the disk of {', '.join(keepers)}")
 
+    def on_outdated_read(self, epoch: int) -> None:
+        """Report that a client got the response to a read that began after the end of `epoch`."""
+        self._fail("lease", f"the owner of epoch {epoch} has confirmed a read that began after it was replaced")
+
     def on_start(self, machine: Machine, volume: Volume) -> None:
         """Check the data on which a database starts, against what its host knows."""
         group = machine.state.failover.get(PROJECT)

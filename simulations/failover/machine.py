@@ -34,6 +34,8 @@ class Machine:
         self.served_at = StateRevision(0)
         """The revision at which it last began to hand its data over. It is stored outside the pool."""
         self.has_quorum = True
+        self.has_endless_leases = False
+        """Whether it takes every lease for valid, which is the worst that a wrong clock can do."""
 
     @property
     def state(self) -> ClusterState:

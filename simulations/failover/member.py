@@ -37,16 +37,22 @@ class Member:
         """Return what it tells the leader."""
         record = self.directory.record
         own = self.receiver.journal.report(record.report(self._machine.mount), record)
+        if not record.is_owner:
+            own = self.receiver.lease.report(own, record.group, self._machine.plane.world.now)
         own = own if self.ownership is None else self.ownership.report(own)
         return own if self.sender is None else self.sender.shipping.report(own, self._machine.plane.wall())
 
-    def confirm(self, hold: WriteHold, standby: NodeId | None = None, *, may_journal: bool = False) -> Steps:
+    def confirm(
+        self, hold: WriteHold, standby: NodeId | None = None, *, may_journal: bool = False, may_use_lease: bool = False
+    ) -> Steps:
         """Wait until `standby`, or else any that counts, has all that was written so far. This may never end."""
         sender, ticket = None, 0
         while True:
             if self.sender is not None and self.sender is not sender and may_confirm(self.directory.record.group, hold):
                 sender = self.sender
-                ticket = sender.shipping.take_ticket(self._machine.plane.world.now, may_journal=may_journal)
+                ticket = sender.shipping.take_ticket(
+                    self._machine.plane.world.now, may_journal=may_journal, may_use_lease=may_use_lease
+                )
             if sender is not None and sender is self.sender:
                 shipping = sender.shipping
                 if shipping.is_confirmed(ticket) if standby is None else shipping.has_reached(ticket, standby):

@@ -5,6 +5,7 @@ from typing import Final
 
 from node.app_data.replication import record_changes
 from node.app_data.replication.journal import Journal
+from node.app_data.replication.lease import GrantedLease
 from node.app_data.replication.messages import Inventory, Offer
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
@@ -23,6 +24,7 @@ class Receiver:
         self._current: Offer | None = None
         self._offered_at = -math.inf
         self._is_appending = False
+        self.lease = GrantedLease(machine.plane.world.now)
         self.journal = Journal(directory.journal, is_synced=False)
 
     def interrupt(self) -> None:
@@ -60,7 +62,7 @@ class Receiver:
         rejection = record_changes.rejection_of(record, sender, offer)
         if rejection or offer is not self._current:
             return rejection or INTERRUPTED
-        return self.journal.inventory(record, has_room=True)
+        return self.lease.renew(self.journal.inventory(record, has_room=True), self._machine.plane.world.now)
 
     def on_data(self, sender: NodeId, offer: Offer, parent: SnapshotId | None, changed: Writes) -> None:
         """Store the snapshot that differs from `parent` in `changed`."""

@@ -1,5 +1,6 @@
 """The owner's rounds and offers."""
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -58,6 +59,11 @@ class Sender:
     def tick(self) -> None:
         """Take the next step of the round, and make the offers that are due."""
         shipping, now = self.shipping, self._world.now
+        if self._machine.has_endless_leases:
+            for lane in shipping.lanes.values():
+                if lane.lease_until > -math.inf:
+                    lane.lease_until = math.inf
+
         if shipping.next_milestone_at() <= now:
             shipping.make_milestone()
             self._directory.store(self._directory.record)
@@ -73,7 +79,7 @@ class Sender:
                 if now >= attempt.deadline:
                     self._on_response(attempt, "it does not respond")
             elif shipping.next_offer_at(node) <= now:
-                offer = shipping.begin_offer(node, self._directory.record)
+                offer = shipping.begin_offer(node, self._directory.record, now)
                 attempt = self._attempts[node] = _Attempt(node, lane, offer, now + RESPONSE_TIMEOUT_S)
                 self._call(attempt, partial(Receiver.on_offer, sender=self._machine.node, offer=offer))
 

@@ -15,7 +15,7 @@ from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate
-from node.app_data.replication import record_changes
+from node.app_data.replication import lease, record_changes
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.messages import Increment, Offer
 from node.app_data.replication.shipping import Round, Shipping
@@ -91,6 +91,19 @@ class ConfirmsUnchangedAlone:
         for lane in shipping.lanes.values():
             if lane.acknowledged is not None and lane.acknowledged.snapshot == ended.snapshot:
                 lane.acknowledged = ended
+
+
+class LeasesDespiteFrontends:
+    """Uses a lease although a replica on another node may have written to a new owner."""
+
+    @staticmethod
+    def put(_state: object, _hold: WriteHold) -> bool:
+        """Ignore where the replicas are."""
+        return True
+
+
+class OutlastsItsLease:
+    """Lets an owner use a lease for longer than the standby stays out of an election."""
 
 
 class ForgetsAWitness:
@@ -219,6 +232,8 @@ BUGS: Final = (
     NodeBug(part=ResumesAfterReboot, place=ownership, name="_check_owner", put=ResumesAfterReboot.put),
     NodeBug(part=CountsAnEarlierRound, place=Shipping, name="end_round", put=CountsAnEarlierRound.put),
     NodeBug(part=ConfirmsUnchangedAlone, place=Shipping, name="end_round", put=ConfirmsUnchangedAlone.put),
+    NodeBug(part=LeasesDespiteFrontends, place=lease, name="is_confined_to_owner", put=LeasesDespiteFrontends.put),
+    NodeBug(part=OutlastsItsLease, place=lease, name="LEASE_S", put=5.0),
     NodeBug(part=ForgetsAWitness, place=ownership, name="_supervise", put=ForgetsAWitness.put),
     NodeBug(part=FailsOverAfterGoingAlone, place=ownership, name="_without_standby", put=FailsOverAfterGoingAlone.put),
     NodeBug(part=KeepsTheFrontends, place=failover_controller, name="_stops", put=KeepsTheFrontends.put),

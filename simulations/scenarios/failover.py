@@ -105,6 +105,7 @@ class Failover:
             splits = (self._split_off_idle_owner, self._split_off_busy_owner, self._forget_a_takeover)
             faults += [self._rng.pick(splits)]
             faults += [self._rng.pick((self._restart_busy_owner, self._take_over_after_failed_replays))]
+            faults += [self._split_off_owner_with_a_lease]
         return [
             *faults,
             partial(self._destroy_one_copy, self._rng.pick(("wipe", "restore", "damage"))),
@@ -155,10 +156,11 @@ class Failover:
         return self._has_rejoined(before, f"the owner's {fault}")
 
     def _split_off_idle_owner(self) -> bool:
-        """The owner is replaced while it is idle, and its ingress and its database can still be reached."""
+        """The owner is replaced while it is idle and its clock is wrong. Its ingress and database can be reached."""
         cluster, before = self.cluster, self._group
         cluster.ledger.whole_copies.clear()
         cluster.clients.is_quiet = True
+        cluster.machines[before.owner].has_endless_leases = True
         self._pass(3.0)
         undo = self._nemesis.begin("lost_control", before.owner)
         self._await_successor(before.owner, "lost_control")
@@ -168,8 +170,35 @@ class Failover:
         self._pass(1.5)
         cluster.clients.is_quiet = False
         self._pass(8.0)
+        cluster.machines[before.owner].has_endless_leases = False
         undo()
         return self._has_rejoined(before, "the owner was split off")
+
+    def _split_off_owner_with_a_lease(self) -> bool:
+        """An owner that runs every replica is replaced while it serves reads, and hears nothing of the election."""
+        if self._rng.happens(0.5):
+            return True
+        cluster = self.cluster
+        cluster.frontends = 0
+        cluster.deploy(self._nemesis.settings)
+        if not self._settle("stopping the frontends"):
+            return False
+
+        before = self._group
+        cluster.ledger.whole_copies.clear()
+        cluster.clients.is_quiet = True
+        cluster.clients.reader = cluster.hosts[before.owner]
+        ends = [self._nemesis.begin("lost_control", before.owner)]
+        self.world.run(self.world.now + TAKEOVER_WITHIN_S, lambda: self._group.phase is FailoverPhase.ELECTING)
+        ends.append(self._nemesis.begin("partition", before.owner))  # a rejected renewal would end the lease
+        self._await_successor(before.owner, "partition")
+        self._pass(2.0)
+
+        cluster.clients.reader = None
+        cluster.clients.is_quiet = False
+        for end in ends:
+            end()
+        return self._has_rejoined(before, "an owner with a lease was split off")
 
     def _split_off_busy_owner(self) -> bool:
         """The owner goes on sending to standbys that have reported in the election, and are late to hear its result."""
@@ -341,7 +370,7 @@ class Failover:
             return f"the copy on {faulty[0]} has a fault"
         replicas = [one for one in state.allocations.values() if one.desired is DesiredStatus.RUNNING]
         running = sorted(one.service for one in replicas if one.id in cluster.hosts[one.node].containers.running)
-        return "" if running == [DATABASE, FRONTEND, FRONTEND] else f"its running replicas are {running}"
+        return "" if running == [DATABASE] + [FRONTEND] * cluster.frontends else f"its running replicas are {running}"
 
     @property
     def _group(self) -> FailoverGroup:

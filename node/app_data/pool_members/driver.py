@@ -119,12 +119,12 @@ class PoolDriver:
         member = self._members.get(offer.group)
         return member is not None and not rejection_of(member.store.record, peer, offer)
 
-    async def confirm(self, hold: WriteHold, on_progress: OnProgress) -> None:
+    async def confirm(self, hold: WriteHold, on_progress: OnProgress, *, may_use_lease: bool) -> None:
         """Confirm the writes to a project that this node owns. Raises OrcaError."""
         member = self._members.get(hold.group)
         if member is None:
             raise NotAvailableError("the node has not opened its copy")
-        await member.confirm_response(hold, on_progress)
+        await member.confirm_response(hold, on_progress, may_use_lease=may_use_lease)
 
     async def query_history(self, query: Query) -> HistoryReply:
         """Respond about a project that this node owns. Raises OrcaError."""

@@ -75,6 +75,8 @@ class Member:
             return None
 
         own = self.receiver.journal.report(record.report(pool.mount), record)
+        if not record.is_owner:
+            own = self.receiver.lease.report(own, record.group, now)
         own = replace(own, daily_write_bytes=self.store.wear.daily_bytes(now))
         if own.final is not None and not record.is_owner and self.receiver.current_at_ms is not None:
             own = replace(own, final_at_ms=max(self.receiver.current_at_ms, own.final_at_ms or 0))
@@ -102,14 +104,14 @@ class Member:
             return self._failure
         return self._send_failure if now < self._send_failure_until and self.store.record.has_live else ""
 
-    async def confirm_response(self, hold: WriteHold, on_progress: OnProgress) -> None:
+    async def confirm_response(self, hold: WriteHold, on_progress: OnProgress, *, may_use_lease: bool) -> None:
         """Wait until a standby has all that was written so far, for as long as one receives data.
 
         Raises ConflictError if the epoch of `hold` has ended, and NotAvailableError if nothing progresses for its time.
         """
         patience = Patience(hold.timeout_s, self._delays, trio.current_time())
         may_journal = self._context.state.schema >= SchemaGate.JOURNALS
-        is_confirmed = self._confirmation(hold, None, may_journal=may_journal)
+        is_confirmed = self._confirmation(hold, None, may_journal=may_journal, may_use_lease=may_use_lease)
         look_at = trio.current_time() + patience.look_every_s
         try:
             while True:
@@ -129,7 +131,9 @@ class Member:
             patience.on_unconfirmed(trio.current_time())
             raise
 
-    def _confirmation(self, hold: WriteHold, standby: NodeId | None, *, may_journal: bool) -> Callable[[], bool]:
+    def _confirmation(
+        self, hold: WriteHold, standby: NodeId | None, *, may_journal: bool, may_use_lease: bool = False
+    ) -> Callable[[], bool]:
         """Return a check whether `standby`, or else any that counts, has all that was written before its first call.
 
         Call the check after each progress. It raises ConflictError if the epoch of `hold` has ended.
@@ -149,7 +153,9 @@ class Member:
             # An election that is called off gives the epoch a new sender, which knows nothing of earlier tickets.
             if self.sender is not None and self.sender is not sender and group.epoch == hold.epoch:
                 sender = self.sender
-                ticket = sender.shipping.take_ticket(trio.current_time(), may_journal=may_journal)
+                ticket = sender.shipping.take_ticket(
+                    trio.current_time(), may_journal=may_journal, may_use_lease=may_use_lease
+                )
                 self._progress.notify()
 
             if sender is None or sender is not self.sender:

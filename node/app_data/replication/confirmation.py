@@ -2,12 +2,13 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 import msgspec
 import trio
 
 from consensus.state.cluster import ClusterState
+from node.app_data.replication.lease import is_confined_to_owner
 from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -24,10 +25,18 @@ RETRY_S: Final = 0.2
 _PROGRESS: Final = b""
 
 
+class ConfirmHere(Protocol):
+    """Confirms the writes to a project that this node owns."""
+
+    async def __call__(self, hold: WriteHold, on_progress: OnProgress, *, may_use_lease: bool) -> None:
+        """Return once they are confirmed. Raises OrcaError."""
+
+
 class _Request(WriteHold, frozen=True, kw_only=True):
     """The owner responds with the hold. Before that it sends `_PROGRESS`, except to a node of 0.3.0."""
 
     reads_progress: bool = False
+    may_use_lease: bool = False
 
 
 _read_request: Final = reader(msgspec.msgpack.Decoder(_Request), "confirmation")
@@ -45,7 +54,7 @@ class Confirmations:
         mesh: Mesh,
         state: Callable[[], ClusterState],
         changed: Wakeup,
-        confirm_here: Callable[[WriteHold, OnProgress], Awaitable[None]],
+        confirm_here: ConfirmHere,
     ) -> None:
         self._mesh = mesh
         self._state = state
@@ -61,7 +70,9 @@ class Confirmations:
             if request.reads_progress:
                 await frames.send((_PROGRESS,))
 
-        await self._confirm_here(hold, on_progress)
+        # Either node may know of a replica, or of a takeover, that the other has yet to hear of.
+        may_use_lease = request.may_use_lease and is_confined_to_owner(self._state(), hold)
+        await self._confirm_here(hold, on_progress, may_use_lease=may_use_lease)
         await frames.send((msgspec.msgpack.encode(hold),))
 
     async def confirm(self, hold: WriteHold) -> None:
@@ -101,11 +112,12 @@ class Confirmations:
 
     async def _ask(self, owner: NodeId, hold: WriteHold, on_progress: OnProgress) -> None:
         """Return once `owner` has confirmed the writes. Raises OrcaError."""
+        may_use_lease = is_confined_to_owner(self._state(), hold)
         if owner == self._mesh.node:
-            await self._confirm_here(hold, on_progress)
+            await self._confirm_here(hold, on_progress, may_use_lease=may_use_lease)
             return
 
-        request = _Request(**msgspec.structs.asdict(hold), reads_progress=True)
+        request = _Request(**msgspec.structs.asdict(hold), reads_progress=True, may_use_lease=may_use_lease)
         async with self._mesh.connect(owner, Purpose.CONFIRMATION) as frames:
             await frames.send((msgspec.msgpack.encode(request),))
             response = await frames.receive()

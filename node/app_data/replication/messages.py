@@ -56,7 +56,7 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
 
     A standby of 0.3.0 does not set `reads_extensions`: it knows only the kernel's commands (see `send_stream`).
     Nor does it have a journal. `journal_end` is the snapshot of the last pending increment, which confirms writes only
-    if `is_journal_open`.
+    if `is_journal_open`. The standby elects no other owner for `lease_s`, which one of 0.4.0 does not promise.
     """
 
     snapshots: tuple[SnapshotId, ...] = ()
@@ -65,6 +65,7 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     reads_extensions: bool = False
     journal_end: SnapshotId | None = None
     is_journal_open: bool = False
+    lease_s: float = 0.0
 
 
 class Standing(enum.Enum):

@@ -16,6 +16,7 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore, UnreadableSnapshotError
 from node.app_data.replication.journal import Journal
 from node.app_data.replication.journal_file import JournalFile
+from node.app_data.replication.lease import GrantedLease
 from node.app_data.replication.messages import Increment, Offer, Standing, standing_of
 from node.app_data.replication.record_changes import rejection_of, with_offered_pins, with_received, with_replayed
 from node.app_data.replication.send_stream.writer import SnapshotWriter
@@ -44,6 +45,7 @@ class Receiver:
         self._writer = SnapshotWriter(store.pool, store.snapshots)
         self._current = trio.CancelScope()
         self._lock = trio.Lock()
+        self.lease = GrantedLease(trio.current_time())
         self.journal = Journal()
         """It is complete once `check_intact` has returned."""
         self._journal_file = JournalFile(store.directory, store.record.group.id)
@@ -118,6 +120,7 @@ class Receiver:
         record = self._store.record
         _check_accepted(record, offer, stream)
         inventory = self.journal.inventory(record, has_room=self._has_room())
+        inventory = self.lease.renew(inventory, trio.current_time())
         await stream.send(msgspec.msgpack.encode(inventory))
         return standing_of(inventory, offer.snapshot, may_journal=offer.may_journal)
 

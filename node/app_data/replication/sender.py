@@ -233,7 +233,7 @@ class Sender:
             while True:
                 await self._sleep_until(lambda _now: self.shipping.next_offer_at(node), self._progress)
                 try:
-                    offer = self.shipping.begin_offer(node, self._store.record)
+                    offer = self.shipping.begin_offer(node, self._store.record, trio.current_time())
                     await self._offer(node, lane, offer)
                 except OrcaError as error:
                     self.shipping.on_failure(node, error.message, trio.current_time())

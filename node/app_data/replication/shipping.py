@@ -4,7 +4,7 @@ A caller that needs its writes confirmed takes a *ticket*. A *round* begins late
 writes from before it: a new one, or the last if nothing has changed. The round's tickets are confirmed when a
 synchronous standby responds to an offer of that snapshot. Even an unchanged one is offered again, because the response
 also proves that no other owner has been elected. One response is enough for that, so the standby that last responded
-first is asked at once, and the others only if it is late.
+first is asked at once, and the others only if it is late. None is asked if one's `lease` proves the same.
 
 A standby need not store every snapshot: most reach only its `journal`, as increments. The others are *milestones*. A
 standby stores the last milestone before it gets later increments. So the members that keep up have the same snapshots,
@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from consensus.state.failover_records import FailoverGroup
+from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
@@ -42,6 +42,8 @@ OVERLAP_AFTER_S: Final = 1.0
 """How long new tickets wait for the previous round to be confirmed."""
 ASK_OTHERS_AFTER_S: Final = 0.05
 """How long one standby has to confirm an unchanged snapshot, before the others are asked too."""
+RENEW_AFTER_S: Final = 0.5
+"""The age at which a lease that is in use is renewed, so that no response has to wait for that."""
 GATHER_GAP_S: Final = 0.04
 GATHER_S: Final = 0.3
 """While several tickets wait, a round waits for more until there is such a gap between them, or for this long.
@@ -84,6 +86,9 @@ class Lane:
     has_applied_increment: bool = False
     """Whether it has stored this owner's last stream on top of a parent, which shows that a replay would work."""
     comparing: SnapshotId | None = None
+    offered_at: float = -math.inf
+    lease_until: float = -math.inf
+    needs_renewal: bool = False
     heard_at: float = -math.inf
     progress_at: float = -math.inf
     """When it last took a part of a stream."""
@@ -98,6 +103,14 @@ class Lane:
     def has_journal(self) -> bool:
         """Whether it may confirm writes from its journal."""
         return self.is_journal_open and self.has_applied_increment
+
+    def acknowledge(self, offered: Round, lease_s: float) -> None:
+        """Record that it has the snapshot of the last offer, and the lease that it has granted with its response."""
+        # The previous lease may have covered later rounds while the offer was on its way.
+        known = self.acknowledged
+        if known is None or known.snapshot != offered.snapshot or known.tickets <= offered.tickets:
+            self.acknowledged = offered
+        self.lease_until = self.offered_at + lease_s  # the response may have been delayed for any time
 
     def on_stream_answered(self, parent: SnapshotId | None) -> None:
         """Record that `Shipping.on_inventory` has had the response to a stream, which built on `parent`."""
@@ -134,6 +147,8 @@ class Shipping:
         """The ticket for all that was written before the present version of the group."""
         self._storing_ticket = 1
         """The last ticket whose snapshot must be stored."""
+        self._asking_ticket = 1
+        """The last ticket for which a lease is not enough."""
         self._has_changed = True
         """Whether the last round took a snapshot."""
         self._fastest: NodeId | None = None
@@ -152,21 +167,24 @@ class Shipping:
             self._tickets += 1
             self._version_ticket = self._tickets
             self._storing_ticket = self._tickets
+            self._asking_ticket = self._tickets
 
-    def take_ticket(self, now: float, *, may_journal: bool = False) -> int:
+    def take_ticket(self, now: float, *, may_journal: bool = False, may_use_lease: bool = False) -> int:
         """Return a ticket for all that has been written so far. Unless it `may_journal`, its snapshot gets stored."""
         self._tickets += 1
         if not may_journal:
             self._storing_ticket = self._tickets
+        if not (may_journal and may_use_lease):
+            self._asking_ticket = self._tickets
         self._waiting_since = [*self._waiting_since[:1], now]
         return self._tickets
 
     def is_confirmed(self, ticket: int) -> bool:
         """Return whether the writes from before `ticket` are as safe as the group promises.
 
-        That takes a standby's response to a round that began after the ticket. An earlier response, even for the same
-        snapshot, would let an owner go on confirming after it was replaced. An asynchronous owner confirms alone, so
-        its group is not protected, and no standby takes over by itself.
+        That takes a standby's response to a round that began after the ticket, or its lease. An earlier response alone,
+        even for the same snapshot, would let an owner go on confirming after it was replaced. An asynchronous owner
+        confirms alone, so its group is not protected, and no standby takes over by itself.
         """
         if self.group.is_asynchronous:
             return self.latest is not None and self.latest.tickets >= ticket and not self.is_outdated
@@ -235,6 +253,10 @@ class Shipping:
         if not self._has_changed:
             if not self.wants_increment:
                 self._set_milestone(ended)
+            for lane in self.lanes.values():
+                if self._is_covered_by_lease(lane, ended):
+                    lane.acknowledged = ended
+                    lane.needs_renewal = self._began_at >= lane.offered_at + RENEW_AFTER_S
             return
 
         self._budget.charge(self._began_at)
@@ -250,6 +272,18 @@ class Shipping:
             self._set_milestone(previous)
         self._increments.append(increment)
         self._increments_since = min(self._increments_since, self._began_at)
+
+    def _is_covered_by_lease(self, lane: Lane, ended: Round) -> bool:
+        """Return whether a round has new tickets, for which a standby's lease can take the place of its response."""
+        acknowledged = lane.acknowledged
+        if acknowledged is None or acknowledged.snapshot != ended.snapshot:
+            return False
+        if not self._asking_ticket <= acknowledged.tickets < ended.tickets:
+            return False
+
+        # The tickets were taken before the round began, so it does not matter whether the lease has run out since.
+        # The election of a switchover does not wait for leases.
+        return self._began_at < lane.lease_until and self.group.phase is FailoverPhase.SERVING
 
     def next_milestone_at(self) -> float:
         """Return when `make_milestone` is due."""
@@ -286,7 +320,7 @@ class Shipping:
             return math.inf
         if lane.acknowledged is None or lane.failures or not lane.has_stored(self.milestone):
             return lane.retry_at
-        if lane.acknowledged.snapshot != latest.snapshot:
+        if lane.acknowledged.snapshot != latest.snapshot or lane.needs_renewal:
             return lane.retry_at
 
         heartbeat_at = lane.heard_at + HEARTBEAT_S
@@ -300,13 +334,15 @@ class Shipping:
             return heartbeat_at
         return lane.retry_at if node == self._fastest else self._began_at + ASK_OTHERS_AFTER_S
 
-    def begin_offer(self, node: NodeId, record: MemberRecord) -> Offer:
+    def begin_offer(self, node: NodeId, record: MemberRecord, now: float) -> Offer:
         """Return the offer of the latest round, or of the milestone if the standby has to store that first."""
         latest = self.latest
         milestone = self.milestone
         assert latest is not None, "there is no round to offer"
         assert milestone is not None, "the first round is a milestone"
         lane = self.lanes[node]
+        lane.offered_at = now
+        lane.needs_renewal = False
         lane.sending = latest
         lane.may_journal = lane.has_journal and lane.has_stored(milestone)
 
@@ -345,6 +381,7 @@ class Shipping:
         lane.verified_at_ms = inventory.verified_at_ms
         lane.is_journal_open = inventory.is_journal_open
         lane.requested = ()
+        lane.lease_until = -math.inf
 
         standing = standing_of(inventory, offered.snapshot, may_journal=lane.may_journal)
         if standing is Standing.BEHIND:
@@ -362,7 +399,7 @@ class Shipping:
         else:
             if node in self.group.synchronous and not self.is_confirmed(offered.tickets):
                 self._fastest = node
-            lane.acknowledged = offered
+            lane.acknowledge(offered, inventory.lease_s)
             if standing is Standing.STORED:
                 lane.stored = offered
             lane.sending = None
@@ -376,6 +413,7 @@ class Shipping:
         lane = self.lanes[node]
         lane.retry_at = now + min(RETRY_MAX_S, RETRY_MIN_S * 2 ** min(lane.failures, 10))
         lane.sending = None
+        lane.lease_until = -math.inf
         lane.has_applied_increment = False
         lane.failures += 1
         lane.failure = reason

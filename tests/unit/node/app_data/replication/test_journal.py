@@ -158,7 +158,7 @@ def shipping():
 
 def respond(shipping, node, stored, journal_end=None):
     """Make an offer to a standby that then has these snapshots, and return the offer."""
-    offer = shipping.begin_offer(node, OWNER)
+    offer = shipping.begin_offer(node, OWNER, 0.0)
     inventory = Inventory(
         snapshots=snapshots(stored), newest=snapshot(stored), journal_end=snapshot(journal_end), is_journal_open=True
     )
@@ -243,7 +243,7 @@ def test_standby_without_a_proven_journal_stores_the_latest_snapshot(shipping, r
     if reason == "failure":
         shipping.on_failure("b", "it does not respond", 0.0)
     else:
-        shipping.begin_offer("b", OWNER)
+        shipping.begin_offer("b", OWNER, 0.0)
         shipping.on_inventory("b", Inventory(snapshots=snapshots(1), newest=snapshot(1)), 0.0)
     ticket = write(shipping, 2)
 

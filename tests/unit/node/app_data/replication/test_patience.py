@@ -9,6 +9,7 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
+from consensus.state.allocation_table import AllocationTable
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.confirmation import Confirmations
 from node.app_data.replication.patience import REMEMBERED_S, SLOW_S, Patience, RecentDelays
@@ -54,7 +55,7 @@ def test_data_for_a_standby_that_cannot_confirm_or_keeps_failing_is_no_progress(
 
 def confirmations(nursery, node, confirm_here):
     """Return the `Confirmations` of `node`, and a function that connects to those of the owner."""
-    state = SimpleNamespace(failover={"shop": group()})
+    state = SimpleNamespace(failover={"shop": group()}, allocation_table=AllocationTable())
 
     @asynccontextmanager
     async def connect(_node, _purpose):
@@ -66,7 +67,7 @@ def confirmations(nursery, node, confirm_here):
     return Confirmations(SimpleNamespace(node=node, connect=connect), lambda: state, Wakeup(), confirm_here), connect
 
 
-async def progress_for_ten_minutes(_hold, on_progress):
+async def progress_for_ten_minutes(_hold, on_progress, **_options):
     for _ in range(600):
         await trio.sleep(1)
         await on_progress()
@@ -80,7 +81,7 @@ async def test_ingress_waits_while_the_owner_reports_progress(autojump_clock, nu
 
 @pytest.mark.parametrize("node", ["a", "b"], ids=["on the owner", "on another node"])
 async def test_ingress_gives_up_when_the_progress_ends(autojump_clock, nursery, node):
-    async def stall(hold, on_progress):
+    async def stall(hold, on_progress, **_options):
         await progress_for_ten_minutes(hold, on_progress)
         await trio.sleep_forever()
 

@@ -32,7 +32,7 @@ def run_round(shipping, number):
 
 def respond(shipping, node, *numbers):
     """Offer the latest round to a standby that has `numbers`; return whether it wants the data."""
-    shipping.begin_offer(node, RECORD)
+    shipping.begin_offer(node, RECORD, 0.0)
     held = snapshots(*numbers)
     return shipping.on_inventory(node, Inventory(snapshots=held, newest=max(held, default=None)), 0.0)
 
@@ -108,7 +108,7 @@ def test_owner_stops_when_a_standby_has_a_later_snapshot():
 def test_damaged_standby_is_replaced_with_a_new_snapshot():
     shipping = shipping_of()
     run_round(shipping, 1)
-    shipping.begin_offer("b", RECORD)
+    shipping.begin_offer("b", RECORD, 0.0)
     assert not shipping.on_inventory("b", Inventory(newest=SnapshotId(EPOCH, 1)), 0.0)
     assert shipping.needs_snapshot
     assert report(shipping).following == ()
