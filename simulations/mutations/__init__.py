@@ -99,6 +99,8 @@ ConfirmsInALaterEpoch            1  failover   durability
 ResumesAfterReboot               2  failover   durability
 CountsAnEarlierRound             1  failover   durability
 ConfirmsUnchangedAlone          29  failover   durability
+LeasesDespiteFrontends          29  failover   durability
+OutlastsItsLease                 4  failover   lease
 ForgetsAWitness                 21  failover   durability
 FailsOverAfterGoingAlone         2  failover   durability
 KeepsTheFrontends                1  failover   durability
@@ -110,7 +112,7 @@ KeepsEverySnapshot               1  failover   space
 ReportsBeforeTheReplay           3  failover   durability
 GivesUpAFailedReplay             3  failover   durability
 ConfirmsBeforeTheSync            1  failover   durability
-ForgetsAnUnrecordedSnapshot      1  failover   durability
+ForgetsAnUnrecordedSnapshot      3  failover   durability
 StartsWhatItCannotStore         12  failover   durability
 ===========================  =====  =========  =====================
 """

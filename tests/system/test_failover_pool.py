@@ -23,6 +23,7 @@ from node.app_data.pool.member_store import RECORD, MemberStore
 from node.app_data.pool.mount_table import read_mounts, unbind
 from node.app_data.pool.set_aside import SetAsideArea
 from node.app_data.pool.space import MIB
+from node.app_data.replication import lease
 from node.app_data.replication.messages import Inventory, read_offer
 from node.app_data.replication.receiver import Receiver
 from node.app_data.replication.record_changes import with_taken
@@ -96,8 +97,8 @@ class Pair:
             except OrcaError as error:
                 self.refusal = error.message
 
-    async def confirm(self, *, may_journal=False):
-        ticket = self.sender.shipping.take_ticket(trio.current_time(), may_journal=may_journal)
+    async def confirm(self, **options):
+        ticket = self.sender.shipping.take_ticket(trio.current_time(), **options)
         await self.sender.wait_until(lambda: self.sender.shipping.is_confirmed(ticket))
 
     @property
@@ -257,6 +258,25 @@ async def test_reads_take_no_snapshot(directory):
         assert (pair.owner.live / "file").read_text() == "data"
         await pair.confirm()
         assert pair.owner.record.newest == before
+
+
+async def test_lease_confirms_a_read_but_not_a_write_to_mapped_memory(directory, monkeypatch):
+    monkeypatch.setattr(lease, "LEASE_S", WAIT_S)
+    async with shipping_pair(directory) as pair:
+        shipping = pair.sender.shipping
+        file = pair.owner.live / "file"
+        file.write_bytes(b"a" * MIB)
+        with file.open("r+b") as opened, mmap.mmap(opened.fileno(), MIB) as pages:
+            pages[0] = ord("b")
+            await pair.confirm()
+            await pair.confirm()
+            shipping.lanes["standby"].retry_at = float("inf")  # it gets no more offers
+            await pair.confirm(may_journal=True, may_use_lease=True)
+
+            pages[0] = ord("c")
+            ticket = shipping.take_ticket(trio.current_time(), may_journal=True, may_use_lease=True)
+            await pair.sender.wait_until(lambda: shipping.latest.tickets >= ticket)
+            assert not shipping.is_confirmed(ticket)
 
 
 @pytest.mark.parametrize("write", ["append", "overwrite", "new file", None])

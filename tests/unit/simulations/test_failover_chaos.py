@@ -16,11 +16,14 @@ SEEDS = range(1, 25)
 FIRST_SEEDS = {
     "ResumesAfterReboot": 2,
     "ConfirmsUnchangedAlone": 29,
+    "LeasesDespiteFrontends": 29,
+    "OutlastsItsLease": 4,
     "ForgetsAWitness": 21,
     "FailsOverAfterGoingAlone": 2,
     "StartsInAReplayedState": 18,
     "ReportsBeforeTheReplay": 3,
     "GivesUpAFailedReplay": 3,
+    "ForgetsAnUnrecordedSnapshot": 3,
     "StartsWhatItCannotStore": 12,
 }
 run = cache(failover.run)
