@@ -60,6 +60,7 @@ from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.capacity import NodeTable
 from consensus.state.cluster import ClusterState, Outcome
+from consensus.verdict_driver import VerdictDriver
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError, StoreCorruptError, StoreFullError, StoreStalledError
 from orca.model.ids import LogIndex, NodeId, ServiceId
@@ -120,6 +121,7 @@ class ReplicaDriver(RequestDriver):
         self._inbox: deque[MessageReceived] = deque()
         self._is_inbox_due = False
         self.dropped_messages = 0
+        self.verdicts = VerdictDriver(self.situation)
         self._pause_until = clock.now()
         self._is_compacting = False
         self._reloading = trio.CancelScope()

@@ -29,6 +29,7 @@ class SchedulingContext(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     state: ClusterState
+    observed: ObservedState
     statuses: Statuses
     now_ms: WallMs
     leads_since_ms: WallMs
@@ -68,6 +69,7 @@ def build_context(
     fleet = fleet or build_node_table(state, beliefs)
     return SchedulingContext(
         state=state,
+        observed=beliefs,
         statuses=ReachableStatuses(beliefs.statuses, away) if away else beliefs.statuses,
         now_ms=now_ms,
         leads_since_ms=leads_since_ms,

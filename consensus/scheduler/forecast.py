@@ -14,18 +14,19 @@ from msgspec.structs import asdict, replace
 
 from consensus.failover.reports import is_electable, reports_of
 from consensus.scheduler.context import SchedulingContext, build_context
+from consensus.scheduler.failover.controller import TAKEOVER_AFTER_MS
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import Planner, placement_blocker
-from consensus.state.cluster import ClusterState
+from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, PutServices
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.revisions import add_revision, next_revision
 from consensus.state.host_ties import choose_home
 from consensus.state.replicated_data.lookup import group_of_service
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
+from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.failover import ChangeReport, CopyReport, PoolReport, SnapshotId
-from orca.model.ids import AllocationId, NodeId, ServiceId, display_name
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, display_name, split_service_id
 from orca.model.node import NodeFacts
 from orca.model.plan_view import PlacementPreview
 from orca.model.units import WallMs
@@ -42,8 +43,17 @@ def copy_inputs(state: ClusterState, observed: ObservedState) -> tuple[ClusterSt
     return ClusterState(**asdict(state.freeze())), ObservedState(**tables)
 
 
+def projects_on(state: ClusterState, node: NodeId) -> set[ProjectName]:
+    """Return the projects that have a replica or a standby on `node`."""
+    projects = {split_service_id(replica.service)[0] for replica in state.allocation_table.of_node(node).values()}
+    return projects.union(name for name, group in state.failover.items() if node in group.members)
+
+
 class Forecast:
-    """Copies its inputs, so that it can run in another thread. `blocked` is that of the last plan."""
+    """Copies its inputs, so that it can run in another thread. `blocked` is that of the last plan.
+
+    After a loss, only the `affected` projects are planned, so that trying every node of a large cluster stays cheap.
+    """
 
     def __init__(self, state: ClusterState, observed: ObservedState, now_ms: WallMs) -> None:
         self.state, copied = copy_inputs(state, observed)
@@ -56,11 +66,15 @@ class Forecast:
         self._groups = dict(state.failover)
         self.blocked: Mapping[ServiceId, str] = {}
         self.evicted: set[AllocationId] = set()
+        self.affected: set[ProjectName] = set()
+        self._expected: dict[ServiceId, int] = {}
+        self._winner: int | None = None
         self._victims: dict[tuple[ServiceId, NodeId], list[str]] = {}
 
     def fresh(self) -> str:
-        """Return an allocation ID."""
-        return f"planned-{next(self._numbers):08}"
+        """Return an allocation ID. The inputs may come from another forecast, whose IDs are taken."""
+        names = (f"planned-{number:08}" for number in self._numbers)
+        return next(name for name in names if name not in self._observed.statuses)
 
     def deploy(self, command: PutServices, removed: Iterable[ServiceId]) -> None:
         """Roll out the entries of `command`, with their templates as given, to the end."""
@@ -83,13 +97,50 @@ class Forecast:
             state.services[record.id] = replace(record, revisions=(*record.revisions[:-1], current))
         self._settle()
 
-    def lose(self, node: NodeId) -> None:
-        """Reschedule as if `node`, and every node that is down already, had been gone for a long time."""
+    def lose(self, node: NodeId, winner: int | None = None) -> None:
+        """Reschedule as if `node` failed for good, and every node that is down already stayed so.
+
+        In each election, the witness with the index `winner` has the newest data. By default all have the same.
+        """
         observed = self._observed
-        observed.nodes.pop(node, None)
+        self._winner = winner
+        for record in self.state.services.values():
+            replicas = self.active(record.id)
+            staying = sum(replica.node != node for replica in replicas)
+            self._expected[record.id] = staying if record.spec.is_global else min(record.replicas, len(replicas))
+            if len(replicas) < record.replicas and not record.results:  # it would take room that becomes free
+                self.affected.add(record.spec.project)
+
+        if node in observed.nodes:
+            observed.last_facts[node] = observed.nodes.pop(node)
+        for removed in self.state.revoked:  # gossip may lag, and a plan that used one would be rejected
+            observed.nodes.pop(removed, None)
         observed.host_responses.clear()
-        observed.departed.update(dict.fromkeys(sorted(self.state.nodes.keys() - observed.nodes.keys()), _LONG_AGO))
-        self._settle()
+        for gone in sorted(self.state.nodes.keys() - observed.nodes.keys()):
+            observed.departed[gone] = _LONG_AGO
+            self.affected |= projects_on(self.state, gone)
+
+        # Replicas without data are replaced before a standby takes over, and may use up the room that it needs.
+        if any(group.owner == node for group in self.state.failover.values()):
+            observed.departed[node] = WallMs(self._now_ms - TAKEOVER_AFTER_MS + 1)
+            self._settle(self.affected)
+            observed.departed[node] = _LONG_AGO
+        self._settle(self.affected)
+
+    def active(self, service: ServiceId) -> list[Allocation]:
+        """Return the replicas of any revision that are on live nodes, and have not ended."""
+        found = []
+        for replica in self.state.allocations_of(service):
+            # A job that the forecast has placed is reported as completed, but stands for one that runs.
+            status = self._observed.statuses.get(replica.id) if replica.id in self._existing else None
+            has_ended = status is not None and status.phase in TERMINAL_PHASES
+            if replica.desired is DesiredStatus.RUNNING and replica.node in self._observed.nodes and not has_ended:
+                found.append(replica)
+        return found
+
+    def missing(self, record: ServiceRecord) -> int:
+        """Return how many fewer replicas a service has than before `lose`."""
+        return max(0, self._expected[record.id] - len(self.active(record.id)))
 
     def situation(self) -> SchedulingContext:
         """Return the scheduler's view of the predicted cluster."""
@@ -118,14 +169,19 @@ class Forecast:
             found.append(PlacementPreview(node=None, copies=max(1, record.replicas - len(replicas)), reason=reason))
         return tuple(found)
 
-    def _settle(self) -> None:
+    def _settle(self, only: set[ProjectName] | None = None) -> None:
         for one in self.state.allocations.values():
             if one.desired is DesiredStatus.STOPPED:
                 self._report(one, Phase.STOPPED)
+
+        nodes = self._observed.nodes
+        followed: dict[ProjectName, FailoverGroup] = {}
         for _ in range(_PLANS_MAX):
             for name, group in self.state.failover.items():
-                self._observed.nodes.update(follow_group(group, self._groups.get(name), self._observed.nodes))
-            plan = self.planner.plan(self.state, self._observed, self._now_ms, self)
+                if (only is None or name in only) and followed.get(name) is not group:
+                    followed[name] = group
+                    nodes.update(follow_group(group, self._groups.get(name), nodes, self._winner))
+            plan = self.planner.plan(self.state, self._observed, self._now_ms, self, only=only)
             self.blocked = plan.blocked
             if plan.command is None:
                 return
@@ -137,6 +193,7 @@ class Forecast:
         for eviction in plan.evictions:
             one = allocations[eviction.allocation]
             self.evicted.add(one.id)
+            self.affected.add(split_service_id(one.service)[0])
             name = f"{display_name(one.service)}.{one.slot + 1}"
             self._victims.setdefault((eviction.service, one.node), []).append(name)
         for stopped in (*plan.stops, *(one.allocation for one in plan.evictions)):
@@ -159,7 +216,7 @@ class Forecast:
 
 
 def follow_group(
-    group: FailoverGroup, before: FailoverGroup | None, alive: Mapping[NodeId, NodeFacts]
+    group: FailoverGroup, before: FailoverGroup | None, alive: Mapping[NodeId, NodeFacts], winner: int | None = None
 ) -> dict[NodeId, NodeFacts]:
     """Return the facts of the members once they have acted on `group`, which was `before` when the forecast began.
 
@@ -170,11 +227,14 @@ def follow_group(
     reports = {node: fresh for node in group.members if node in alive and node not in known}
     reports |= reports_of(group, alive)
     following = tuple(node for node in group.standbys if is_electable(reports.get(node)))
+    newest = group.witnesses[winner % len(group.witnesses)] if winner is not None and group.witnesses else None
+
     found = {}
     for node, report in reports.items():
         pool = alive[node].pool or PoolReport()
         can_win = group.phase is FailoverPhase.ELECTING and is_electable(report)
-        updated = replace(report, version=group.version, final=SnapshotId(group.epoch, 1) if can_win else None)
+        final = SnapshotId(group.epoch, 2 if node == newest and not group.is_switching_over else 1)
+        updated = replace(report, version=group.version, final=final if can_win else None)
         if node == group.owner:
             updated = _as_owner(group, updated, following, pool.problem)
         found[node] = replace(alive[node], pool=replace(pool, copies={**pool.copies, group.project: updated}))

@@ -18,6 +18,7 @@ class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
     when its host last responded since then. `status_versions` holds a number per service that changes whenever its
     statuses do, or is None if versions are not tracked. `runtime_outages` holds the time since which a live node's
     runtime has been unavailable, and `stable_since` when a live node last returned, restarted or recovered.
+    `last_facts` are those that the `departed` nodes last reported.
     """
 
     nodes: dict[NodeId, NodeFacts] = {}
@@ -27,3 +28,4 @@ class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
     status_versions: Mapping[ServiceId, int] | None = None
     runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = {}
     stable_since: dict[NodeId, WallMs] = {}
+    last_facts: dict[NodeId, NodeFacts] = {}

@@ -105,8 +105,9 @@ class Planner:
         *,
         leads_since_ms: WallMs = WallMs(0),
         changes_max: int = 2000,
+        only: Collection[str] | None = None,
     ) -> Plan:
-        """Return the next plan; see `make_plan`."""
+        """Return the next plan; see `make_plan`. A forecast may plan `only` some projects."""
         fleet = self.fleet
         fleet.refresh(state, beliefs)
         situation: SchedulingContext = build_context(
@@ -117,11 +118,12 @@ class Planner:
             fleet,
             may_go=lambda record, one: _can_move(situation, record, one),
         )
-        failover = plan_failover(situation, ids)
+        failover = plan_failover(situation, ids, only)
         if (relocation := _end_groups(situation) or failover.command) is not None:
             return Plan(command=relocation, blocked={}, wake_at_ms=None)
         draft = _Draft(forgets=list(leftovers(state, beliefs.statuses)))
-        for service in sorted(state.services, key=lambda name: _planning_order(state.services[name])):
+        services = (name for name, record in state.services.items() if only is None or record.spec.project in only)
+        for service in sorted(services, key=lambda name: _planning_order(state.services[name])):
             if draft.size() >= changes_max:
                 break  # the next plan follows immediately and covers the rest
             if any(state.allocations[one.allocation].service == service for one in draft.evictions):

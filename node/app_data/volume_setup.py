@@ -11,8 +11,9 @@ from node.app_data.endpoints.switchover import SwitchoverEndpoints
 from node.app_data.endpoints.volumes import VolumeAdminEndpoints
 from node.app_data.history.rpc import HistoryRpc, pin_last_data
 from node.app_data.pool_members.driver import PoolDriver
-from node.app_data.pool_members.preparation import fetch_for_takeover, gather_volumes
+from node.app_data.pool_members.preparation import gather_volumes
 from node.app_data.replication_monitor import monitor_databases, monitor_projects
+from node.app_data.standby_readiness import StandbyReadiness
 from node.app_data.volumes.standby_reconciler import StandbyReconciler
 from node.app_data.volumes.transfer.cleanup import clean_up
 from node.app_data.volumes.transfer.context import TransferContext
@@ -101,6 +102,7 @@ def volume_feature(  # noqa: PLR0913 - a composition root
     inventory = VolumeInventory(context, cluster.other_nodes)
     operations = VolumeOperations(context, cluster.proposer, cluster.reader, inventory, partial(pin_last_data, history))
     declared = StandbyReconciler(cluster.replica, operations)
+    readiness = StandbyReadiness(cluster.local_node, lambda: context.state, fetch, node.data_path)
     return Feature(
         routes=routes_of(
             VolumeAdminEndpoints(operations),
@@ -114,7 +116,7 @@ def volume_feature(  # noqa: PLR0913 - a composition root
             "database monitor": partial(monitor_databases, cluster.replica, node.observed, node.events, node.record),
             "failover monitor": partial(monitor_projects, cluster.replica, node.observed, node.events, node.record),
             "declared standbys": declared.run,
-            "failover images": partial(fetch_for_takeover, context, fetch),
+            "standby readiness": readiness.run,
             "failover moves": partial(gather_volumes, context, operations),
         },
     )

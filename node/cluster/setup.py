@@ -176,6 +176,7 @@ class ClusterServices:
                 "credential keys": self.secrets.credentials.keys.run,
                 "credential encryption": self.secrets.spec_encryption.run,
                 "voter selection": self._voters.run,
+                "voter report": self._report_voters,
                 "quorum recovery": self._recovery.run,
                 "epoch comparison": self._recovery.compare_epochs,
                 "state feed": self.feed.follow,
@@ -359,6 +360,15 @@ class ClusterServices:
             others=self.other_nodes,
             environment=context.environment,
         )
+
+    async def _report_voters(self) -> None:
+        """Publish the voters while this node leads. Nodes outside the Raft group have no other way to know them."""
+        while True:
+            heard = self.changes.regrouped.count
+            voters = self.replica.raft.membership.voters if self.replica.is_leader else ()
+            if voters != self.local_node.facts.voters:
+                self.local_node.update(voters=voters)
+            await self.changes.regrouped.wait(heard)
 
     def _build_quorum(self, log: FileLogStore) -> tuple[VoterController, QuorumRecovery]:
         context, settings = self._context, self._context.config.cluster

@@ -29,6 +29,7 @@ class ObservedTable:
     def __init__(self, wall: Callable[[], WallMs] = lambda: WallMs(0)) -> None:
         self._wall = wall
         self._departed: dict[NodeId, WallMs] = {}
+        self._last_facts: dict[NodeId, NodeFacts] = {}
         self._host_responses: dict[NodeId, WallMs] = {}
         self._runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = {}
         self._stable_since: dict[NodeId, WallMs] = {}
@@ -63,6 +64,7 @@ class ObservedTable:
             status_versions=self._versions,
             runtime_outages=self._runtime_outages,
             stable_since=self._stable_since,
+            last_facts=self._last_facts,
         )
 
     def put_status(self, status: AllocationStatus) -> bool:
@@ -102,6 +104,7 @@ class ObservedTable:
             self._restart_absences(self._departed[facts.id])
         self._nodes[facts.id] = facts
         self._departed.pop(facts.id, None)
+        self._last_facts.pop(facts.id, None)
         self._host_responses.pop(facts.id, None)
         for allocation in sorted(self._expired):
             self.drop_status(allocation)
@@ -110,7 +113,8 @@ class ObservedTable:
 
     def drop_node(self, node: NodeId) -> None:
         """Mark a node as no longer alive."""
-        if self._nodes.pop(node, None) is not None:
+        if node in self._nodes:
+            self._last_facts[node] = self._nodes.pop(node)
             self._departed[node] = self._wall()
             del self._stable_since[node]
             self._track_outages(node, set())

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover.status import failover_views
+from consensus.scheduler.failover.protection import views_with_protection
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.cluster import ClusterState
 from orca.model.failover_view import FailoverView
@@ -16,7 +16,8 @@ def failover_plans(
     before: ClusterState, after: SchedulingContext, names: Collection[ProjectName]
 ) -> Iterator[FailoverPlan]:
     """Compare the projects `names` as they are now with the end of a forecast."""
-    projects, views = failover_projects(before), {view.project: view for view in failover_views(after, names)}
+    projects = failover_projects(before)
+    views = {view.project: view for view in views_with_protection(after, names)}
     for name in sorted(set(names) & (projects.keys() | views.keys())):
         view, group = views.get(name), before.failover.get(name)
         pooled = frozenset() if group is None else group.volume_ids

@@ -11,7 +11,7 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.failover.port_gaps import gaps_on_nodes
-from consensus.scheduler.forecast import Forecast
+from consensus.scheduler.forecast import Forecast, copy_inputs
 from consensus.scheduler.placement.architecture import unrunnable_update
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
@@ -305,7 +305,9 @@ class ServiceOperations:
         forecast = Forecast(state, observed, command.at_ms)
         placed, warnings = await trio.to_thread.run_sync(with_placements, forecast, command, plans)
         projects = {spec.project for spec in request.specs}
-        return placed, warnings, tuple(failover_plans(self._replica.state, forecast.situation(), projects))
+        before, _ = copy_inputs(self._replica.state, self._observed.view())
+        failover = await trio.to_thread.run_sync(lambda: tuple(failover_plans(before, forecast.situation(), projects)))
+        return placed, warnings, failover
 
     async def _host_warnings(self, request: DeployRequest) -> tuple[str, ...]:
         """Return the placement warnings of a deploy that creates a service with a tie to its host."""

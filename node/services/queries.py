@@ -5,7 +5,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
-from consensus.scheduler.failover.status import failover_views, uses_failover
+from consensus.scheduler.failover.status import uses_failover
 from consensus.state.cluster import ServiceRecord
 from node.cluster.secrets.spec_credentials import SpecCredentials
 from node.core.observed_state_watch import WatchedObservedTable
@@ -25,6 +25,7 @@ from orca.model.core_api_view import (
     ServiceView,
     StatusReply,
 )
+from orca.model.failover_view import FailoverView
 from orca.model.ids import (
     ClusterId,
     ProjectName,
@@ -83,13 +84,17 @@ class ServiceQueries:
 
     async def services(self, project: ProjectName | None = None, only: tuple[ServiceId, ...] = ()) -> ServicesReply:
         """Return services sorted by ID: all, those of `project`, or those in `only` that exist."""
+        observation = self._reader.observation()
+        failover: tuple[FailoverView, ...] = ()
+        if uses_failover(self._replica.state):
+            projects = {project} if project is not None else {split_service_id(service)[0] for service in only}
+            # A deploy asks for its services after every change, and must not wait for new forecasts each time.
+            failover = await self._replica.verdicts.views(projects, may_lag=bool(only))
+
         known = self._replica.state.services
         chosen = [known[name] for name in sorted(set(only) or known) if name in known]
         if project is not None:
             chosen = [record for record in chosen if record.spec.project == project]
-        observation = self._reader.observation()
-        projects = {project} if project is not None else {split_service_id(service)[0] for service in only}
-        failover = failover_views(self._replica.situation(), projects) if uses_failover(self._replica.state) else ()
         services = await self._snapshot().services(chosen)
         expired_at_ms = None if project is None else self._replica.state.expired_copies.get(project)
         return ServicesReply(observation=observation, services=services, failover=failover, expired_at_ms=expired_at_ms)

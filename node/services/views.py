@@ -191,10 +191,12 @@ def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:
 def with_pool_reports_of(node: NodeView, projects: Collection[ProjectName]) -> NodeView:
     """Hide the other projects in a node's pool from a reader who is limited to `projects`."""
     pool, replace = node.facts.pool, msgspec.structs.replace
-    if pool is None or not projects:
+    if not projects:
         return node
-    copies = {project: report for project, report in pool.copies.items() if project in projects}
-    return replace(node, facts=replace(node.facts, pool=replace(pool, copies=copies)))
+    if pool is not None:
+        pool = replace(pool, copies={project: report for project, report in pool.copies.items() if project in projects})
+    unready = {project: why for project, why in node.facts.unready.items() if project in projects}
+    return replace(node, facts=replace(node.facts, pool=pool, unready=unready))
 
 
 def node_views(

@@ -6,7 +6,7 @@ import msgspec
 
 from orca.model.failover import PoolReport
 from orca.model.gpu import GpuFacts
-from orca.model.ids import NodeId
+from orca.model.ids import NodeId, ProjectName
 from orca.model.ingress_facts import IngressFacts
 from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu
@@ -63,6 +63,10 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     gpus: tuple[GpuFacts, ...] = ()
     failed_gpus: dict[str, str] = {}
     store_problem: str = ""
+    voters: tuple[NodeId, ...] = ()
+    """Those of the Raft group, while this node leads it."""
+    unready: dict[ProjectName, str] = {}
+    """Why it could not start a service of a project of which it is a standby."""
     memory_used_percent: int = 0
     held_ports: tuple[HeldPort, ...] = ()
     commit: str = ""

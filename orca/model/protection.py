@@ -25,7 +25,7 @@ class GapKind(OpenEnum):
     STANDBY = "standby"
     QUORUM = "quorum"
     PLACEMENT = "placement"
-    """No standby has the capacity or the architecture for the services."""
+    """A service that mounts the volumes could not be placed after a takeover."""
     VOLUME = "volume"
     HOST_TIE = "host-tie"
     """A service can run on only one node."""
@@ -41,6 +41,10 @@ class GapKind(OpenEnum):
     """The other nodes lack the room for everything that one node runs."""
     SPARE_NODE = "spare-node"
     """No third node could get a standby, so writes stop after a loss."""
+    UNREADY = "unready"
+    """A standby lacks an image, or could not mount a bind."""
+    ARCHITECTURE = "architecture"
+    """A standby has another architecture, on which a database's files are not safe."""
     UPGRADE = "upgrade"
 
 

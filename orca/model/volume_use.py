@@ -4,10 +4,11 @@ import re
 from typing import Final
 
 from orca.model.spec import ContainerImage, ExecCheck, PlacementStrategy, ServiceSpec
-from orca.model.storage import Volume
+from orca.model.storage import Volume, pinned_volumes
 
+_POSTGRES: Final = "postgres(ql)?|postgis|pgvector|timescaledb(-ha)?"
 _SERVERS: Final = (
-    "postgres(ql)?|postgis|pgvector|timescaledb(-ha)?|mysqld?|mariadbd?|percona|mongo(d|db)?|mssql|sqlservr|redis"
+    f"{_POSTGRES}|mysqld?|mariadbd?|percona|mongo(d|db)?|mssql|sqlservr|redis"
     "|redis-stack|valkey|keydb|dragonfly|etcd|clickhouse|cockroach|cassandra|scylla|couchdb|influxdb?2?|neo4j"
     "|elasticsearch|opensearch|meilisearch|qdrant|rabbitmq|(cp-)?kafka|redpanda|zookeeper|nats|prometheus|minio"
 )
@@ -20,11 +21,24 @@ def is_database_volume(spec: ServiceSpec, volume: Volume) -> bool:
     source = spec.source
     if volume.mount.read_only or not isinstance(source, ContainerImage):
         return False
+    return any(map(_PROGRAM.fullmatch, _program_names(source))) or _DATA_PATH.fullmatch(volume.mount.target) is not None
+
+
+def runs_postgres(spec: ServiceSpec) -> bool:
+    """Return whether the service keeps the files of a Postgres server, going by its image, command or data path."""
+    volumes = pinned_volumes(spec)
+    if not volumes or spec.is_job or not isinstance(spec.source, ContainerImage):
+        return False
+    if any(volume.mount.target.startswith("/var/lib/postgresql") for volume in volumes):
+        return True
+    return any(re.fullmatch(_POSTGRES, name) for name in _program_names(spec.source))
+
+
+def _program_names(source: ContainerImage) -> list[str]:
     words = (*(source.entrypoint or ()), *(source.command or ()))
     scripts = words[2:3] if words[1:2] == ("-c",) else ()
     programs = (program for script in scripts for program in re.findall(r"(?:^|exec |&& |; )([\w./-]+)", script))
-    names = (re.split("[:@]", name.rpartition("/")[2])[0] for name in (source.image, *words[:1], *programs))
-    return any(map(_PROGRAM.fullmatch, names)) or _DATA_PATH.fullmatch(volume.mount.target) is not None
+    return [re.split("[:@]", name.rpartition("/")[2])[0] for name in (source.image, *words[:1], *programs)]
 
 
 def expects_one_host(spec: ServiceSpec) -> bool:

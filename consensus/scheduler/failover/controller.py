@@ -16,11 +16,12 @@ from consensus.failover.ownership import (
     with_settings,
     working_owner,
 )
-from consensus.failover.reports import following_standbys, reports_of
+from consensus.failover.reports import Reports, following_standbys, reports_of
 from consensus.failover.volume_changes import advance_change, may_begin_change
 from consensus.scheduler.context import SchedulingContext, earliest
 from consensus.scheduler.failover.capacity import shortages
 from consensus.scheduler.failover.hostnames import new_hostnames
+from consensus.scheduler.failover.likeness import second_choices
 from consensus.scheduler.failover.members import (
     adjust_members,
     first_owner,
@@ -57,15 +58,15 @@ class FailoverPlan(NamedTuple):
     wake_at_ms: WallMs | None
 
 
-def plan_failover(situation: SchedulingContext, ids: IdSource) -> FailoverPlan:
-    """Return the next step of all groups."""
+def plan_failover(situation: SchedulingContext, ids: IdSource, only: Collection[str] | None = None) -> FailoverPlan:
+    """Return the next step of all groups, or `only` of those named."""
     state, now_ms = situation.state, situation.now_ms
     groups: dict[ProjectName, FailoverGroup | None] = {}
     stops: list[AllocationId] = []
     forgets: list[AllocationId] = []
     wakes: list[WallMs | None] = []
     hostnames: dict[ServiceId, tuple[str, ...]] = {}
-    for name, project in failover_projects(state).items():
+    for name, project in failover_projects(state, only).items():
         hostnames.update(new_hostnames(situation, project))
         before = state.failover.get(name)
         if before is None:
@@ -99,15 +100,32 @@ def gather_evidence(situation: SchedulingContext, project: FailoverProject, grou
     lost_at_ms = _owner_lost_at_ms(situation, project, group)
     is_lost = lost_at_ms is not None and situation.now_ms >= lost_at_ms
     volumes = group.volume_ids if group.change is None else group.change.volume_ids
+    leaving = leaving_members(situation, project, group, reports)
     return Evidence(
         reports=reports,
         now_ms=situation.now_ms,
         owner_name=state.nodes[group.owner].name if group.owner in state.nodes else "a removed node",
         owner_failed_at_ms=places.away.get(group.owner, lost_at_ms) if is_lost else None,
-        leaving=leaving_members(situation, project, group, reports),
-        lacking_room=frozenset(shortages(situation, project, group, group.members) if group.holds_responses else ()),
+        leaving=leaving,
+        lacking_room=_poor_owners(situation, project, group, reports, leaving),
         may_stop=not any(_is_running_job(situation, one) for one in _unfinished(situation, group.owner, volumes)),
     )
+
+
+def _poor_owners(
+    situation: SchedulingContext,
+    project: FailoverProject,
+    group: FailoverGroup,
+    reports: Reports,
+    leaving: frozenset[NodeId],
+) -> frozenset[NodeId]:
+    """Return the members that lack the room for the services, or are less like the owner than one that has it."""
+    if not group.holds_responses:
+        return frozenset()
+    lacking = frozenset(shortages(situation, project, group, group.members))
+    sound = {node for node, report in reports.items() if report.fault is CopyFault.NONE}
+    suitable = sound.intersection((group.owner, *group.synchronous)) - lacking - leaving
+    return lacking | second_choices(situation, project, group, sorted(suitable))
 
 
 def _owner_lost_at_ms(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> WallMs | None:

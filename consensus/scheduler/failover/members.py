@@ -9,6 +9,7 @@ from consensus.failover.ownership import RETRY_MS, is_pausing
 from consensus.failover.reports import Reports, following_standbys
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.capacity import shortages
+from consensus.scheduler.failover.likeness import Difference, difference
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_availability, check_node, check_static_fit
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
@@ -203,9 +204,11 @@ def _next_standby(situation: SchedulingContext, project: FailoverProject, group:
     zones = [sites[node].labels.get("zone") for node in group.members if node in sites]
     lacking_room = shortages(situation, project, group, (site.id for site in suitable))
 
-    def rank(site: NodeSnapshot) -> tuple[bool, int, int, NodeId]:
+    def rank(site: NodeSnapshot) -> tuple[bool, bool, int, Difference, int, NodeId]:
         copies = sum(site.id in other.members for other in state.failover.values())
-        return site.id in lacking_room, zones.count(site.labels.get("zone")), copies, site.id
+        in_zone = zones.count(site.labels.get("zone"))
+        unlike = difference(project, site.facts, sites[group.owner].facts)
+        return site.id in lacking_room, unlike.endangers_postgres, in_zone, unlike, copies, site.id
 
     return min(suitable, key=rank).id if suitable else None
 

@@ -61,7 +61,7 @@ def _why_no_owner(situation: SchedulingContext, project: FailoverProject, volume
     if away := [node for node in owners(state.volumes.get(volume)) if node not in situation.places.sites]:
         return f"its data is on {node_names(state, away)}, which is unreachable"
     holders = [site for site in sites if project.is_at(volume, site.id)] or sites
-    reasons = _describe((site, ownership_obstacle(state, project, volumes, site)) for site in holders)
+    reasons = describe_nodes((site, ownership_obstacle(state, project, volumes, site)) for site in holders)
     return reasons and f"no node can run all the services that mount the project's volumes ({reasons})"
 
 
@@ -84,9 +84,10 @@ def describe_missing_standby(situation: SchedulingContext, obstacles: dict[NodeI
         return ""
     if not obstacles:
         return "no other node is available; add one with `orca nodes add`, or bring back one that is down"
-    reasons = _describe((situation.places.sites[node], reason) for node, reason in obstacles.items())
+    reasons = describe_nodes((situation.places.sites[node], reason) for node, reason in obstacles.items())
     return f"no other node can have a standby ({reasons})"
 
 
-def _describe(reasons: Iterable[tuple[NodeSnapshot, str]]) -> str:
+def describe_nodes(reasons: Iterable[tuple[NodeSnapshot, str]]) -> str:
+    """List the first few nodes that have a reason."""
     return "; ".join(sorted(f"{site.facts.name}: {reason}" for site, reason in reasons if reason)[:_NODES_SHOWN])

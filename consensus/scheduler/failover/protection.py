@@ -1,38 +1,74 @@
 """Work out what a project that fails over would lose with any one server. No I/O."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+
+from msgspec.structs import replace
 
 from consensus.raft.quorum import quorum_size
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover.capacity import crowded_nodes, shortages
-from consensus.scheduler.failover.members import ownership_obstacle
+from consensus.scheduler.failover.loss_gaps import Gaps, loss_gaps
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.port_gaps import closed_port_gaps
 from consensus.scheduler.failover.service_gaps import service_gaps
-from consensus.scheduler.failover.volumes import FailoverProject
+from consensus.scheduler.failover.status import failover_view
+from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import host_tie
+from consensus.state.replicated_data.lookup import group_of_service
 from consensus.state.schema import explain_lag
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_groups import is_inside
 from consensus.state.volume_queries import data_nodes
 from consensus.subgroup.voter_selection import target_size
+from orca.model.architectures import image_architecture
 from orca.model.failover_view import FailoverState, FailoverView
-from orca.model.protection import GapKind, Protection, ProtectionGap, protection_with
+from orca.model.ids import ProjectName
+from orca.model.protection import GapKind, Protection, ProtectionGap, ProtectionLevel, protection_with
 from orca.model.roles_and_ca_states import NodeRole
-from orca.model.spec import ServiceSpec
+from orca.model.volume_use import runs_postgres
+
+
+class Verdicts:
+    """The gaps that show at present. The `undecided` projects could fail over, so they need `loss_gaps` too."""
+
+    def __init__(self, situation: SchedulingContext, only: Collection[str] = ()) -> None:
+        self.undecided: list[ProjectName] = []
+        self._views: list[FailoverView] = []
+        for name, project in failover_projects(situation.state, only or None).items():
+            view = failover_view(situation, name, project)
+            protection = protection_of(situation, project, view)
+            self._views.append(replace(view, protection=protection))
+            if protection is not None and protection.level is not ProtectionLevel.UNPROTECTED:
+                self.undecided.append(name)
+
+    def views(self, after_loss: Gaps) -> tuple[FailoverView, ...]:
+        """Return the views with their complete protection."""
+        views = []
+        for view in self._views:
+            protection = view.protection
+            if protection is not None and view.project in self.undecided:
+                protection = protection_with([*after_loss[view.project], *protection.gaps])
+            views.append(replace(view, protection=protection))
+        return tuple(views)
+
+
+def views_with_protection(situation: SchedulingContext, only: Collection[str] = ()) -> tuple[FailoverView, ...]:
+    """Return `failover_views` with their protection. This is too slow for an event loop; see `VerdictDriver`."""
+    verdicts = Verdicts(situation, only)
+    after_loss = loss_gaps(situation.state, situation.observed, situation.now_ms) if verdicts.undecided else {}
+    return verdicts.views(after_loss)
 
 
 def protection_of(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> Protection | None:
-    """Return the protection of the project in `view`; None if it does not ask for failover, or has no volumes."""
+    """Return a project's protection before any forecast; None if it does not ask for failover, or has no volumes."""
     if view.is_history_only or view.state in {FailoverState.UNNEEDED, FailoverState.ENDING}:
         return None
     state = situation.state
     gaps = [*_replication_gaps(view), *_quorum_gaps(situation)]
     if view.project in state.failover:
-        gaps += _placement_gaps(situation, project, state.failover[view.project])
-        gaps += _spare_node_gaps(situation, project, state.failover[view.project])
+        gaps += _readiness_gaps(situation, state.failover[view.project])
+        gaps += _architecture_gaps(situation, project, state.failover[view.project])
 
     if state.schema < SchemaGate.HELD_OUTPUT:
         problem = "nodes of an earlier release hold only the responses to POST, PUT, PATCH and DELETE"
@@ -62,68 +98,55 @@ def _quorum_gaps(situation: SchedulingContext) -> Iterator[ProtectionGap]:
     sites = situation.places.sites
     members = [node for node, record in state.nodes.items() if record.role is NodeRole.MEMBER]
     broken = [node for node in members if node not in sites or sites[node].facts.store_problem]
+    undialable = [node for node in members if node in sites and sites[node].facts.dial_problem]
 
-    # A working member takes the place of a voter that has failed.
-    voters = target_size(len(members), state.settings.voters)
-    working_voters = min(voters, len(members) - len(broken))
-    if working_voters > quorum_size(voters):
+    # Only the leader reports the voters. For a moment, so may the previous one.
+    groups = [site.facts.voters for site in sites.values() if site.facts.voters]
+    if not groups:
+        # During an election, or under a leader of 0.4.0, assume the best voters that could be chosen.
+        eligible = sorted((node for node in members if node not in undialable), key=lambda node: node in broken)
+        groups = [tuple(eligible[: target_size(len(eligible), state.settings.voters)])]
+    working = set(members).difference(broken)
+    if all(len(working.intersection(voters)) > quorum_size(len(voters)) for voters in groups):
         return
 
     if len(members) < 3:
         fix = "add nodes with `orca nodes add` until three can vote"
-    elif voters < 3:
-        fix = "let three nodes vote; see `orca quorum`"
+    elif broken or undialable:
+        fix = f"repair or replace {node_names(state, broken or undialable)}"
     else:
-        fix = f"repair or replace {node_names(state, broken)}"
+        fix = "let three nodes vote; see `orca quorum`"
     problem = "a takeover needs a quorum, which the loss of one more node would end"
     yield ProtectionGap(kind=GapKind.QUORUM, problem=problem, fix=fix)
 
 
-def _placement_gaps(
+def _readiness_gaps(situation: SchedulingContext, group: FailoverGroup) -> Iterator[ProtectionGap]:
+    """Yield what the standbys report. Any of them may take over, so one that is not ready is too many."""
+    for node in group.standbys:
+        facts = situation.observed.nodes.get(node)
+        if facts is not None and group.project in facts.unready:
+            problem = f"the standby on {facts.name} could not start a service ({facts.unready[group.project]})"
+            yield ProtectionGap(kind=GapKind.UNREADY, problem=problem, fix=f"change that on {facts.name}")
+
+
+def _architecture_gaps(
     situation: SchedulingContext, project: FailoverProject, group: FailoverGroup
 ) -> Iterator[ProtectionGap]:
-    """One suitable standby is enough. If another has newer data and takes over, it switches over to that one."""
-    sites = [situation.places.sites[node] for node in group.synchronous if node in situation.places.sites]
-    lacking = shortages(situation, project, group, group.synchronous)
-    reasons = {
-        site.facts.name: ownership_obstacle(situation.state, project, group.claimed_ids, site) or lacking.get(site.id)
-        for site in sites
-    }
-    if reasons and all(reasons.values()):
-        listed = "; ".join(f"{name} {reason}" for name, reason in sorted(reasons.items()))
-        yield ProtectionGap(
-            kind=GapKind.PLACEMENT,
-            problem=f"no standby could run its services ({listed})",
-            fix="change that on one of them, or add a suitable node and raise `failover.standbys`",
-        )
-    elif crowded := crowded_nodes(situation, project):
-        yield ProtectionGap(
-            kind=GapKind.CAPACITY,
-            problem=f"the other nodes lack the room for all that runs on {node_names(situation.state, crowded)}",
-            fix="add a node, or lower the services' reservations; `orca doctor --if-lost NODE` shows what would wait",
-        )
+    """Postgres starts on another architecture's files, but indexes such as pg_trgm's can then give wrong results."""
+    for spec in filter(runs_postgres, project.specs):
+        copies = group_of_service(situation.state, spec.id) or group
+        owner = situation.observed.nodes.get(copies.owner)
+        if owner is None:
+            continue
 
-
-def _spare_node_gaps(
-    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup
-) -> Iterator[ProtectionGap]:
-    """After the loss of one of two copies, held responses wait for a new standby, so a third node must suit it."""
-    if not group.settings.needs_standby:
-        return
-    reasons = {}
-    for site in situation.places.sites.values():
-        pool_problem = "" if site.facts.pool is None else site.facts.pool.problem
-        if reason := pool_problem or ownership_obstacle(situation.state, project, group.claimed_ids, site):
-            reasons[site.facts.name] = reason
-
-    # Other gaps describe a cluster that has too few nodes, or no suitable standby at all.
-    if reasons and len(situation.places.sites) - len(reasons) == 2:
-        name, reason = min(reasons.items())
-        yield ProtectionGap(
-            kind=GapKind.SPARE_NODE,
-            problem=f"only two nodes can have its data, so it accepts no writes while one is down ({name}: {reason})",
-            fix="change that, or add a suitable node",
-        )
+        sites = (situation.places.sites[node] for node in copies.members if node in situation.places.sites)
+        nodes = [site.facts for site in sites if check_static_fit(spec, site) is None]
+        if foreign := [node.name for node in nodes if node.architecture != owner.architecture]:
+            yield ProtectionGap(
+                kind=GapKind.ARCHITECTURE,
+                problem=f"the Postgres files of {spec.name} are not safe on the architecture of {', '.join(foreign)}",
+                fix=f"set `platform: linux/{image_architecture(owner.architecture)}` on it, and have three such nodes",
+            )
 
 
 def _stranded_services(situation: SchedulingContext, project: FailoverProject) -> Iterator[ProtectionGap]:
@@ -146,24 +169,6 @@ def _stranded_services(situation: SchedulingContext, project: FailoverProject) -
             problem = f"{spec.name} {reason}, which ties it to one node"
             fix = "remove that setting if the service can do without it; a port without an address is open to everyone"
             yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix=fix)
-        elif problem := _describe_only_node(situation, spec):
-            yield ProtectionGap(kind=GapKind.HOST_TIE, problem=problem, fix="change that, or add a suitable node")
-
-
-def _describe_only_node(situation: SchedulingContext, spec: ServiceSpec) -> str:
-    """Say why only one of several nodes can run a service, as for its architecture or labels; otherwise nothing."""
-    if spec.is_job or not spec.replicas:
-        return ""
-    suitable = []
-    example = ""
-    for site in situation.places.sites.values():
-        if misfit := check_static_fit(spec, site):
-            example = f"{site.facts.name}: {misfit.reason}"
-        else:
-            suitable.append(site.facts.name)
-        if len(suitable) > 1:
-            return ""
-    return f"{spec.name} can run only on {suitable[0]} ({example})" if suitable and example else ""
 
 
 def _dns_gaps(situation: SchedulingContext, project: FailoverProject) -> Iterator[ProtectionGap]:

@@ -15,7 +15,6 @@ from consensus.scheduler.failover.obstacles import (
     excluded_volumes,
     node_names,
 )
-from consensus.scheduler.failover.protection import protection_of
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
@@ -47,13 +46,13 @@ def uses_failover(state: ClusterState) -> bool:
 
 
 def failover_views(situation: SchedulingContext, only: Collection[str] = ()) -> tuple[FailoverView, ...]:
-    """Return the views of all projects that fail over, or `only` of those named."""
-    projects = failover_projects(situation.state)
-    return tuple(failover_view(situation, name, one) for name, one in projects.items() if not only or name in only)
+    """Return the views of all projects that fail over, or `only` of those named. They have no `protection`."""
+    projects = failover_projects(situation.state, only or None)
+    return tuple(failover_view(situation, name, one) for name, one in projects.items())
 
 
 def failover_view(situation: SchedulingContext, name: ProjectName, project: FailoverProject) -> FailoverView:
-    """Return the view of one project."""
+    """Return the view of one project, without its `protection`."""
     group = situation.state.failover.get(name)
     owner = first_owner(situation, project) if group is None else group.owner
     excluded = tuple(excluded_volumes(situation, project, group, owner))
@@ -70,7 +69,7 @@ def failover_view(situation: SchedulingContext, name: ProjectName, project: Fail
     )
     if group is not None:
         view = _GroupStatus(situation, project, group).complete(view)
-    return replace(view, protection=protection_of(situation, project, view))
+    return view
 
 
 class _GroupStatus:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from consensus.failover.ownership import is_pausing
 from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover.capacity import shortages
 from consensus.scheduler.failover.controller import gather_evidence
 from consensus.scheduler.failover.members import standby_obstacles
 from consensus.scheduler.failover.obstacles import describe_missing_standby
@@ -15,11 +16,16 @@ from orca.model.placement_and_drain_view import VolumeLeft
 
 
 def fit_successors(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> list[NodeId]:
-    """Return the standbys that could become the owner without loss and stay it, the most current first."""
-    evidence = gather_evidence(situation, project, situation.state.failover[view.project])
-    unsuitable = evidence.leaving | evidence.lacking_room
+    """Return the standbys that could become the owner without loss and stay it, the best first."""
+    group = situation.state.failover[view.project]
+    evidence = gather_evidence(situation, project, group)
+    # A user may choose a standby that is merely unlike the owner.
+    unsuitable = evidence.leaving.union(shortages(situation, project, group, evidence.lacking_room))
+
     fit = [one for one in view.standbys if one.is_following and one.is_synchronous and not one.fault]
-    fit.sort(key=lambda standby: -(standby.behind_since_ms or situation.now_ms))
+    fit.sort(
+        key=lambda standby: (standby.node in evidence.lacking_room, -(standby.behind_since_ms or situation.now_ms))
+    )
     return [standby.node for standby in fit if standby.node not in unsuitable]
 
 

@@ -131,10 +131,11 @@ class FailoverProject:
         return list({use.spec.id: use.spec for name in sorted(volumes) for use in self.uses.get(name, ())}.values())
 
 
-def failover_projects(state: ClusterState) -> dict[ProjectName, FailoverProject]:
-    """Return the projects that ask for failover, or still have a group."""
+def failover_projects(state: ClusterState, only: Collection[str] | None = None) -> dict[ProjectName, FailoverProject]:
+    """Return the projects that ask for failover, or still have a group: all, or `only` those named."""
     asking = {record.spec.project for record in state.services.values() if record.spec.failover is not None}
-    specs: dict[ProjectName, list[ServiceSpec]] = {name: [] for name in sorted(asking | state.failover.keys())}
+    names = sorted(asking | state.failover.keys())
+    specs: dict[ProjectName, list[ServiceSpec]] = {name: [] for name in names if only is None or name in only}
     for _, record in sorted(state.services.items()) if specs else ():
         if record.spec.project in specs and not is_run(record.spec):
             specs[record.spec.project].append(record.spec)

@@ -90,7 +90,11 @@ def hand_over(
     state: ClusterState, fingerprints: Mapping[str, str], source: NodeId, target: NodeId, at_ms: WallMs
 ) -> None:
     """Make `target` the owner of what `source` had of these volumes, and resume the services that had lost it."""
-    blocked = _blocked(state)
+    # A takeover calls this for every project, so it does not look at the services of the others.
+    projects = {volume.partition("/")[0] for volume in fingerprints}
+    specs = (record.spec for record in state.services.values())
+    blocked = [spec.id for spec in specs if spec.project in projects and losses_of(state, spec)]
+
     for volume in sorted(fingerprints):
         location = replace(_new_location(state, target), fingerprint=fingerprints[volume])
         _put_location(state, _rehomed(state.volumes[volume], source, target), location)

@@ -3,7 +3,6 @@
 import math
 from collections.abc import Awaitable, Callable, Sequence
 
-from consensus.scheduler.failover.status import failover_views
 from consensus.scheduler.moves.volume_moves import choose_target, target_refusal
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.volume_transfers import (
@@ -75,9 +74,9 @@ class VolumeOperations:
     async def list(self, request: InventoryRequest, *, asks_nodes: bool) -> VolumesReply:
         """List volumes. With `asks_nodes`, include their sizes and the volumes that the state does not track."""
         found = await self._inventory.collect(request) if asks_nodes else {}
+        failover = await self._context.replica.verdicts.views(request.projects)
         situation = self._context.replica.situation()
         views = volume_views(situation, _sizes(found), request.volume)
-        failover = failover_views(situation, request.projects)
         silent = (one.name for one in self._context.state.nodes.values() if asks_nodes and one.id not in found)
         return VolumesReply(
             observation=self._reader.observation(),

@@ -5,7 +5,6 @@ from typing import Final
 
 import trio
 
-from consensus.scheduler.failover.status import failover_views
 from consensus.scheduler.forecast import copy_inputs
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState
@@ -57,7 +56,7 @@ class LossPredictor:
         while report := await trio.to_thread.run_sync(lambda: next(reports, None), limiter=self._limiter):
             found.append(report)
 
-        views = failover_views(replica.situation(), caller.visible_projects)
+        views = await replica.verdicts.views(caller.visible_projects)
         protection = {str(view.project): view.protection for view in views if view.protection is not None}
         return NodeLossReply(observation=observation, nodes=tuple(found), protection=protection)
 

@@ -70,25 +70,24 @@ class Scenario:
     def replicas(self, record: ServiceRecord) -> Replicas:
         """Compare the replicas of a service before and after."""
         statuses = self.facts.observed.statuses
-        before = self._active(self.state, record)
-        after = [one for one in self._active(self.forecast.state, record) if one.node in self.remaining]
+        before = self._active(record)
+        after = self.forecast.active(record.id)
         lost = [one for one in before if one.node == self.node]
         others = [one for one in before if one.node in self.remaining]
         ready = [one for one in others if one.id in statuses and statuses[one.id].is_ready]
-        expected = len(others) if record.spec.is_global else min(record.replicas, len(lost) + len(others))
         evicted = self.forecast.evicted if self.keeps_quorum else ()
         return Replicas(
             lost=lost + [one for one in others if one.id in evicted],
             survivors=[one for one in ready if one.id not in evicted],
             replacements=[one for one in after if one.id not in self.state.allocations],
-            missing=max(0, expected - len(after)),
+            missing=self.forecast.missing(record),
         )
 
     def lost_digests(self, spec: ServiceSpec) -> list[str]:
         """Return the image and blobs of `spec` that no other node has."""
         return [one for one in cluster_digests(spec) if self.remaining.isdisjoint(self.facts.holders.get(one, ()))]
 
-    def _active(self, state: ClusterState, record: ServiceRecord) -> list[Allocation]:
+    def _active(self, record: ServiceRecord) -> list[Allocation]:
         statuses = self.facts.observed.statuses
-        wanted = (one for one in state.allocations_of(record.id) if one.desired is DesiredStatus.RUNNING)
+        wanted = (one for one in self.state.allocations_of(record.id) if one.desired is DesiredStatus.RUNNING)
         return [one for one in wanted if one.id not in statuses or statuses[one.id].phase not in TERMINAL_PHASES]

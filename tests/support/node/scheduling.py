@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode, Command
+from consensus.verdict_driver import VerdictDriver
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
 from node.app_data.backups.api_operations import BackupManager
@@ -36,6 +37,7 @@ class Admitted(World):
         super().__post_init__()
         for node in self.nodes:
             self.apply(AdmitNode(node=node.id, name=node.name, at_ms=WallMs(self.at_ms)))
+        self.verdicts = VerdictDriver(self.situation)
         self._fresh = itertools.count()
         self.volume_data: dict[RuntimeKind, VolumeData] = {}
         proposer = self.proposer = Proposer(self, self, self)
@@ -109,4 +111,5 @@ class Admitted(World):
     def lose(self, name: str) -> None:
         """The node called `name` is not heard of any more."""
         self.departed[NodeId(f"n-{name}")] = WallMs(self.at_ms)
+        self.last_facts.update({node.id: node for node in self.nodes if node.name == name})
         self.nodes = tuple(one for one in self.nodes if one.name != name)

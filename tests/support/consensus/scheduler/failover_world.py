@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from consensus.scheduler.failover.status import failover_views
+from consensus.scheduler.failover.protection import views_with_protection
 from consensus.scheduler.planner import make_plan
 from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.failover_records import FailoverPhase
@@ -30,17 +30,25 @@ def app(name="web", volume="data", failover=SETTING, **fields):
 class FailoverWorld(Admitted):
     """`faults` override the fields of a node's `CopyReport`, and `pools` those of its `PoolReport`, by node name."""
 
+    newest = None
+    """The standby that is ahead of the others when an owner fails."""
+
     @classmethod
     def running(cls, *specs, nodes="abc", schema=4, arm="", **pools):
         machines = {name: "aarch64" if name in arm else "x86_64" for name in nodes}
-        world = cls(nodes=tuple(replace(make_node(name), architecture=machines[name]) for name in nodes))
+        world = cls.empty([replace(make_node(name), architecture=machines[name]) for name in nodes], schema, **pools)
+        outcome = world.put(*(specs or (app(),)))
+        assert not outcome.error, outcome.message
+        world.run()
+        return world
+
+    @classmethod
+    def empty(cls, nodes, schema=5, **pools):
+        world = cls(nodes=tuple(nodes))
         world.faults, world.pools = {}, pools
         for node in world.nodes:
             world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=schema))
         world.order(RaiseSchema, to=schema)
-        outcome = world.put(*(specs or (app(),)))
-        assert not outcome.error, outcome.message
-        world.run()
         return world
 
     @property
@@ -48,12 +56,14 @@ class FailoverWorld(Admitted):
         return self.state.failover["shop"]
 
     def view(self):
-        (view,) = failover_views(self.situation())
+        (view,) = views_with_protection(self.situation())
         return view
 
     def services(self):
         views = tuple(service_view(self.state, record, self.statuses, "") for record in self.state.services.values())
-        return ServicesReply(observation=self.observation(), services=views, failover=failover_views(self.situation()))
+        return ServicesReply(
+            observation=self.observation(), services=views, failover=views_with_protection(self.situation())
+        )
 
     def order(self, command, **fields):
         outcome = self.apply(command(**self._stamp(), **fields))
@@ -96,7 +106,7 @@ class FailoverWorld(Admitted):
         if group.phase is FailoverPhase.ELECTING:
             return replace(
                 report,
-                final=SnapshotId(group.epoch, 7),
+                final=SnapshotId(group.epoch, 8 if node == self.newest and not group.is_switching_over else 7),
                 final_at_ms=min(self.departed.values(), default=self.at_ms) - 3000,
             )
         if node != group.owner:

@@ -62,6 +62,7 @@ class World(Cluster):
     host_responses: dict[NodeId, WallMs] = field(default_factory=dict)
     runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = field(default_factory=dict)
     stable_since: dict[NodeId, WallMs] = field(default_factory=dict)
+    last_facts: dict[NodeId, NodeFacts] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         super().__init__()
@@ -88,6 +89,7 @@ class World(Cluster):
             status_versions=self.versions,
             runtime_outages=self.runtime_outages,
             stable_since=self.stable_since,
+            last_facts=self.last_facts,
         )
 
     def fleet(self) -> NodeTable:

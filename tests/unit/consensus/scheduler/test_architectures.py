@@ -101,7 +101,7 @@ def test_project_on_three_nodes_of_its_architecture_is_protected_unless_a_servic
     world.run()
 
     (gap,) = world.view().protection.gaps
-    assert gap.problem.startswith("web can run only on a")
+    assert gap.problem.startswith("web would stay down without a")
 
 
 def test_platform_and_architectures_need_schema_5_but_keep_the_replicas_and_their_host():

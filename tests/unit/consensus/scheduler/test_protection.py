@@ -3,7 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus.state.commands import ConfirmVolume
+from consensus import verdict_driver
+from consensus.scheduler.failover.switchover import fit_successors
+from consensus.scheduler.failover.volumes import failover_projects
+from consensus.state.commands import ConfirmVolume, CordonNode
+from consensus.state.commands.failover import SwitchProject
 from consensus.state.kept_hostnames import kept_hostname
 from orca.cli.output.failover import summary_line
 from orca.model.failover import SnapshotId
@@ -13,6 +17,8 @@ from orca.model.network_options import NetworkOptions
 from orca.model.route_rules import RouteRules
 from orca.model.spec import (
     ContainerImage,
+    DependencyCondition,
+    DependencySpec,
     MountKind,
     MountSpec,
     PlacementSpec,
@@ -23,6 +29,7 @@ from orca.model.spec import (
 )
 from orca.model.storage import local_volumes
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
+from tests.support.consensus.scheduler.fake_world import make_node
 from tests.unit.node.services.test_failover_predictions import plan
 
 PUBLISHED = PortSpec(port=80, host_port=8080)
@@ -119,13 +126,17 @@ def test_project_is_not_protected_if_no_standby_has_room():
 
 
 @pytest.mark.parametrize("project", ["shop", "other"])
-@pytest.mark.parametrize(("workers", "expected"), [(5, ("protected", [])), (6, ("partly protected", ["capacity"]))])
+@pytest.mark.parametrize(("workers", "expected"), [(5, "protected"), (6, "not protected")])
 def test_replicas_without_volumes_need_room_after_a_loss_too(project, workers, expected):
     third = Resources(memory_bytes=running().nodes[0].memory_bytes * 3 // 10)
     world = running(replace(app(), resources=third))
     world.put(replace(app("worker", volume="", failover=None, replicas=workers), project=project, resources=third))
     world.run()
-    assert verdict(world) == expected
+    assert world.view().protection.label == expected
+
+    world.lose(world.view().owner_name)
+    world.run(20)
+    assert bool(world.state.allocations_of("shop/web")) == (expected == "protected")
 
 
 def test_running_container_passes_its_hostname_on_also_without_failover_and_after_a_removal():
@@ -175,3 +186,113 @@ def test_reader_of_files_outside_the_pool_is_an_exception():
         ConfirmVolume(at_ms=world.at_ms, volume=volume.id, node=replica.node, fingerprint="1", path=volume.path)
     )
     assert verdict(world) == ("partly protected", ["host-tie"])
+
+
+def deployed(world, *specs):
+    assert not world.put(*specs).error
+    world.run()
+    return world
+
+
+def test_service_whose_only_other_node_is_full_is_an_exception():
+    large = Resources(memory_bytes=5 * 2**30)
+    filler = app("filler", volume="", failover=None, placement=PlacementSpec(node="b"))
+    worker = app("worker", volume="", placement=PlacementSpec(constraints=("name in (a, b)",)))
+    world = deployed(running(), replace(filler, project="other", resources=large))
+
+    (gap,) = deployed(world, replace(worker, resources=large)).view().protection.gaps
+    assert gap.problem.startswith("worker would stay down without a (no eligible node: b has 3")
+
+
+def test_service_with_a_replica_on_every_node_can_do_without_one():
+    front = app("front", volume="", replicas=3, placement=PlacementSpec(copies_per_node_max=1))
+    assert verdict(running(app(), front)) == ("protected", [])
+
+
+def test_cordoned_node_is_no_spare():
+    world = FailoverWorld.empty(map(make_node, "abc"))
+    world.order(CordonNode, node="n-c")
+    (gap,) = deployed(world, app()).view().protection.gaps
+    assert "no writes while one is down (c: is cordoned)" in gap.problem
+
+
+def test_undialable_node_is_no_voter():
+    third = make_node("c", accepts_work=False, dial_problem="peers cannot connect")
+    world = deployed(FailoverWorld.empty([make_node("a"), make_node("b"), third]), app())
+    assert [gap.fix for gap in world.view().protection.gaps] == ["repair or replace c"]
+
+
+def test_dead_voter_counts_until_the_leader_has_replaced_it():
+    world = running(nodes="abcd")
+    world.lose("d")
+    for third, expected in (("n-d", ["quorum"]), ("n-c", [])):
+        world.nodes = (replace(world.nodes[0], voters=("n-a", "n-b", third)), *world.nodes[1:])
+        assert verdict(world)[1] == expected
+
+
+def test_standby_that_reports_a_lack_is_an_exception():
+    world = running()
+    world.nodes = (*world.nodes[:2], replace(world.nodes[2], unready={"shop": "web: no such image"}))
+    assert verdict(world) == ("partly protected", ["unready"])
+
+
+def test_healthy_project_shows_no_passing_gap_during_its_deploy_and_an_update():
+    world = FailoverWorld.empty(map(make_node, "abc"))
+    needs = (DependencySpec(service="db", condition=DependencyCondition.HEALTHY),)
+    for image in ("web:1", "web:2"):
+        clients = (app(image=image), app("front", volume="", image=image))
+        world.put(app("db", volume="db", image=image), *(replace(spec, depends_on=needs) for spec in clients))
+        for _ in range(30):
+            world.report_pools()
+            if not world.think() and not world.obey():
+                world.wait()
+            if world.view().state.value == "protected":
+                assert verdict(world) == ("protected", [])
+        assert world.serving("shop/front")
+
+
+@pytest.mark.parametrize("has_newer_data", [False, True])
+@pytest.mark.parametrize(
+    ("unlike", "knows_owner"),
+    [
+        ({"architecture": "aarch64", "memory_bytes": 2**29}, True),
+        ({"architecture": "aarch64", "memory_bytes": 2**29}, False),
+        ({"architecture": "aarch64", "memory_bytes": 2**35}, True),
+        ({"cpu_milli": 1000}, True),
+    ],
+)
+def test_takeover_ends_on_a_node_like_the_former_owner(unlike, knows_owner, has_newer_data):
+    world = deployed(FailoverWorld.empty([make_node("a"), replace(make_node("b"), **unlike), make_node("c")]), app())
+    newest = SnapshotId(world.group.epoch, 8 if has_newer_data else 7)
+    world.faults["b"] = {"final": newest}
+
+    world.lose("a")
+    if not knows_owner:
+        world.last_facts.clear()
+    world.run(20)
+    assert (world.group.owner, world.group.takeover.is_planned) == ("n-c", has_newer_data)
+    assert newest in world.group.ancestors
+
+
+def test_project_stays_on_an_unlike_node_that_a_user_chose():
+    world = running(arm="b")
+    assert fit_successors(world.situation(), failover_projects(world.state)["shop"], world.view()) == ["n-c", "n-b"]
+    world.order(SwitchProject, project="shop", node="n-b")
+    world.run(20)
+    assert world.group.owner == "n-b"
+
+
+def test_postgres_gets_standbys_of_its_architecture_or_an_exception():
+    database = app("db", image="postgres:17")
+    assert verdict(running(database, nodes="abcd", arm="b")) == ("protected", [])
+    assert verdict(running(database, arm="b")) == ("partly protected", ["architecture"])
+
+
+async def test_forecasts_are_repeated_only_after_a_change_that_matters(monkeypatch):
+    world, runs, forecast = running(), [], verdict_driver.loss_gaps
+    monkeypatch.setattr(verdict_driver, "loss_gaps", lambda *inputs: runs.append(inputs) or forecast(*inputs))
+
+    for changes, expected in (({}, 1), ({"memory_used_percent": 50}, 1), ({"accepts_work": False}, 2)):
+        world.nodes = tuple(replace(node, **changes) for node in world.nodes)
+        assert await world.verdicts.views() == (world.view(),)
+        assert len(runs) == expected
