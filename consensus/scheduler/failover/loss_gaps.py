@@ -99,8 +99,12 @@ class _Loss:
             return False
         if replicates_itself(spec) or restore_hold(self._before, spec.id) or self._is_tied(spec, group):
             return False
+        if self._forecast.missing(record):
+            return True
+
         # One that has yet to start, as when it waits for a dependency, only needs a node that would take it.
-        return self._forecast.missing(record) > 0 or (spec.id in self._forecast.blocked and not self._fits(spec))
+        alone = replace(spec, placement=replace(spec.placement, beside=()))
+        return spec.id in self._forecast.blocked and not self._fits(alone)
 
     def _is_tied(self, spec: ServiceSpec, group: FailoverGroup) -> bool:
         """Return whether a setting or a volume keeps the service on one node. `protection` names those ties."""
@@ -125,7 +129,9 @@ class _Loss:
         return is_replaced or self._forecast.missing(self._before.services[spec.id]) > 0
 
     def _service_gap(self, spec: ServiceSpec, *, is_pooled: bool) -> ProtectionGap:
-        reason = self._forecast.blocked.get(spec.id, "its `disconnect` settings keep it from being replaced")
+        reason = self._forecast.blocked.get(spec.id, "the scheduler does not replace it")
+        if spec.disconnect.replace_after_s is None and not is_pooled:
+            reason = "`disconnect.replace_after` keeps it from being replaced"
         problem = f"{spec.name} would stay down without {self._name} ({reason})"
         if is_pooled:
             fix = f"{_NODE_FIX} and raise `failover.standbys`"

@@ -209,6 +209,13 @@ def test_service_with_a_replica_on_every_node_can_do_without_one():
     assert verdict(running(app(), front)) == ("protected", [])
 
 
+@pytest.mark.parametrize("refusing", ["b", "c"])
+def test_each_standby_that_could_win_the_election_must_work(refusing):
+    world = running()
+    world.nodes = tuple(replace(node, accepts_work=node.name != refusing) for node in world.nodes)
+    assert verdict(world) == ("not protected", ["placement"])
+
+
 def test_cordoned_node_is_no_spare():
     world = FailoverWorld.empty(map(make_node, "abc"))
     world.order(CordonNode, node="n-c")

@@ -172,10 +172,6 @@ def count_members(situation, count_voters=protection._quorum_gaps):
     return count_voters(situation) if len(situation.state.nodes) < 3 else ()
 
 
-def trust_the_best_standby(self, node, _winner, lose=forecast.Forecast.lose):
-    lose(self, node)
-
-
 def ignore_constraints(self, record, group, stays_down=loss_gaps._Loss._stays_down):
     return stays_down(self, record, group) and not self._fits(replace(record.spec, placement=PlacementSpec()))
 
@@ -185,13 +181,12 @@ def take_any_node_for_a_spare(self, _group):
 
 
 FAULTS = {
-    "counts members": (protection, "_quorum_gaps", count_members, "the quorum is lost", 0),
-    "ignores constraints": (loss_gaps._Loss, "_stays_down", ignore_constraints, "stays down", 0),
+    "counts members": (protection, "_quorum_gaps", count_members, "the quorum is lost", 2),
+    "ignores constraints": (loss_gaps._Loss, "_stays_down", ignore_constraints, "stays down", 26),
     "any node is a spare": (loss_gaps._Loss, "_has_standby", take_any_node_for_a_spare, "no write", 0),
-    "one election": (forecast.Forecast, "lose", trust_the_best_standby, "stays down", 0),
-    "ignores reports": (protection, "_readiness_gaps", lambda *_: (), "lacks the image", 0),
-    "moves Postgres": (protection, "_architecture_gaps", lambda *_: (), "Postgres", 0),
-    "any new owner": (controller, "second_choices", lambda *_: set(), "unlike", 0),
+    "ignores reports": (protection, "_readiness_gaps", lambda *_: (), "lacks the image", 22),
+    "moves Postgres": (protection, "_architecture_gaps", lambda *_: (), "Postgres", 1),
+    "any new owner": (controller, "second_choices", lambda *_: set(), "unlike", 36),
 }
 """Where each fault is planted, the failure that it causes, and a seed that is known to show it."""
 

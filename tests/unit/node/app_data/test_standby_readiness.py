@@ -24,7 +24,10 @@ def start_standby(nursery, spec, fetch, data_path):
 
 
 async def test_download_is_reported_only_if_it_takes_long(nursery, autojump_clock, tmp_path):
-    node = start_standby(nursery, PINNED, lambda _spec: trio.sleep(GRACE_S * 2), tmp_path)
+    async def fetch(_spec):
+        await trio.sleep(GRACE_S * 2)
+
+    node = start_standby(nursery, PINNED, fetch, tmp_path)
     for expected in ({}, {"shop": "web: it is still fetching the image and files"}, {}):
         await trio.sleep(GRACE_S - 1)
         assert node.facts.unready == expected
@@ -54,6 +57,9 @@ async def test_pruned_image_is_reported_until_it_can_be_fetched_again(nursery, a
 async def test_bind_that_could_not_be_mounted_is_reported(
     nursery, autojump_clock, monkeypatch, tmp_path, source, fields, is_ready
 ):
+    async def fetch(_spec):
+        """The image is there."""
+
     async def run_inline(call, *arguments, **_options):
         return call(*arguments)
 
@@ -61,8 +67,6 @@ async def test_bind_that_could_not_be_mounted_is_reported(
     (tmp_path / "file").touch()
     bind = MountSpec(kind=MountKind.BIND, source=str(tmp_path / source), target="/files", **fields)
 
-    node = start_standby(
-        nursery, app(mounts=(*app().mounts, bind)), lambda _spec: trio.lowlevel.checkpoint(), tmp_path / "home/orca"
-    )
+    node = start_standby(nursery, app(mounts=(*app().mounts, bind)), fetch, tmp_path / "home/orca")
     await trio.sleep(10)
     assert (bind.source not in node.facts.unready.get("shop", "")) == is_ready
