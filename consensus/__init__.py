@@ -5,6 +5,7 @@
 - `scheduler` turns desired and observed state into plans on the leader; `periodic_leader_tasks` are its other periodic
   jobs.
 - `subgroup` selects the voters, and checks whether it is safe to force a new quorum.
+- `verdict` decides whether a project that fails over is protected.
 - `feed` streams committed entries from any node to non-voters.
 - `log_store_interface` defines the log store. `node.store.raft_log_store` implements it in its own file, because LMDB
   syncs twice per commit and syncs dominate write latency. While the disk is full or failing, the node does not vote and

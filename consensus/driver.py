@@ -60,7 +60,7 @@ from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.capacity import NodeTable
 from consensus.state.cluster import ClusterState, Outcome
-from consensus.verdict_driver import VerdictDriver
+from consensus.verdict.driver import VerdictDriver
 from orca.clock_rng_ids import Clock
 from orca.errors import ConflictError, OrcaError, StoreCorruptError, StoreFullError, StoreStalledError
 from orca.model.ids import LogIndex, NodeId, ServiceId

@@ -97,10 +97,11 @@ class Forecast:
             state.services[record.id] = replace(record, revisions=(*record.revisions[:-1], current))
         self._settle()
 
-    def lose(self, node: NodeId, winner: int | None = None) -> None:
+    def lose(self, node: NodeId, winner: int | None = None, only: set[ProjectName] | None = None) -> None:
         """Reschedule as if `node` failed for good, and every node that is down already stayed so.
 
         In each election, the witness with the index `winner` has the newest data. By default all have the same.
+        With `only`, the other projects stay as they are.
         """
         observed = self._observed
         self._winner = winner
@@ -119,6 +120,8 @@ class Forecast:
         for gone in sorted(self.state.nodes.keys() - observed.nodes.keys()):
             observed.departed[gone] = _LONG_AGO
             self.affected |= projects_on(self.state, gone)
+        if only is not None:
+            self.affected &= only
 
         # Replicas without data are replaced before a standby takes over, and may use up the room that it needs.
         if any(group.owner == node for group in self.state.failover.values()):

@@ -109,7 +109,7 @@ def _mounted_by_replica(state: ClusterState, node: NodeId, owned: dict[str, Volu
 def allocations_using(state: ClusterState, node: NodeId, volumes: Collection[str]) -> list[Allocation]:
     """Return the allocations on `node` that mount one of `volumes`, whatever their status."""
     # The IDs of volumes and of services both begin with their project, which rules out most allocations cheaply.
-    projects = tuple({volume.partition("/")[0] + "/" for volume in volumes})
+    projects = tuple(sorted({volume.partition("/")[0] + "/" for volume in volumes}))
     return [
         one
         for one in state.allocation_table.of_node(node).values()

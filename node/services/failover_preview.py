@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterator
 
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover.protection import views_with_protection
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.cluster import ClusterState
+from consensus.verdict.views import views_with_protection
 from orca.model.failover_view import FailoverView
 from orca.model.ids import ProjectName, ServiceId
 from orca.model.plan_view import FailoverPlan, PoolRoom

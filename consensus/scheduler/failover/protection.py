@@ -1,17 +1,13 @@
-"""Work out what a project that fails over would lose with any one server. No I/O."""
+"""Find the gaps in a project's protection that need no forecast. `consensus.verdict` adds the others. No I/O."""
 
-from collections.abc import Collection, Iterator
-
-from msgspec.structs import replace
+from collections.abc import Iterator
 
 from consensus.raft.quorum import quorum_size
 from consensus.scheduler.context import SchedulingContext
-from consensus.scheduler.failover.loss_gaps import Gaps, loss_gaps
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.port_gaps import closed_port_gaps
 from consensus.scheduler.failover.service_gaps import service_gaps
-from consensus.scheduler.failover.status import failover_view
-from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
+from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import host_tie
@@ -23,41 +19,9 @@ from consensus.state.volume_queries import data_nodes
 from consensus.subgroup.voter_selection import target_size
 from orca.model.architectures import image_architecture
 from orca.model.failover_view import FailoverState, FailoverView
-from orca.model.ids import ProjectName
-from orca.model.protection import GapKind, Protection, ProtectionGap, ProtectionLevel, protection_with
+from orca.model.protection import GapKind, Protection, ProtectionGap, protection_with
 from orca.model.roles_and_ca_states import NodeRole
 from orca.model.volume_use import runs_postgres
-
-
-class Verdicts:
-    """The gaps that show at present. The `undecided` projects could fail over, so they need `loss_gaps` too."""
-
-    def __init__(self, situation: SchedulingContext, only: Collection[str] = ()) -> None:
-        self.undecided: list[ProjectName] = []
-        self._views: list[FailoverView] = []
-        for name, project in failover_projects(situation.state, only or None).items():
-            view = failover_view(situation, name, project)
-            protection = protection_of(situation, project, view)
-            self._views.append(replace(view, protection=protection))
-            if protection is not None and protection.level is not ProtectionLevel.UNPROTECTED:
-                self.undecided.append(name)
-
-    def views(self, after_loss: Gaps) -> tuple[FailoverView, ...]:
-        """Return the views with their complete protection."""
-        views = []
-        for view in self._views:
-            protection = view.protection
-            if protection is not None and view.project in self.undecided:
-                protection = protection_with([*after_loss[view.project], *protection.gaps])
-            views.append(replace(view, protection=protection))
-        return tuple(views)
-
-
-def views_with_protection(situation: SchedulingContext, only: Collection[str] = ()) -> tuple[FailoverView, ...]:
-    """Return `failover_views` with their protection. This is too slow for an event loop; see `VerdictDriver`."""
-    verdicts = Verdicts(situation, only)
-    after_loss = loss_gaps(situation.state, situation.observed, situation.now_ms) if verdicts.undecided else {}
-    return verdicts.views(after_loss)
 
 
 def protection_of(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> Protection | None:

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from consensus.scheduler.context import SchedulingContext, build_context
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode, Command
-from consensus.verdict_driver import VerdictDriver
+from consensus.verdict.driver import VerdictDriver
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
 from node.app_data.backups.api_operations import BackupManager

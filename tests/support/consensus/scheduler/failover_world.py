@@ -2,10 +2,10 @@
 
 from msgspec.structs import replace
 
-from consensus.scheduler.failover.protection import views_with_protection
 from consensus.scheduler.planner import make_plan
 from consensus.state.commands import AdmitNode, RaiseSchema
 from consensus.state.failover_records import FailoverPhase
+from consensus.verdict.views import views_with_protection
 from node.services.views import service_view
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import ServicesReply

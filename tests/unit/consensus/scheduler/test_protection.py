@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from consensus import verdict_driver
 from consensus.scheduler.failover.switchover import fit_successors
 from consensus.scheduler.failover.volumes import failover_projects
 from consensus.state.commands import ConfirmVolume, CordonNode
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.kept_hostnames import kept_hostname
+from consensus.verdict import driver as verdict_driver
 from orca.cli.output.failover import summary_line
 from orca.model.failover import SnapshotId
 from orca.model.ingress import IngressSpec, RelayedPort
@@ -251,8 +251,8 @@ def test_healthy_project_shows_no_passing_gap_during_its_deploy_and_an_update():
         world.put(app("db", volume="db", image=image), *(replace(spec, depends_on=needs) for spec in clients))
         for _ in range(30):
             world.report_pools()
-            if not world.think() and not world.obey():
-                world.wait()
+            if not world.think() and not world.obey() and not world.wait():
+                break
             if world.view().state.value == "protected":
                 assert verdict(world) == ("protected", [])
         assert world.serving("shop/front")
@@ -303,3 +303,12 @@ async def test_forecasts_are_repeated_only_after_a_change_that_matters(monkeypat
         world.nodes = tuple(replace(node, **changes) for node in world.nodes)
         assert await world.verdicts.views() == (world.view(),)
         assert len(runs) == expected
+
+
+async def test_verdict_follows_a_rival_that_takes_the_room():
+    large = Resources(memory_bytes=5 * 2**30)
+    world = running(replace(app(), resources=large))
+    for replicas, expected in ((0, "protected"), (2, "not protected"), (1, "protected")):
+        deployed(world, replace(app(volume="", failover=None, replicas=replicas), project="other", resources=large))
+        (view,) = await world.verdicts.views()
+        assert view.protection.label == expected

@@ -8,12 +8,14 @@ import copy
 import random
 
 import pytest
+import trio
 from msgspec.structs import replace
 
 from consensus.scheduler import forecast
-from consensus.scheduler.failover import controller, loss_gaps, protection
+from consensus.scheduler.failover import controller, protection
 from consensus.scheduler.failover.status import failover_views
 from consensus.state.commands import AdmitNode, CordonNode
+from consensus.verdict import loss_gaps
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import FailoverSpec
 from orca.model.protection import GapKind
@@ -86,7 +88,7 @@ def hosts(world, service):
 
 
 def gaps_of(world):
-    (view,) = protection.views_with_protection(world.situation(), ["shop"])
+    (view,) = trio.run(world.verdicts.views, ["shop"])
     return view.protection.gaps
 
 

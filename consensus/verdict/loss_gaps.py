@@ -3,7 +3,7 @@
 Only the scheduler decides what would run where. This module compares its result with the present, and explains it.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final, TypeAlias
 
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import host_tie
 from consensus.state.volume_queries import data_nodes
+from consensus.verdict.inputs import rival_projects
 from orca.model.failover import CopyFault
 from orca.model.ids import NodeId, ProjectName
 from orca.model.protection import GapKind, ProtectionGap
@@ -32,25 +33,33 @@ Gaps: TypeAlias = dict[ProjectName, list[ProtectionGap]]
 _NODE_FIX: Final = "change that, or add a suitable node"
 
 
-def loss_gaps(state: ClusterState, observed: ObservedState, now_ms: WallMs) -> Gaps:
-    """Return the gaps of the projects that have a protected group. Each has only its first gap of a kind."""
-    names = [name for name, group in state.failover.items() if group.holds_responses and group.is_protected]
-    projects = failover_projects(state)
-    gaps: dict[ProjectName, dict[GapKind, ProtectionGap]] = {name: {} for name in names}
-    for node in sorted(observed.nodes):
-        if projects_on(state, node).isdisjoint(names):
-            continue
+def loss_gaps(state: ClusterState, observed: ObservedState, now_ms: WallMs, names: Collection[ProjectName]) -> Gaps:
+    """Return the gaps of the projects `names` and of their rivals. Each has only its first gap of a kind."""
+    rivals = rival_projects(state, observed)
+    wanted = _with_rivals(set(names), rivals)
+    projects = failover_projects(state, wanted.intersection(state.failover))
+    gaps: dict[ProjectName, dict[GapKind, ProtectionGap]] = {name: {} for name in projects}
 
-        # Chance decides which standby has the newest data and so takes over. Each of them has to work.
-        choices = [len(group.witnesses) for group in state.failover.values() if group.owner == node]
-        for winner in range(max([1, *choices])):
+    for node in sorted(observed.nodes):
+        owned = [state.failover[name] for name in projects if state.failover[name].owner == node]
+        concerned = wanted & projects_on(state, node)
+        winner = 0
+        while concerned:
             forecast = Forecast(state, observed, now_ms)
-            forecast.lose(node, winner)
+            forecast.lose(node, winner, only=_with_rivals(concerned, rivals))
             loss = _Loss(state, forecast, node, observed.nodes[node].name)
-            for name in sorted(forecast.affected.intersection(names)):
+            for name in sorted(forecast.affected.intersection(projects)):
                 for gap in loss.gaps_of(name, projects[name]):
                     gaps[name].setdefault(gap.kind, gap)
+
+            # Chance decides which standby has the newest data and so takes over. Each of them has to work.
+            winner += 1
+            concerned = {group.project for group in owned if winner < len(group.witnesses)}
     return {name: list(by_kind.values()) for name, by_kind in gaps.items()}
+
+
+def _with_rivals(names: set[ProjectName], rivals: set[ProjectName]) -> set[ProjectName]:
+    return names if rivals.isdisjoint(names) else names | rivals
 
 
 class _Loss:

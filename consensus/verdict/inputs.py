@@ -1,0 +1,74 @@
+"""Find what the forecast of a project depends on. No I/O."""
+
+from collections import defaultdict
+
+from msgspec.structs import replace
+
+from consensus.failover.ownership import is_pausing
+from consensus.failover.reports import reports_of
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.observed_state import ObservedState
+from consensus.scheduler.placement.feasible import PublishedPort, Usage, published_ports
+from consensus.state.cluster import ClusterState
+from orca.model.ids import ProjectName
+from orca.model.node import NodeFacts
+
+
+def rival_projects(state: ClusterState, observed: ObservedState) -> set[ProjectName]:
+    """Return the projects that could take each other's room or host ports, and so must be forecast together."""
+    rivals: set[ProjectName] = set()
+    reserving: set[ProjectName] = set()
+    publishers: dict[PublishedPort, set[ProjectName]] = defaultdict(set)
+    total = Usage()
+    for record in state.services.values():
+        for revision in filter(None, (record.current, record.base)):
+            spec = revision.spec
+            total.add(spec, max(1, record.replicas))
+            if spec.resources.memory_bytes or spec.resources.cpu_milli:
+                reserving.add(spec.project)
+            if spec.resources.gpu is not None:
+                rivals.add(spec.project)
+            for port in published_ports(spec):
+                publishers[port].add(spec.project)
+
+    nodes = observed.nodes.values()
+    if any(total.memory_bytes > node.memory_bytes or total.cpu_milli > node.cpu_milli for node in nodes):
+        rivals |= reserving
+    return rivals.union(*(projects for projects in publishers.values() if len(projects) > 1))
+
+
+def forecast_inputs(situation: SchedulingContext) -> dict[ProjectName, object]:
+    """Return for each project with a group a value that changes when its forecast may."""
+    state = situation.state
+    own = _own_inputs(situation)
+    rivals = rival_projects(state, situation.observed)
+    of_rivals = [own[name] for name in sorted(rivals)]
+
+    nodes = [_without_measurements(facts) for facts in situation.observed.nodes.values()]
+    tables = (dict(state.nodes), dict(state.leftovers), dict(state.restores), dict(state.postgres))
+    shared = (state.schema, state.settings, nodes, tables)
+    return {name: (shared, of_rivals if name in rivals else own[name]) for name in state.failover}
+
+
+def _own_inputs(situation: SchedulingContext) -> dict[str, list[object]]:
+    state = situation.state
+    own: dict[str, list[object]] = defaultdict(list)
+    for record in state.services.values():
+        own[record.spec.project].append(record)
+        for replica in situation.allocations[record.id]:
+            status = situation.statuses.get(replica.id)
+            own[record.spec.project].append((replica, status and (status.phase, status.is_ready)))
+
+    for volume in state.volumes.values():
+        own[volume.id.partition("/")[0]].append(volume)
+
+    for name, group in state.failover.items():
+        own[name].append((group, is_pausing(group, situation.now_ms)))
+        for node, report in reports_of(group, situation.observed.nodes).items():
+            own[name].append((node, replace(report, daily_write_bytes=0, behind_since_ms={})))
+    return own
+
+
+def _without_measurements(facts: NodeFacts) -> NodeFacts:
+    pool = facts.pool and replace(facts.pool, room_bytes=0, free_bytes=0, copies={})
+    return replace(facts, pool=pool, memory_used_percent=0)
