@@ -22,8 +22,8 @@ from orca.model.spec import ServiceSpec
 from orca.model.storage import volumes_of
 
 CHECK_S: Final = 2.0
-GRACE_S: Final = 30.0
-"""Every deploy leaves the standbys without its images for a moment, which is not reported."""
+GRACE_S: Final = 300.0
+"""Every deploy leaves the standbys without its images for a while. A download is reported only after this time."""
 RETRY_S: Final = 20.0
 RECHECK_S: Final = 300.0
 """An image can be pruned, and a path deleted."""
@@ -112,6 +112,8 @@ class StandbyReadiness:
             need.report_at = 0.0
             await self._check_binds(need.spec)
         except OrcaError as error:
+            # The second attempt may succeed, as when the owner had yet to get the image itself.
+            need.report_at = min(need.report_at, trio.current_time() + RETRY_S * 1.5)
             return error.message
         return ""
 

@@ -33,6 +33,15 @@ async def test_download_is_reported_only_if_it_takes_long(nursery, autojump_cloc
         assert node.facts.unready == expected
 
 
+async def test_failing_download_is_reported_sooner(nursery, autojump_clock, tmp_path):
+    async def fetch(_spec):
+        raise ImageNotFoundError("no such image")
+
+    node = start_standby(nursery, PINNED, fetch, tmp_path)
+    await trio.sleep(40)
+    assert node.facts.unready == {"shop": "web: no such image"}
+
+
 async def test_pruned_image_is_reported_until_it_can_be_fetched_again(nursery, autojump_clock, tmp_path):
     async def fetch(_spec):
         if not is_available:
