@@ -198,6 +198,7 @@ class Agent:
                 await self._decommission.stop_replicas()
             nursery.cancel_scope.cancel()
         if cluster.has_left:
+            self._ingress.gate.uninstall()
             await self._network.uninstall()
 
     def _build_context(

@@ -97,6 +97,6 @@ class RouteCache:
         if not is_served(record):
             return before is not None
         routed = routed_service(state, record, beliefs.statuses, self._own, beliefs.nodes, reachable=self._reachable)
-        routed = sharing_web_ports(routed, self._ingress_ports)
+        routed = sharing_web_ports(routed, record, self._ingress_ports)
         self._routed[record.id] = routed
         return routed != before

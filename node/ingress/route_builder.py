@@ -12,7 +12,7 @@ from node.core.zones import zone_of
 from node.network.backend_selection import may_sleep
 from node.proxy.limits import WAKE_S
 from node.proxy.routing.route_table import Preview, RoutedService, Target
-from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
+from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId
 from orca.model.ingress import Balance, CopyProtocol, HttpsMode
@@ -48,9 +48,10 @@ def routed_service(
     datagram_ports = {one.port for one in record.spec.ingress.udp}
     heard: list[Target] = []
     silent: list[Target] = []
+    unready: list[Target] = []
     for allocation in state.allocation_table.of_service(record.id).values():
         status = statuses.get(allocation.id) if takes_traffic(state, allocation) else None
-        if allocation.desired is DesiredStatus.RUNNING and status is not None and status.is_ready:
+        if allocation.desired is DesiredStatus.RUNNING and status is not None:
             is_heard = alive is None or allocation.node == own or allocation.node in alive
             address = direct_address(record, status, reachable)
             if not (allocation.node == own or takes_requests(alive, allocation.node)):
@@ -62,8 +63,11 @@ def routed_service(
             speaks_http2 = record.spec.ingress.protocol is CopyProtocol.H2C
             found = _targets(allocation, status, own, address, distance=distance, speaks_http2=speaks_http2)
             wanted = [one for one in found if one.protocol is Protocol.TCP or one.port in datagram_ports]
-            (heard if is_heard else silent).extend(wanted)
-    return _routed(record, heard or silent, hold_of(state, record))
+            if status.is_ready:
+                (heard if is_heard else silent).extend(wanted)
+            elif record.spec.relayed_ports and status.phase is Phase.RUNNING:
+                unready.extend(wanted)
+    return replace(_routed(record, heard or silent, hold_of(state, record)), unready_targets=tuple(unready))
 
 
 def hold_of(state: ClusterState, record: ServiceRecord) -> WriteHold | None:
@@ -117,7 +121,7 @@ def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None
         targets=tuple(targets),
         weights=traffic_weights(record, Counter(one.revision for one in targets)),
         drain_timeout_s=record.spec.drain_timeout_s,
-        queue_timeout_s=_queue_timeout_s(record),
+        queue_timeout_s=queue_timeout_s(record),
         queue_max=record.spec.ingress.queue_max,
         to_https=record.spec.ingress.https is HttpsMode.REDIRECT or record.spec.ingress.passes_tls,
         rules=record.spec.ingress.rules,
@@ -134,26 +138,20 @@ def _routed(record: ServiceRecord, targets: list[Target], hold: WriteHold | None
         pages=record.spec.ingress.pages,
         may_sleep=may_sleep(record),
         hold=hold,
-        published=relays_of(record.spec),
-        ipv6_ports=tuple(port.host_port for port in record.spec.ports if port.host_port and ":" in port.host_ip),
         unheld_ports=record.spec.ingress.unheld_ports,
     )
 
 
-def sharing_web_ports(service: RoutedService, ingress_ports: Mapping[str, int]) -> RoutedService:
+def sharing_web_ports(service: RoutedService, record: ServiceRecord, ingress_ports: Mapping[str, int]) -> RoutedService:
     """Let `service` share ports 80 and 443 if it publishes them and they are the `ingress_ports`, by scheme."""
-    published = {port.listen: port for port in service.published}
+    published = {port.listen: port for port in relays_of(record.spec)}
     shared = {
-        scheme: published.pop(number, None)
-        for scheme, number in WEB_PORTS.items()
-        if ingress_ports.get(scheme) == number
+        scheme: published.get(number) for scheme, number in WEB_PORTS.items() if ingress_ports.get(scheme) == number
     }
-    return replace(
-        service, published=tuple(published.values()), shared_http=shared.get("http"), shared_tls=shared.get("https")
-    )
+    return replace(service, shared_http=shared.get("http"), shared_tls=shared.get("https"))
 
 
-def _queue_timeout_s(record: ServiceRecord) -> float:
+def queue_timeout_s(record: ServiceRecord) -> float:
     """Return how long a request waits for a replica; long enough to wake a service that scaled to zero."""
     if not (record.replicas or record.sleeps):
         return 0.0

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.proposer import Log
 from node.ingress.incremental_route_builder import RouteCache
@@ -30,6 +31,7 @@ class RoutePublisher:
         self._observed = observed
         self._proxy = proxy
         self._routing = RouteCache(node)
+        self.on_ingress_ports = Hook[[dict[str, int]]]()
 
     def publish(self) -> None:
         """Give the proxy the current routes."""
@@ -63,6 +65,7 @@ class RoutePublisher:
     def set_ingress_ports(self, ports: dict[str, int]) -> None:
         """Record the ports of the ingress, by scheme. A service that publishes 80 or 443 shares them."""
         self._routing.set_ingress_ports(ports)
+        self.on_ingress_ports(ports)
         self.publish()
 
     def route_webhooks(self, port: int) -> None:

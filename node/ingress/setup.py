@@ -1,12 +1,10 @@
 """Build the ingress feature: routes, certificates and draining, around the proxy."""
 
-import socket
 from functools import partial
 from typing import Final
 
 import structlog
 import trio
-from msgspec.structs import replace
 
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
@@ -19,6 +17,7 @@ from node.ingress.endpoints.dashboard_domain import DashboardDomainEndpoints
 from node.ingress.endpoints.public_address import PublicAddressEndpoints
 from node.ingress.endpoints.routes import RouteEndpoints
 from node.ingress.floating_ip.driver import FloatingIps
+from node.ingress.gate.driver import Gate
 from node.ingress.local_ingress import LocalIngress
 from node.ingress.managed_dns.challenges import ZoneChallenges
 from node.ingress.managed_dns.driver import ManagedDns
@@ -31,7 +30,6 @@ from node.proxy.access.rate_gossip import RateReporter
 from node.proxy.ingress_startup import open_port, open_udp_port
 from node.proxy.routing.cluster_drain import ClusterDrain
 from node.proxy.server import ProxyServer
-from node.proxy.transport.listening_sockets import ANY_IPV4
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.event import EventKind, Severity
 from orca.model.ids import AllocationId, ServiceId, display_name
@@ -76,8 +74,13 @@ class Ingress:
             show=proxy.set_certificates,
             decided=cluster.changes.decided,
         )
-        proxy.set_remote_dialer(network.remote.dial)
-        proxy.set_port_openers(self._open_port, partial(open_udp_port, context.config), self._port_failed)
+        self.gate = Gate(context, cluster, proxy, network)
+        self.routes.on_ingress_ports.subscribe(self.gate.set_ingress_ports)
+        proxy.set_gate(self.gate.take)
+        proxy.set_remote_dialer(self.gate.dial)
+        proxy.set_port_openers(
+            partial(open_port, context.config), partial(open_udp_port, context.config), self._port_failed
+        )
         proxy.set_breaker_callback(self._breaker_changed)
         proxy.set_secret_reader(secrets.named_by_ingress)
         proxy.set_auth_access(network.auth_services)
@@ -103,12 +106,14 @@ class Ingress:
                 Purpose.PROOFS: certificates.proving.serve,
                 Purpose.FLOATING_IP: self._floating.leases.serve,
                 Purpose.INGRESS_PROBE: self.local.serve_probe,
+                Purpose.GATE: self.gate.keys.rpc.serve,
             },
             early_tasks={
                 "ingress certificates": certificates.keeper.run,
                 "ACME orders": certificates.orders.run,
             },
             tasks={
+                "gate": self.gate.run,
                 "direct routes": self.routes.follow_tunnels,
                 "ingress checks": self.local.run,
                 "domain checks": partial(watch_sole_domains, cluster, self.local),
@@ -158,6 +163,7 @@ class Ingress:
     async def _update_proxy(self) -> None:
         self.routes.publish()
         await self._proxy.wait_table_shared()
+        await self.gate.catch_up()
 
     async def _wait_unrouted(self, allocation: AllocationId) -> None:
         if not self.routes.outlives_daemon(allocation):
@@ -177,23 +183,10 @@ class Ingress:
         async with trio.open_nursery() as nursery:
             if self._network.discovery is not None and is_stopping:
                 nursery.start_soon(self._network.discovery.drain, allocation, timeout_s)
+            if is_stopping:
+                nursery.start_soon(self.gate.drain, allocation, timeout_s)
             cut_off = await self._proxy.drain(allocation, timeout_s, aborts=aborts)
         return cut_off  # noqa: RET504 - after the nursery has ended
-
-    async def _open_port(self, port: int) -> list[trio.SocketListener]:
-        """Open a published port on the addresses that its file asks for, and any other on those of the ingress."""
-        config = self._context.config
-        relays = self._proxy.relays
-        if relays.is_published(port):
-            config = replace(config, http_host=ANY_IPV4)
-
-        listeners = []
-        for listener in await open_port(config, port):
-            if listener.socket.family == socket.AF_INET or relays.has_ipv6(port):
-                listeners.append(listener)
-            else:
-                listener.socket.close()
-        return listeners
 
     def _port_failed(self, reason: str) -> None:
         self._context.record(EventKind.PORT_REFUSED, reason, Severity.WARNING)

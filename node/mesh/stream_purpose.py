@@ -39,6 +39,7 @@ class Purpose(enum.Enum):
     TRAFFIC = "traffic"
     SESSIONS = "sessions"
     FIREWALL = "firewall"
+    GATE = "gate"
 
     @property
     def priority(self) -> Priority:

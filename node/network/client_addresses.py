@@ -10,6 +10,7 @@ established, so a failure never hides the client or lets output past the ingress
 import hashlib
 import math
 import socket
+import struct
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, ip_address
 from typing import Final
@@ -29,6 +30,9 @@ IPV6_STAND_INS: Final = IPv4Network("240.0.0.0/5")
 """Reserved addresses that no real client has, and that are outside the private ranges of RFC 1918."""
 
 _MARK: Final = f"{FROM_CLIENT_ADDRESS:#x}/{FROM_CLIENT_ADDRESS:#x}"
+_SO_ORIGINAL_DST: Final = 80
+_IP_BIND_ADDRESS_NO_PORT: Final = 24
+_IP_LOCAL_PORT_RANGE: Final = 51
 _TABLE: Final = "6880"
 _MANGLE: Final = ("iptables", "--wait", "-t", "mangle")
 _MARKING_RULES: Final = (
@@ -55,7 +59,7 @@ class ClientAddresses:
         """Connect to a replica on this host as `client`. Raises OSError or RuntimeUnavailableError."""
         source = source_address(client, host)
         if source is None:
-            return await trio.open_tcp_stream(host, port)
+            return await _connect_from(None, host, port)
 
         if self._installed_at > -math.inf:
             with trio.move_on_after(SILENCE_S):
@@ -102,6 +106,19 @@ def source_address(client: str, replica: str) -> str | None:
     return None if is_neighbour else client
 
 
+def original_destination(connected: socket.socket | trio.socket.SocketType) -> tuple[IPv4Address, int]:
+    """Return the address and port of a connection before the host's rules redirected it. Raises OSError."""
+    found = connected.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16)
+    port, address = struct.unpack_from("!2xH4s", found)
+    return IPv4Address(address), port
+
+
+def use_whole_port_range(unconnected: socket.socket | trio.socket.SocketType) -> None:
+    """Keep `connect` fast beyond 14,000 connections to one address. By default, it first tries every even port."""
+    with suppress(OSError):  # before Linux 6.3
+        unconnected.setsockopt(socket.SOL_IP, _IP_LOCAL_PORT_RANGE, struct.pack("I", 0xFFFF << 16))
+
+
 def _own_address_towards(destination: str) -> str | None:
     """Ask the routing table. Connecting a UDP socket sends nothing."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe, suppress(OSError):
@@ -120,14 +137,30 @@ async def _add_missing_rules() -> None:
             await run_command([*_MANGLE, "-I", *rule])
 
 
-async def _connect_from(source: str, host: str, port: int) -> trio.SocketStream:
-    connection = trio.socket.socket()
+async def _connect_from(source: str | None, host: str, port: int) -> trio.SocketStream:
+    connection = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
-        connection.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA | FROM_CLIENT_ADDRESS)
-        await connection.bind((source, 0))
-        await connection.connect((host, port))
-        return trio.SocketStream(connection)
+        use_whole_port_range(connection)
+        if source is None:
+            with suppress(PermissionError):  # a node without root binds no addresses to replicas either
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA)
+        else:
+            connection.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA | FROM_CLIENT_ADDRESS)
+            # A port that `bind` chooses is lost to all other connections of the host.
+            connection.setsockopt(socket.SOL_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
+            connection.bind((source, 0))
+        await _establish(connection, host, port)
+        return trio.SocketStream(trio.socket.from_stdlib_socket(connection))
     except BaseException:
         connection.close()
         raise
+
+
+async def _establish(connection: socket.socket, host: str, port: int) -> None:
+    """A server may send its reason and reset at once. The usual check would call that a failure, and lose it."""
+    with suppress(BlockingIOError):
+        connection.connect((host, port))
+    await trio.lowlevel.wait_writable(connection)
+    with suppress(BlockingIOError):
+        connection.recv(1, socket.MSG_PEEK)  # raises the socket's error unless something has arrived

@@ -139,6 +139,10 @@ class Network:
         """Return the cluster address of a running container on this node; empty if it has none."""
         return "" if self._forwarding is None else self._forwarding.cluster_address(allocation)
 
+    def host_of(self, allocation: AllocationId) -> str:
+        """Return a running local container's address on the network with its default route; otherwise nothing."""
+        return "" if self._docker is None else self._docker.neighbours.host(allocation) or ""
+
     async def subnet_for(self, network: str, taken: Collection[str]) -> str | None:
         """Return a subnet outside `taken` for a new Docker network; None to let the engine choose."""
         return await self._subnets.subnet_for(network, taken)
@@ -259,8 +263,7 @@ class Network:
 
     async def _connect_as(self, client: str, allocation: AllocationId, endpoint: Endpoint) -> trio.SocketStream:
         """Connect on the network with the container's default route, because its replies to `client` take that."""
-        attachments = None if self._docker is None else self._docker.neighbours.attachments().get(allocation)
-        host = attachments[0].address if attachments else endpoint.host
+        host = self.host_of(allocation) or endpoint.host
         return await self._client_addresses.connect(client, host, endpoint.host_port)
 
     def _local_endpoint(self, allocation: AllocationId, port: int, protocol: Protocol) -> Endpoint | None:

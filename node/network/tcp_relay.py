@@ -15,6 +15,7 @@ import trio
 
 from consensus.state.cluster import ServiceRecord
 from node.network.backend_selection import Backend
+from node.network.client_addresses import original_destination
 from node.network.container_lookup_interface import LocalContainers
 from node.network.relay_limits import RelayLimits
 from node.network.service_directory import Directory
@@ -26,8 +27,6 @@ from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, ServiceId
 
 _log = structlog.get_logger("orca.names")
-SO_ORIGINAL_DST: Final = 80
-"""Socket option for a connection's destination before NAT (linux/netfilter_ipv4.h)."""
 WAIT_S: Final = 10.0
 """Time to wait for a ready replica while a service starts or moves."""
 POLL_S: Final = 0.2
@@ -164,10 +163,3 @@ class Relay:
                 self._uses.wanted(record.id)
                 await trio.sleep(POLL_S)
         return []
-
-
-def original_destination(line: trio.socket.SocketType) -> tuple[IPv4Address, int]:
-    """Return a connection's original address and port. Raises OSError if it was not redirected."""
-    found = line.getsockopt(socket.SOL_IP, SO_ORIGINAL_DST, 16)
-    port, address = struct.unpack_from("!2xH4s", found)
-    return IPv4Address(address), port

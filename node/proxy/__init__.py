@@ -34,7 +34,8 @@ client used TLS.
 
 Passthrough. `tcp_passthrough` forwards a service's TCP ports, and TLS that the replica terminates; `udp_passthrough`
 forwards datagrams. For TLS passthrough and ACME validation (`acme_challenges`), the ClientHello is parsed before the
-handshake (`client_hello`). Trusted load balancers may send a PROXY header first (`proxy_protocol`).
+handshake (`client_hello`). Trusted load balancers may send a PROXY header first (`proxy_protocol`). Published ports
+belong to the gate (`node.ingress.gate`); `published_web_ports` says how the proxy shares 80 and 443 with it.
 
 Queuing. While a service has no ready replica, up to `queue_max` requests wait (`request_queue`) for `queue_timeout_s`
 each and then get a 503 with Retry-After. If every replica refuses connections, one has usually just died, so the

@@ -4,6 +4,8 @@ from typing import Final
 
 import msgspec
 
+HOP: Final = 2
+"""A farther replica is picked only if it has this many fewer requests in flight per step of distance."""
 WAKE_S: Final = 30.0
 """How long a request or connection waits for a service that has scaled to zero."""
 

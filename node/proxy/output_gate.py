@@ -16,7 +16,7 @@ import trio
 from node.proxy.errors import BadBodyError, RejectedRequestError, UpstreamLostError
 from node.proxy.http1.body_framing import BodyReader
 from node.proxy.transport.buffered_socket import BufferedSocket
-from node.proxy.upload_window import UploadWindow
+from node.proxy.upload_window import PAUSE_MAX_S, UploadWindow
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.failover import WriteHold
 
@@ -29,8 +29,6 @@ Raises OrcaError if no standby receives anything for the hold's `timeout_s`. The
 READ_AHEAD_S: Final = 0.01
 """How long to wait for the rest of a response. A second confirmation could take several times as long."""
 READ_AHEAD_BYTES: Final = 256 * 1024
-PAUSE_MAX_S: Final = 10.0
-"""An upload that waits this long is behind a backlog that it did not cause, and its app may give up on the body."""
 _UNCONFIRMED: Final = (
     "The service received this request, but its changes could not be confirmed as safely stored. "
     "They may or may not have taken effect. Please check before you send it again."

@@ -25,6 +25,7 @@ from node.proxy.acme_challenges import AcmeChallenges
 from node.proxy.errors import BadHeadError, ClientGoneError, TransportError
 from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import ConfirmWrites
+from node.proxy.published_web_ports import PassToGate
 from node.proxy.request_metrics import ServiceTraffic
 from node.proxy.routing.idle_tracking import ServiceActivity
 from node.proxy.routing.route_table import Relays, RouteTable, Target
@@ -117,6 +118,10 @@ class ProxyServer:
     def set_remote_dialer(self, dial: Dial) -> None:
         """Use `dial` to reach targets on other nodes."""
         self._reach = dial_through(dial)
+
+    def set_gate(self, pass_to_gate: PassToGate) -> None:
+        """Give the connections to published ports 80 and 443 to `pass_to_gate`."""
+        self._traffic.pass_to_gate = pass_to_gate
 
     def set_in_process_replicas(self, doors: InProcessReplicas) -> None:
         """Call the replicas in `doors` directly; the mapping may change later."""
@@ -420,11 +425,7 @@ class ProxyServer:
             peer = plain_address(str(address[0]))
             if not self._within_client_limit(connected, peer):
                 continue
-            if (
-                self._hears_prefaces
-                and self._traffic.is_trusted(peer)
-                and not self.relays.is_published(listening.getsockname()[1])
-            ):
+            if self._hears_prefaces and self._traffic.is_trusted(peer):
                 assert self._nursery is not None, "connection before the proxy was started"
                 self._nursery.start_soon(self._read_proxy_header, connected, peer, admit)
             else:

@@ -21,6 +21,7 @@ from node.proxy.http1.header_parser import Field, RequestHead
 from node.proxy.http1.path_normalization import stays_below
 from node.proxy.limits import ProxyLimits
 from node.proxy.output_gate import ConfirmWrites, UploadPacer, confirm_nothing
+from node.proxy.published_web_ports import SHARE_OF_CONNECTIONS, PassToGate, without_gate
 from node.proxy.request_metrics import RequestMetrics
 from node.proxy.routing.balancer import pick_near, pick_target
 from node.proxy.routing.idle_tracking import ServiceActivity
@@ -119,6 +120,8 @@ class ProxyState:
         self.breaker_changed: Callable[[ServiceId, bool], None] = lambda _service, _is_open: None
         """Called when a service's circuit breaker opens or closes."""
         self.confirm_writes: ConfirmWrites = confirm_nothing
+        self.pass_to_gate: PassToGate = without_gate
+        self._published_requests = 0
         self._open_breakers: set[ServiceId] = set()
         self._guarded: set[AllocationId] = set()
         self._limited: dict[AllocationId, ServiceId] = {}
@@ -211,9 +214,30 @@ class ProxyState:
         if route is None:
             page = (b"text/html; charset=utf-8", self.not_found_page) if self.not_found_page else None
             raise RejectedRequestError(404, may_keep_alive=not head.has_body, page=page)
-        if not stays_below(head.path, route.prefix):
+        if not (route.is_lenient or stays_below(head.path, route.prefix)):
             raise RejectedRequestError(400, "This path is ambiguous. Remove any .., // or unnecessary % escapes.")
         return route
+
+    @property
+    def has_lenient_route(self) -> bool:
+        """Whether a head that the strict parser refuses may still have a route."""
+        return self._table.has_lenient_route
+
+    def is_lenient(self, head: RequestHead) -> bool:
+        """Return whether the route for `head` leaves it to the app to judge the request."""
+        route = self._table.match(head.host, head.path, head)
+        return route is not None and route.is_lenient
+
+    @contextmanager
+    def serving_published_port(self) -> Iterator[None]:
+        """Count a request to a published port 80. Raises RejectedRequestError if it has used up its share."""
+        if self._published_requests >= SHARE_OF_CONNECTIONS * self.limits.connections_max:
+            raise RejectedRequestError(503)
+        self._published_requests += 1
+        try:
+            yield
+        finally:
+            self._published_requests -= 1
 
     def choose(
         self,

@@ -8,6 +8,8 @@ from typing import Final
 
 PAUSE_TARGET_S: Final = 0.5
 """Short enough for a user who waits behind it, and long enough that the fixed cost of a confirmation matters little."""
+PAUSE_MAX_S: Final = 10.0
+"""An upload that waits this long is behind a backlog that it did not cause, and its app may give up on the body."""
 WINDOW_BYTES_MIN: Final = 1024 * 1024
 """In a busy project, any confirmation can miss the target. A smaller window would then only slow the upload."""
 WINDOW_BYTES_MAX: Final = 32 * 1024 * 1024

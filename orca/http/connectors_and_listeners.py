@@ -36,7 +36,7 @@ def unix_connector(path: str, *, timeout_s: float = 5.0) -> Connect:
     """Return a connector for the Unix socket at `path`. A timeout raises OSError."""
 
     async def connect() -> trio.abc.Stream:
-        with _short_path(path) as short:
+        with short_socket_path(path) as short:
             try:
                 with trio.fail_after(timeout_s):
                     return await trio.open_unix_socket(short)
@@ -51,7 +51,7 @@ async def listen_unix(path: str) -> trio.SocketListener:
 
     Raises `AddressInUseError` if another process is listening or `path` is not a socket.
     """
-    with _short_path(path) as short:
+    with short_socket_path(path) as short:
         await _clear_stale(path, short)
         listening = trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -86,7 +86,7 @@ async def _clear_stale(path: str, short: str) -> None:
 
 
 @contextlib.contextmanager
-def _short_path(path: str) -> Iterator[str]:
+def short_socket_path(path: str) -> Iterator[str]:
     """Yield a name for `path` that fits a socket address, using its directory's descriptor if it is too long."""
     if len(os.fsencode(path)) <= UNIX_PATH_BYTES_MAX or not hasattr(os, "O_PATH"):  # macOS lacks it
         yield path

@@ -4,16 +4,15 @@ Until then it is a shell, which needs a tenth of Python's memory, and which star
 """
 
 import contextlib
-import os
 import socket
 import struct
-import subprocess
 import sys
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from node.core.detached_process import start_detached
 from node.network.dns.sockets import DnsSockets
 
 LOG_NAME: Final = "dns-standby.log"
@@ -33,7 +32,6 @@ done &
 
 `read` fails when the daemon exits, and also when the socket's receive timeout passes without a heartbeat.
 """
-_VARIABLES: Final = ("PATH", "HOME", "LD_LIBRARY_PATH", "PYTHONHOME")
 
 
 class StandbyLauncher:
@@ -76,20 +74,9 @@ class StandbyLauncher:
 
     def _start(self, descriptors: list[int]) -> socket.socket:
         standby = [sys.executable, "-m", "node.network.dns.standby", str(self._path), *map(str, descriptors)]
-        search_path = filter(None, (str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")))
-        environment = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
         ours, theirs = socket.socketpair()
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", SILENCE_S, 0))
-        with ours, theirs, self._path.with_name(LOG_NAME).open("ab") as log:
-            subprocess.run(  # noqa: S603 - our own program
-                ["/bin/sh", "-c", _SCRIPT, "orca-dns-standby", *standby],
-                stdin=subprocess.DEVNULL,
-                stdout=theirs.fileno(),
-                stderr=log,
-                pass_fds=descriptors,
-                cwd="/",
-                env={**environment, "PYTHONPATH": os.pathsep.join(search_path)},
-                start_new_session=True,
-                check=False,  # `arm` notices that it is missing
-            )
+        with ours, theirs:
+            log = self._path.with_name(LOG_NAME)
+            start_detached(_SCRIPT, ["orca-dns-standby", *standby], descriptors, log, stdout=theirs.fileno())
             return ours.dup()

@@ -25,6 +25,8 @@ BRIDGES: Final = "br-+"
 """Matches the bridges of Docker's user-defined networks."""
 BOUND: Final = f"{FOR_REPLICA:#x}/{FOR_REPLICA:#x}"
 """Marks a packet that may leave its bridge only by the port that its address is bound to."""
+GATE_PORT: Final = 688
+"""The gate's port on the node's own addresses. It is below 1024, so that only root can pose as a gate."""
 _UNTRANSLATED: Final = "169.254.0.0/16"
 """The source of packets that Docker masqueraded into the tunnel, because their host has lost these rules."""
 _ESTABLISHED: Final = "-m conntrack --ctstate ESTABLISHED,RELATED"
@@ -58,6 +60,7 @@ class Chains:
         ]
         accepted = [f"-j {self.sealed}", f"-i {BRIDGES} -d {self._node} -j ACCEPT", f"! -i lo -d {self._node} -j DROP"]
         accepted.append(f"-i {self._tunnel} -s {_UNTRANSLATED} -j DROP")
+        accepted.append(f"-i {self._tunnel} -p tcp --dport {GATE_PORT} -j ACCEPT")
         return _section("nat", {self.entry: entry}) + _section("filter", {self.input: accepted})
 
     def raw_rules(self) -> str:

@@ -101,13 +101,6 @@ def request_fields(head: RequestHead, origin: Origin, *, request_id: bytes, pref
     return fields
 
 
-def with_own_forwarding_fields(head: RequestHead, fields: list[Field]) -> list[Field]:
-    """Put the client's forwarding headers back, for a server that sees its address and decides whether to trust it."""
-    others = [field for field in fields if normalize_header_name(field[0].lower()) not in FORWARDING_HEADERS]
-    own = [field for field in head.fields if normalize_header_name(field[0].lower()) in FORWARDING_HEADERS]
-    return others + own
-
-
 def _announced_trailers(head: RequestHead) -> list[bytes]:
     """Return the lower-case names in Trailer that are allowed as trailers (RFC 9110 §6.5.1)."""
     names = (name.strip(b" \t") for name in b",".join(head.all(b"trailer")).lower().split(b","))

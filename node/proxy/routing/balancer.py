@@ -1,14 +1,11 @@
 """Load balancing: pick the target for the next request. No I/O."""
 
 from collections.abc import Callable, Collection, Sequence
-from typing import Final
 
+from node.proxy.limits import HOP
 from node.proxy.routing.route_table import Target
 from orca.clock_rng_ids import Rng
 from orca.model.ids import AllocationId
-
-HOP: Final = 2
-"""A farther replica is picked only if it has this many fewer requests in flight per step of distance."""
 
 
 def pick_target(

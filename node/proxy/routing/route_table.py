@@ -28,7 +28,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     `is_direct`: `host` is its address in the cluster network, which this node can reach although it is on another.
     `speaks_http2`: it only supports HTTP/2.
     `distance`: 0 on this node, 1 in the same zone, 2 in another; nearer targets are preferred.
-    `client`: the address that a connection must come from, if the replica is reached at a published port.
+    `client`: the address that a connection must come from, if the replica is reached at the published port `listen`.
     """
 
     allocation: AllocationId
@@ -42,15 +42,16 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     protocol: Protocol = Protocol.TCP
     is_direct: bool = False
     client: str = ""
+    listen: int = 0
 
     @property
     def needs_mesh(self) -> bool:
         """Whether connections go through the daemon of its node."""
         return bool(self.client) or (self.node is not None and not self.is_direct)
 
-    def for_client(self, client: str) -> "Target":
-        """Return the target for a connection from the address `client`."""
-        return msgspec.structs.replace(self, client=client, is_direct=False, speaks_http2=False)
+    def for_client(self, client: str, listen: int) -> "Target":
+        """Return the target for a connection from the address `client` to a published port."""
+        return msgspec.structs.replace(self, client=client, listen=listen, is_direct=False, speaks_http2=False)
 
 
 class Preview(msgspec.Struct, frozen=True):
@@ -71,9 +72,8 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     tracked if the service `may_sleep`. For `copy_max`, `has_breaker`, `tcp`, `udp`, `passes_tls` and `proxy_protocol`,
     see `IngressSpec`. `hold` is set if the service fails over, and comes from the same state as `targets`.
 
-    The ingress opens the `published` ports for the service. At `shared_http` and `shared_tls`, which are the ingress's
-    own ports, the service gets the names that no route claims. The output on `unheld_ports` does not wait. Of the
-    published ports, only the `ipv6_ports` are open on IPv6 too.
+    The service publishes `shared_http` and `shared_tls`, which are the ingress's own ports. It gets the names that no
+    route claims there, at its `unready_targets` if it has no others. The output on `unheld_ports` does not wait.
     """
 
     service: ServiceId
@@ -99,11 +99,10 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     preview: Preview | None = None
     may_sleep: bool = False
     hold: WriteHold | None = None
-    published: tuple[RelayedPort, ...] = ()
+    unready_targets: tuple[Target, ...] = ()
     shared_http: RelayedPort | None = None
     shared_tls: RelayedPort | None = None
     unheld_ports: tuple[int, ...] = ()
-    ipv6_ports: tuple[int, ...] = ()
 
     def holds_port(self, listen: int) -> bool:
         """Return whether the output on a port of the host waits for a standby if the service fails over."""
@@ -113,8 +112,7 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
 class Relay(msgspec.Struct, frozen=True, kw_only=True):
     """Targets for passthrough traffic; `proxy_protocol` is the PROXY header version to send, or 0.
 
-    `is_spread`: the targets are at different distances. Their output is confirmed under `hold`. If the port
-    `is_published`, they see the client's address, and connections have no timeouts, as when Docker publishes it.
+    `is_spread`: the targets are at different distances. Their output is confirmed under `hold`.
     """
 
     service: ServiceId
@@ -123,8 +121,6 @@ class Relay(msgspec.Struct, frozen=True, kw_only=True):
     proxy_protocol: int = 0
     is_spread: bool = False
     hold: WriteHold | None = None
-    is_published: bool = False
-    has_ipv6: bool = True
 
 
 class Route(msgspec.Struct, frozen=True, kw_only=True):
@@ -137,7 +133,8 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 
     A held response is released only when its writes are confirmed under `hold`. That applies to the `held_methods`, and
     to every modifying request if the route `holds_every_write`. A route that `is_published` stands for a published port
-    80: its replicas see the client's own address and headers, and all their output is held.
+    80: its replicas see the client's own address and headers, and all their output is held. It `is_lenient` unless
+    an ambiguous path could pass another route of its service, which may ask for a password.
     """
 
     service: ServiceId
@@ -166,6 +163,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     held_methods: frozenset[bytes] = frozenset()
     holds_every_write: bool = False
     is_published: bool = False
+    is_lenient: bool = False
 
     def hold_for(self, method: bytes, target: str = "") -> WriteHold | None:
         """Return the hold of a request that may write; None for one that only reads, or if the route holds nothing."""
@@ -215,14 +213,6 @@ class Relays(msgspec.Struct, frozen=True, kw_only=True):
         """Return all relays."""
         fallback = () if self.fallback is None else (self.fallback,)
         return (*self.ports.values(), *self.datagrams.values(), *self.names.values(), *fallback)
-
-    def is_published(self, port: int) -> bool:
-        """Return whether the TCP `port` is a service's published port."""
-        return port in self.ports and self.ports[port].is_published
-
-    def has_ipv6(self, port: int) -> bool:
-        """Return whether the TCP `port` may be opened on IPv6."""
-        return port not in self.ports or self.ports[port].has_ipv6
 
     def is_claimed(self, name: str) -> bool:
         """Return whether some route has `name` as its domain, or a wildcard that covers it."""
@@ -275,6 +265,11 @@ class RouteTable:
         found = {target for route in self.routes() for target in route.targets}
         found.update(*(relay.targets for relay in relays.all()))
         self._targets = tuple(sorted(found, key=_target_order))
+
+    @property
+    def has_lenient_route(self) -> bool:
+        """Whether some requests may go to a route that `is_lenient`."""
+        return self._fallback is not None and self._fallback.is_lenient
 
     def match(self, host: str, path: str, head: RequestHead | None = None) -> Route | None:
         """Return the route for a Host header and a `path` without query, or None; `head` resolves forks.
@@ -427,10 +422,9 @@ def _relays_of(services: Iterable[RoutedService]) -> Relays:
     for service in services:
         for one in service.tcp:
             ports.setdefault(one.listen, _relay_of(service, one.port, is_held=service.holds_port(one.listen)))
-        for one in service.published:
-            ports.setdefault(one.listen, _published_relay(service, one))
         if fallback is None and service.shared_tls is not None:
-            fallback = _published_relay(service, service.shared_tls)
+            is_held = service.holds_port(service.shared_tls.listen)
+            fallback = _relay_of(_as_published(service), service.shared_tls.port, is_held=is_held)
         for one in service.udp:
             datagrams.setdefault(one.listen, _relay_of(service, one.port, Protocol.UDP))
         for route in service.routes:
@@ -447,21 +441,21 @@ def _relays_of(services: Iterable[RoutedService]) -> Relays:
     return Relays(ports=ports, datagrams=datagrams, names=names, projects=projects, fallback=fallback)
 
 
-def _published_relay(service: RoutedService, port: RelayedPort) -> Relay:
-    relay = _relay_of(service, port.port, is_held=service.holds_port(port.listen))
-    return msgspec.structs.replace(
-        relay, proxy_protocol=0, is_published=True, has_ipv6=port.listen in service.ipv6_ports
-    )
+def _as_published(service: RoutedService) -> RoutedService:
+    """Return `service` as its published ports see it. The settings of its routes do not apply to them."""
+    targets = service.targets or service.unready_targets
+    return msgspec.structs.replace(service, targets=targets, to_https=False, copy_max=0, has_breaker=False)
 
 
 def _fallback_route(services: Iterable[RoutedService]) -> Route | None:
-    """Return the route to the service that publishes port 80. The settings of its routes do not apply to that port."""
+    """Return the route to the service that publishes port 80."""
     for service in services:
         if service.shared_http is not None:
             hold = None if service.holds_port(service.shared_http.listen) else ()
             spec = RouteSpec(port=service.shared_http.port, rules=RouteRules(timeout_s=_PUBLISHED_TIMEOUT_S, hold=hold))
-            plain = msgspec.structs.replace(service, to_https=False, copy_max=0, has_breaker=False)
-            return msgspec.structs.replace(_route_of(plain, spec), is_published=True)
+            is_lenient = all(route.domain is not None for route in service.routes)
+            route = _route_of(_as_published(service), spec)
+            return msgspec.structs.replace(route, is_published=True, is_lenient=is_lenient)
     return None
 
 

@@ -11,10 +11,11 @@ from node.proxy.errors import BadHeadError, ClientGoneError, RejectedRequestErro
 from node.proxy.http1.error_pages import rejection_response
 from node.proxy.http1.header_forwarding_rules import sane_request_id
 from node.proxy.http1.header_parser import HeadScanner, RequestHead, parse_request_head
+from node.proxy.published_web_ports import HEAD_BYTES_MAX, parse_leniently
 from node.proxy.serving.fast_path_upstream import FastPathProgress, Handover
 from node.proxy.serving.slow_path_upstream import Exchange
 from node.proxy.shared_state import ProxyState
-from node.proxy.transport.buffered_socket import BufferedSocket, Connected
+from node.proxy.transport.buffered_socket import BufferedSocket, Connected, is_secure
 from orca.model.ids import AllocationId, ServiceId, display_name
 
 
@@ -93,6 +94,7 @@ class ClientConnection:
         since -= begun.waited_s if begun else 0.0
         exchange = Exchange(self._traffic, self._wire, judge, head, peer=self._peer, request_id=request_id)
         exchange.handover, exchange.drawn = begun, self._drawn
+        exchange.raw_head = self._raw
         if self._traffic.tracer is not None:
             exchange.span = self._traffic.tracer.begin(head.first(b"traceparent"), self._number)
         self._exchange = exchange
@@ -183,8 +185,7 @@ class ClientConnection:
         """Read the next request head and validate it with both the strict parser and h11."""
         with trio.move_on_after(self._limits.header_timeout_s):
             try:
-                raw = self._raw = await self._wire.read_head(HeadScanner(self._limits.head_bytes_max))
-                head = parse_request_head(raw, self._limits.head_lines_max, self._limits.target_bytes_max)
+                head, raw = await self._parse_head()
             except BadHeadError as error:
                 raise RejectedRequestError(error.status, error.reason) from error
             try:
@@ -195,6 +196,24 @@ class ClientConnection:
             assert isinstance(event, h11.Request), "h11 found no request in a complete head"
             return head
         raise RejectedRequestError(408)
+
+    async def _parse_head(self) -> tuple[RequestHead, bytes]:
+        """Return the next head, and its bytes for h11. Raises BadHeadError."""
+        limits = self._limits
+        may_be_lenient = self._traffic.has_lenient_route and not is_secure(self._wire.socket)
+        bytes_max = max(HEAD_BYTES_MAX, limits.head_bytes_max) if may_be_lenient else limits.head_bytes_max
+        raw = self._raw = await self._wire.read_head(HeadScanner(bytes_max))
+
+        try:
+            if len(raw) > limits.head_bytes_max:
+                HeadScanner(limits.head_bytes_max).find_end(bytearray(raw))  # raises the error for a route
+            return parse_request_head(raw, limits.head_lines_max, limits.target_bytes_max), raw
+        except BadHeadError:
+            if may_be_lenient:
+                head, acceptable = parse_leniently(raw)
+                if self._traffic.is_lenient(head):
+                    return head, acceptable
+            raise
 
     async def _reject(
         self, judge: h11.Connection, refusal: RejectedRequestError, head: RequestHead | None, request_id: bytes

@@ -19,11 +19,11 @@ from node.proxy.http1.header_forwarding_rules import (
     request_fields,
     request_trailers,
     response_fields,
-    with_own_forwarding_fields,
     without,
 )
 from node.proxy.http1.header_parser import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
 from node.proxy.output_gate import UploadPacer, read_ahead, unconfirmed
+from node.proxy.published_web_ports import ForGate, as_sent
 from node.proxy.routing.route_policy import RoutePolicy, cookie_in
 from node.proxy.routing.route_table import Route, Target
 from node.proxy.serving.fast_path_upstream import Handover
@@ -32,6 +32,7 @@ from node.proxy.transport.buffered_socket import BufferedSocket, is_secure
 from orca.errors import OrcaError
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, ServiceId
+from orca.model.published_ports import WEB_PORTS
 
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 
@@ -60,6 +61,8 @@ class Exchange:
         """Set if the fast path has already sent the request."""
         self.drawn: Target | None = None
         """Set if the fast path chose a target but had no connection to it."""
+        self.raw_head = b""
+        self._published_target: Target | None = None
         self._traffic = traffic
         self._limits = traffic.limits
         self._client = client
@@ -258,8 +261,13 @@ class Exchange:
         return has_replica
 
     async def _try_target(self, route: Route, target: Target) -> bool:
-        if route.is_published:
-            target = target.for_client(self._peer)
+        self._published_target = target.for_client(self._peer, WEB_PORTS["http"]) if route.is_published else None
+        if self._published_target is None:
+            return await self._connect_and_send(route, target)
+        with self._traffic.serving_published_port():
+            return await self._connect_and_send(route, self._published_target)
+
+    async def _connect_and_send(self, route: Route, target: Target) -> bool:
         may_replay = self._may_replay
         wire = self.handover.wire if self.handover else self._traffic.pool.take(target, is_replayable=may_replay)
         if wire is not None:
@@ -324,7 +332,8 @@ class Exchange:
             host=f"{address}:{target.host_port}",
         )
         if route.is_published:
-            fields = with_own_forwarding_fields(self._head, fields)
+            pilot.send(h11.Request(method=self._head.method, target="/", headers=fields))  # to judge the response
+            return as_sent(self.raw_head, self._head)
         if self._policy is not None:
             if self._admission.cut:
                 fields = [*without(fields, self._admission.cut), *self._admission.fields]
@@ -500,6 +509,8 @@ class Exchange:
                 return False  # it has been idle while the stream's end waited, and the server may be closing it
         else:
             await self._relay_body(wire, answer, body, self._start_response(answer), self._client.send)
+        if self.route.is_published and not self._head.wants_keep_alive:
+            return False  # the app has seen the client's wish to close
         return answer.is_keep_alive and not wire.buffer and may_reuse_after(self._head)
 
     async def _relay_held(self, wire: BufferedSocket, answer: ResponseHead, body: BodyReader) -> None:
@@ -544,6 +555,14 @@ class Exchange:
         wire.partner = None
         self._watch_scope.cancel()
         assert self.route is not None, "response without a route"
+        if (target := self._published_target) is not None:
+            # What came with the two heads was read before the confirmation of the 101.
+            await self._client.send(bytes(wire.buffer))
+            await wire.send(bytes(self._client.buffer))
+            client = ForGate(listen=target.listen, peer=self._peer, target=target, hold=self.route.hold)
+            self._traffic.pass_to_gate(client, [self._client.detach(), wire.detach()])
+            return
+
         gate = self._traffic.tunnel_gate(self._client, self.route.hold, lambda: self._traffic.is_held(self._head))
         if not await run_tunnel(self._client, wire, self._tunnel_idle_timeout_s, gate):
             self._client.reset()

@@ -5,7 +5,6 @@ ones have until the drain timeout. Like a request, a connection waits if no repl
 """
 
 import contextlib
-import math
 import socket
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, Generic, Protocol, TypeVar
@@ -27,8 +26,6 @@ from orca.model.ids import AllocationId
 _log = structlog.get_logger("orca.proxy")
 RETRY_S: Final = 0.5
 """Retry interval for a port that could not be opened."""
-HANDOVER_S: Final = 120.0
-"""A published port is in use until the container that had it from Docker is replaced, so that is not reported."""
 OpenPort = Callable[[int], Awaitable[list[trio.SocketListener]]]
 """Listens on a TCP ingress port. Raises AddressInUseError."""
 OpenDatagramPort = Callable[[int], Awaitable[list[DatagramPort]]]
@@ -79,9 +76,7 @@ class TcpPassthrough:
             is_over = is_clean = False
             with self._traffic.serving(target.allocation) as scope:
                 try:
-                    replica = await self._traffic.pool.connect(
-                        target.for_client(peer) if relay.is_published else target
-                    )
+                    replica = await self._traffic.pool.connect(target)
                 except UpstreamLostError:
                     self._traffic.counters.upstream_errors += 1
                 else:
@@ -99,19 +94,13 @@ class TcpPassthrough:
             return current is not None and current.hold is not None
 
         gate = self._traffic.tunnel_gate(client, relay.hold, is_held_now)
-        idle_timeout_s = self._traffic.limits.tunnel_idle_timeout_s
-        if relay.is_published:
-            idle_timeout_s = math.inf
-            client.wait_indefinitely()
-            replica.wait_indefinitely()
-
         is_clean = False
         try:
             if relay.proxy_protocol:
                 own = client.socket.bare if not isinstance(client.socket, socket.socket) else client.socket
                 source, (host, port) = (peer, own.getpeername()[1]), own.getsockname()[:2]
                 await replica.send(make_proxy_header(relay.proxy_protocol, source, (plain_address(host), port)))
-            is_clean = await run_tunnel(client, replica, idle_timeout_s, gate)
+            is_clean = await run_tunnel(client, replica, self._traffic.limits.tunnel_idle_timeout_s, gate)
         finally:
             if is_clean:
                 replica.close()
@@ -154,18 +143,15 @@ class PassthroughPorts(Generic[_Open]):
 
     async def run(self) -> None:
         """Open and close ports to follow the route table, until cancelled."""
-        held: dict[tuple[int, bool, bool], trio.CancelScope] = {}
+        held: dict[int, trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
             while True:
-                relays = self._traffic.relays
-                # A port is opened again if the addresses on which it has to listen change.
-                wanted = {(port, relays.is_published(port), relays.has_ipv6(port)) for port in self._wanted(relays)}
+                wanted = set(self._wanted(self._traffic.relays))
                 for gone in held.keys() - wanted:
                     held.pop(gone).cancel()
-                for key in sorted(wanted - held.keys()):
-                    port, _, _ = key
-                    held[key] = trio.CancelScope()
-                    nursery.start_soon(self._hold, port, held[key])
+                for port in sorted(wanted - held.keys()):
+                    held[port] = trio.CancelScope()
+                    nursery.start_soon(self._hold, port, held[port])
                 await self._traffic.wait_table(None)
 
     async def _hold(self, port: int, scope: trio.CancelScope) -> None:
@@ -182,12 +168,11 @@ class PassthroughPorts(Generic[_Open]):
     async def _open(self, port: int) -> list[_Open]:
         """Open `port`, retrying until it is available."""
         is_told = False
-        report_at = trio.current_time() + (HANDOVER_S if self._traffic.relays.is_published(port) else 0.0)
         while True:
             try:
                 return await self._open_port(port)
             except AddressInUseError as error:
-                if not is_told and trio.current_time() >= report_at:
+                if not is_told:
                     is_told = True
                     self._report(f"cannot open ingress port {port} on this node: {error.message}; retrying")
                 await trio.sleep(RETRY_S)

@@ -11,14 +11,20 @@ import structlog
 import trio
 
 from node.proxy.acme_challenges import PROTOCOL
-from node.proxy.errors import ClientGoneError
+from node.proxy.errors import ClientGoneError, TransportError
+from node.proxy.published_web_ports import ForGate
+from node.proxy.routing.route_table import Relay
 from node.proxy.serving.tcp_passthrough import TcpPassthrough
 from node.proxy.shared_state import ProxyState
 from node.proxy.transport.buffered_socket import BufferedSocket, reset_socket
 from node.proxy.transport.client_hello import HELLO_BYTES_MAX, ClientHello, read_hello
 from node.proxy.transport.tls_server_socket import TlsAcceptor, TlsSocket
+from orca.model.published_ports import WEB_PORTS
 
 _log = structlog.get_logger("orca.proxy")
+SILENCE_S: Final = 0.5
+"""A TLS client speaks at once, and repeats a lost packet within about this time."""
+_PORT: Final = WEB_PORTS["https"]
 _PAGE: Final = b"400 Bad Request\nThis port requires TLS. Use an https:// URL.\n"
 _PLAINTEXT_RESPONSE: Final = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: %d\r\n"
@@ -50,6 +56,12 @@ class TlsListener:
 
     async def accept(self, bare: socket.socket, peer: str, received: bytes = b"") -> None:
         """Handle a new connection, of which `received` has already been read; never raises."""
+        if self._traffic.relays.fallback is not None and not self._traffic.relays.projects:
+            self._traffic.pass_to_gate(ForGate(listen=_PORT, peer=peer, received=received), [bare])
+        else:
+            await self._serve_by_name(bare, peer, received)
+
+    async def _serve_by_name(self, bare: socket.socket, peer: str, received: bytes) -> None:
         limits = self._traffic.limits
         if self.count >= limits.handshakes_max:
             self._waiting.pop(next(iter(self._waiting))).cancel()
@@ -59,6 +71,8 @@ class TlsListener:
         with trio.CancelScope(deadline=trio.current_time() + limits.handshake_timeout_s) as scope:
             self._waiting[number] = scope
             try:
+                if not received and await self._pass_on_if_server_speaks_first(bare, peer):
+                    return
                 tls, received = await self._begin(bare, received)
                 if tls is not None:
                     await tls.handshake(self._gate)
@@ -77,8 +91,7 @@ class TlsListener:
             finally:
                 self._waiting.pop(number, None)
         if is_done and tls is None:
-            name = (read_hello(received) or ClientHello()).name
-            await self._relaying.forward(bare, peer, lambda: self._traffic.relays.find(name), received)
+            await self._pass_through(bare, peer, received)
             return
         if is_done and tls is not None:
             self._traffic.counters.handshakes += 1
@@ -94,6 +107,51 @@ class TlsListener:
             )
         else:
             reset_socket(bare)
+
+    async def _pass_through(self, bare: socket.socket, peer: str, received: bytes) -> None:
+        name = (read_hello(received) or ClientHello()).name
+
+        def find_route() -> Relay | None:
+            relay = self._traffic.relays.find(name)
+            return None if relay is self._traffic.relays.fallback else relay
+
+        if self._traffic.relays.find(name) is find_route():
+            await self._relaying.forward(bare, peer, find_route, received)
+        else:
+            self._traffic.pass_to_gate(ForGate(listen=_PORT, peer=peer, received=received), [bare])
+
+    async def _pass_on_if_server_speaks_first(self, bare: socket.socket, peer: str) -> bool:
+        """Give a silent client to the service that publishes this port if that greets it, and return whether it did.
+
+        Silence alone proves nothing: a slow client may be about to name another project's site.
+        """
+        if self._traffic.relays.fallback is None:
+            return False
+        is_passed_on = False
+
+        async def wait_for_greeting() -> None:
+            nonlocal is_passed_on
+            await trio.sleep(SILENCE_S)
+            relay = self._traffic.relays.fallback
+            target = None if relay is None else self._traffic.pick_for(relay, ())
+            if relay is None or target is None:
+                return
+
+            with contextlib.suppress(TransportError, OSError):
+                replica = (await self._traffic.pool.connect(target.for_client(peer, _PORT))).detach()
+                with replica:
+                    await trio.lowlevel.wait_readable(replica)
+                    if replica.recv(1, socket.MSG_PEEK) and not nursery.cancel_scope.cancel_called:
+                        nursery.cancel_scope.cancel()
+                        client = ForGate(listen=_PORT, peer=peer, target=target, hold=relay.hold)
+                        self._traffic.pass_to_gate(client, [bare, replica.dup()])
+                        is_passed_on = True
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(wait_for_greeting)
+            await trio.lowlevel.wait_readable(bare)
+            nursery.cancel_scope.cancel()
+        return is_passed_on
 
     async def _begin(self, bare: socket.socket, received: bytes) -> tuple[TlsSocket | None, bytes]:
         """Return the TLS socket, or None for TLS passthrough, and the bytes read so far.

@@ -32,7 +32,6 @@ RESET_POLL_S: Final = 1.0
 
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _FLUSH_ON_CLOSE: Final = struct.pack("ii", 0, 0)
-_KEEP_ALIVE_AFTER_S: Final = 300
 _PROBE_HALF_CLOSED_S: Final = 5
 _LINGER_BYTES_MAX: Final = 4 * 1024 * 1024
 
@@ -65,13 +64,9 @@ def probe_half_closed(connected: Connected) -> None:
 
     Otherwise only a send would reveal that, so a silent stream would outlive its client until the route's timeout.
     """
-    _start_keep_alive(connected, _PROBE_HALF_CLOSED_S)
-
-
-def _start_keep_alive(connected: Connected, after_s: int) -> None:
     bare = connected.bare if isinstance(connected, TlsSocket) else connected
     with contextlib.suppress(OSError):
-        bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, after_s)
+        bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _PROBE_HALF_CLOSED_S)
         bare.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
@@ -286,10 +281,13 @@ class BufferedSocket:
         with contextlib.suppress(OSError):
             bare.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE if is_on else _FLUSH_ON_CLOSE)
 
-    def wait_indefinitely(self) -> None:
-        """Drop the stall timeout, and let keep-alive probes find a peer that has vanished."""
-        self._stall_timeout_s = math.inf
-        _start_keep_alive(self.socket, _KEEP_ALIVE_AFTER_S)
+    def detach(self) -> socket.socket:
+        """Return the plaintext socket for another owner. Closing or resetting this object then does nothing."""
+        assert isinstance(self.socket, socket.socket), "the state of a TLS connection cannot be passed on"
+        self._notify_closing()
+        detached = socket.socket(fileno=self.socket.detach())
+        detached.setblocking(False)
+        return detached
 
     def _notify_closing(self) -> None:
         """Wake tasks waiting on the socket before its descriptor can be reused."""
@@ -302,6 +300,8 @@ class BufferedSocket:
         Closing with unread input sends a reset that discards data the peer has not read yet (RFC 9112 §9.6), so input
         is drained briefly first.
         """
+        if self.socket.fileno() < 0:
+            return
         try:
             self.end_sending()
             dropped = 0

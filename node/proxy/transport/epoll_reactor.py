@@ -51,6 +51,10 @@ class Reactor:
         self._handlers[fd] = handler
         self._epoll.register(fd, _WATCHED)
 
+    def rewatch(self, fd: int, *, wants_input: bool) -> None:
+        """Report the state of `fd` again. Unless its handler `wants_input`, new data is no longer an event."""
+        self._epoll.modify(fd, _WATCHED if wants_input else _WATCHED & ~select.EPOLLIN)
+
     def forget(self, fd: int) -> None:
         """Stop watching `fd`; call before closing it or passing it on."""
         if self._handlers.pop(fd, None) is not None:

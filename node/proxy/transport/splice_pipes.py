@@ -13,18 +13,19 @@ _FLAGS: Final = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 class Pipe:
     """A pipe that currently holds `held` bytes of a body."""
 
-    __slots__ = ("_sink", "_source", "held")
+    __slots__ = ("_sink", "_size_bytes", "_source", "held")
 
-    def __init__(self) -> None:
+    def __init__(self, size_bytes: int) -> None:
+        self._size_bytes = size_bytes
         self._source, self._sink = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self.held = 0
         with contextlib.suppress(OSError):
             # Above the user's pipe quota the default size remains, which is slower but correct.
-            fcntl.fcntl(self._sink, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+            fcntl.fcntl(self._sink, fcntl.F_SETPIPE_SZ, size_bytes)
 
     def fill_from(self, fd: int, bytes_max: int) -> int:
         """Splice up to `bytes_max` from a socket; return 0 at end of stream. Raises BlockingIOError or OSError."""
-        taken = os.splice(fd, self._sink, min(bytes_max, PIPE_BYTES), flags=_FLAGS)
+        taken = os.splice(fd, self._sink, min(bytes_max, self._size_bytes), flags=_FLAGS)
         self.held += taken
         return taken
 
@@ -42,7 +43,8 @@ class Pipe:
 class PipePool:
     """A pool of empty pipes."""
 
-    def __init__(self) -> None:
+    def __init__(self, size_bytes: int = PIPE_BYTES) -> None:
+        self._size_bytes = size_bytes
         self._kept: list[Pipe] = []
 
     def take(self) -> Pipe | None:
@@ -50,7 +52,7 @@ class PipePool:
         if self._kept:
             return self._kept.pop()
         try:
-            return Pipe()
+            return Pipe(self._size_bytes)
         except OSError:
             return None
 

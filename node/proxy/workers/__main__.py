@@ -26,10 +26,10 @@ from node.proxy.routing.sni_table import Chain, build_certificate_table
 from node.proxy.server import ProxyServer
 from node.proxy.setup import make_single_proxy
 from node.proxy.transport.buffered_socket import BufferedSocket, Connected, bare_socket, is_secure
+from node.proxy.transport.ipc_channel import Channel
 from node.proxy.transport.socket_pairs import open_connection_pair
 from node.proxy.transport.tls_server_socket import TlsSocket
 from node.proxy.workers.accept_balancing import AcceptBalancer
-from node.proxy.workers.ipc_channel import Channel
 from node.proxy.workers.messages import (
     AddChallenge,
     Begin,
@@ -80,6 +80,7 @@ class WorkerProcess:
         if self._tracer is not None:
             self._proxy.set_tracer(self._tracer)
         self._proxy.set_remote_dialer(self._dial)
+        self._proxy.set_gate(lambda client, sockets: channel.send(client, *sockets))
         self._proxy.confirm_writes = self._confirm_writes
         self._proxy.run_as_worker(self._pass_on, AcceptBalancer(counts, begin.place, begin.workers).is_ahead)
         self._services: dict[ServiceId, RoutedService] = {}

@@ -6,6 +6,7 @@ import msgspec
 
 from node.core.acme_challenge import ChallengeResponse
 from node.core.trace_spans import Span
+from node.proxy.published_web_ports import ForGate
 from node.proxy.request_metrics import ServiceTraffic
 from node.proxy.routing.route_policy import ELSEWHERE
 from node.proxy.routing.route_table import RoutedService, Target
@@ -177,7 +178,7 @@ NodeMessage: TypeAlias = (
     | StopAccepting
 )
 """Messages from the node."""
-WorkerMessage: TypeAlias = RoutesApplied | Drained | ConnectionsFinished | Dial | Confirm | PassedOn | Report
+WorkerMessage: TypeAlias = RoutesApplied | Drained | ConnectionsFinished | Dial | Confirm | PassedOn | ForGate | Report
 """Messages from a worker."""
 
 

@@ -15,15 +15,16 @@ import trio
 
 from node.core.acme_challenge import ChallengeResponse
 from node.core.trace_spans import Tracer
+from node.proxy.published_web_ports import ForGate
 from node.proxy.request_metrics import NO_TRAFFIC, ServiceTraffic
 from node.proxy.routing.route_table import RoutedService, RouteTable, Target
 from node.proxy.routing.sni_table import CertificateTable, Chain
 from node.proxy.server import ProxyServer
 from node.proxy.shared_state import ProxyStats
 from node.proxy.transport.buffered_socket import SecureSocket, bare_socket, reset_socket
+from node.proxy.transport.ipc_channel import Channel
 from node.proxy.transport.socket_handoff import socket_handoff
 from node.proxy.workers.accept_balancing import shared_counts
-from node.proxy.workers.ipc_channel import Channel
 from node.proxy.workers.messages import (
     AddChallenge,
     Begin,
@@ -355,6 +356,8 @@ class MultiProcessProxy(ProxyServer):
                 nursery.start_soon(self._dial_for, worker, word.number, word.target)
             case Confirm():
                 nursery.start_soon(self._confirm_for, worker, word)
+            case ForGate():
+                self._traffic.pass_to_gate(word, worker.channel.take_sockets(1 if word.target is None else 2))
             case PassedOn():
                 (connected,) = worker.channel.take_sockets(1)
                 connected.setblocking(False)

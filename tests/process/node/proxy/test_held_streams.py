@@ -39,7 +39,6 @@ def client_hello(name):
 
 async def open_stream(world, kind, **fields):
     """Return a client whose bytes an app sends back."""
-    record_clients(world)
     hello = client_hello("a.example")
 
     async def switch_and_echo(peer):
@@ -57,20 +56,18 @@ async def open_stream(world, kind, **fields):
         client = await world.client()
         await client.send(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
         assert (await client.head()).startswith(b"HTTP/1.1 101 ")
-    elif kind in {"tcp", "published"}:
+    elif kind == "tcp":
         port = free_port()
-        await serve(world, echo, **fields, **{kind: (RelayedPort(listen=port, port=80),)})
+        await serve(world, echo, **fields, tcp=(RelayedPort(listen=port, port=80),))
         client = await reach(world, port)
     else:
-        passthrough = {"routes": [RouteSpec(domain="a.example")], "passes_tls": True}
-        shared = {"shared_tls": RelayedPort(listen=443, port=80)}
-        await serve(world, echo_after_hello, **fields, **(passthrough if kind == "passthrough" else shared))
+        await serve(world, echo_after_hello, **fields, routes=[RouteSpec(domain="a.example")], passes_tls=True)
         client = await reach(world, world.tls_port)
         await client.send(hello)
     return client
 
 
-every_kind = pytest.mark.parametrize("kind", ["websocket", "tcp", "published", "passthrough", "port 443"])
+every_kind = pytest.mark.parametrize("kind", ["websocket", "tcp", "passthrough"])
 
 
 @every_kind

@@ -24,11 +24,11 @@ from node.proxy.acme_challenges import FILE_PATH, PROTOCOL
 from node.proxy.ingress_startup import make_proxy
 from node.proxy.routing.route_table import Target
 from node.proxy.server import ProxyServer
+from node.proxy.transport.ipc_channel import Channel
 from node.proxy.transport.listening_sockets import open_listeners
 from node.proxy.workers import pool
 from node.proxy.workers.__main__ import WorkerProcess
 from node.proxy.workers.accept_balancing import shared_counts
-from node.proxy.workers.ipc_channel import Channel
 from node.proxy.workers.messages import Begin, NodeMessage
 from orca.config import NodeConfig, ProxySection
 from orca.model.ids import AllocationId, NodeId

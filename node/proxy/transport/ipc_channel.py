@@ -94,6 +94,13 @@ class Channel(Generic[Received]):
         """Take the sockets that came with the last message."""
         return [self._sockets.popleft() for _ in range(count)]
 
+    def take_socket(self) -> socket.socket:
+        """Take the next socket that came with the last message, as a non-blocking one."""
+        taken = self._sockets.popleft()
+        taken.setblocking(False)
+        taken.set_inheritable(False)
+        return taken
+
     def close(self) -> None:
         """Close the channel and any sockets still queued."""
         for one in (*self._sockets, *(one for _, sockets in self._unsent for one in sockets)):
@@ -104,4 +111,6 @@ class Channel(Generic[Received]):
 
 
 def _log_invalid_message(error: Exception) -> None:
-    _log.error("invalid message between node and proxy worker; check that both run the same release", reason=str(error))
+    _log.error(
+        "invalid message between two processes of a node; check that both run the same release", reason=str(error)
+    )

@@ -1,0 +1,64 @@
+"""Let the connections under one hold share confirmations. A message to a thousand clients needs only a few."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+import trio
+
+from node.proxy.transport.epoll_reactor import Reactor
+from orca.model.failover import WriteHold
+
+OnOutcome: TypeAlias = Callable[[bool], None]
+"""Receives whether the confirmation has succeeded."""
+Waiter: TypeAlias = Callable[[], OnOutcome]
+"""Called just before the confirmation is asked for. It covers what the waiter has seen by then, and nothing later."""
+Ask: TypeAlias = Callable[[WriteHold, OnOutcome], None]
+
+OPEN_MAX: Final = 16
+BULK_INTERVAL_S: Final = 0.01
+"""A download asks this often. If it asked again at once, the daemon would do nothing else."""
+
+
+class ConfirmationQueue:
+    """The waiters under `hold`."""
+
+    def __init__(self, hold: WriteHold, ask: Ask, reactor: Reactor, nursery: trio.Nursery) -> None:
+        self._hold = hold
+        self._ask = ask
+        self._reactor = reactor
+        self.nursery = nursery
+        self._waiters: list[Waiter] = []
+        self._open = 0
+        self._asked_at = 0.0
+
+    def add(self, waiter: Waiter, *, is_bulk: bool = False) -> None:
+        """Have `waiter` join the next confirmation."""
+        self._waiters.append(waiter)
+        if is_bulk:
+            self.nursery.start_soon(self._flush_later)
+        else:
+            self._reactor.defer(self._flush)
+
+    async def _flush_later(self) -> None:
+        await trio.sleep_until(self._asked_at + BULK_INTERVAL_S)
+        self._reactor.guarded(self._flush)
+
+    def _flush(self) -> None:
+        if not self._waiters or self._open >= OPEN_MAX:
+            return
+        waiters = self._waiters
+        self._waiters = []
+        callbacks = [waiter() for waiter in waiters]
+
+        self._open += 1
+        self._asked_at = trio.current_time()
+        self._ask(self._hold, partial(self._on_outcome, callbacks))
+
+    def _on_outcome(self, callbacks: list[OnOutcome], is_confirmed: bool) -> None:
+        # The slot stays taken meanwhile, so that those who ask again at the limit share the next confirmation.
+        for callback in callbacks:
+            self._reactor.guarded(partial(callback, is_confirmed))
+        self._open -= 1
+        if self._open == OPEN_MAX - 1:
+            self._flush()

@@ -1,0 +1,267 @@
+"""The daemon's side of its gates: keep one of them accepting, and serve the requests of all."""
+
+import os
+import signal
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, assert_never
+
+import structlog
+import trio
+
+from node.core.callback_hooks import Hook
+from node.core.wakeup import Wakeup
+from node.ingress.gate.launcher import LOG_NAME, current_build, find_gates, start_gate
+from node.ingress.gate.messages import (
+    Adopt,
+    Applied,
+    Confirm,
+    Dial,
+    Entrance,
+    Finish,
+    GateMessage,
+    Hello,
+    Join,
+    Listen,
+    Load,
+    Peer,
+    Reply,
+    Table,
+    Unlisten,
+)
+from node.proxy.output_gate import ConfirmWrites
+from node.proxy.transport.ipc_channel import Channel
+from orca.errors import OrcaError
+from orca.model.ids import NodeId
+
+_log = structlog.get_logger("orca.gate")
+GATES_MAX: Final = 8
+"""Of the current build. The last one then shares what it has among the projects."""
+RESTART_S: Final = 1.0
+SILENT_CHECKS_MAX: Final = 30
+"""A gate that owes a response for so many seconds is hung. Counting checks ignores the time that a host is frozen."""
+
+
+class _Gate:
+    """What the daemon knows of one process."""
+
+    def __init__(self, path: Path, connected: socket.socket) -> None:
+        self.path = path
+        self.channel: Channel[GateMessage] = Channel(connected, GateMessage)
+        self.hello: Hello | None = None
+        self.load = Load()
+        self.table: Table | None = None
+        self.sent_tables = 0
+        self.applied_tables = 0
+        self.entrances: set[Entrance] = set()
+        self.is_finishing = False
+
+
+class GateProcesses:
+    """Runs the gates in `directory`. `dial` raises OSError.
+
+    `listeners` are the daemon's own copies, which keep clients waiting in the backlog if a gate crashes. `changed` is
+    notified after each of a gate's reports.
+    """
+
+    def __init__(
+        self, directory: Path, confirm: ConfirmWrites, dial: Callable[[Dial], Awaitable[socket.socket]]
+    ) -> None:
+        self._directory = directory
+        self._confirm = confirm
+        self._dial = dial
+        self._build = current_build()
+        self._gates: list[_Gate] = []
+        self._active: _Gate | None = None
+        self._table: Table | None = None
+        self.listeners: dict[Entrance, socket.socket] = {}
+        self.changed = Wakeup()
+        self.on_load = Hook[[Load]]()
+        self._failure = ""
+        self.on_failure = Hook[[str]]()
+        """Called with the reason why no gate starts, and with an empty one when that is over."""
+
+    @property
+    def loads(self) -> list[Load]:
+        """The last report of each gate."""
+        return [gate.load for gate in self._gates]
+
+    @property
+    def inherited_peers(self) -> dict[NodeId, Peer]:
+        """The peers that the previous daemon knew."""
+        return {node: peer for gate in self._gates if gate.hello for node, peer in gate.hello.peers.items()}
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Take over the running gates with their listeners, and then start others as needed. They outlive this call."""
+        try:
+            async with trio.open_nursery() as nursery:
+                for path, connected in await trio.to_thread.run_sync(find_gates, self._directory):
+                    await nursery.start(self._serve, _Gate(path, connected))
+                task_status.started()
+
+                while True:
+                    while not self._needs_another():
+                        await self.changed.wait(self.changed.count)
+                    await self._start_another(nursery)
+                    await trio.sleep(RESTART_S)
+        finally:
+            self._table = None
+            while self.listeners:
+                _, listener = self.listeners.popitem()
+                listener.close()
+
+    def set_table(self, table: Table) -> None:
+        """Give `table` to every gate, and the present `listeners` to the one that accepts."""
+        self._table = table
+        self._direct()
+
+    async def wait_applied(self) -> None:
+        """Wait until no gate uses an earlier table than the present one."""
+        for gate, count in [(gate, gate.sent_tables) for gate in self._gates]:
+            while gate in self._gates and gate.applied_tables < count:
+                await self.changed.wait(self.changed.count)
+
+    async def pass_on(self, message: Adopt | Join, *sockets: socket.socket) -> None:
+        """Wait until there is a gate, and give it the `sockets`."""
+        while self._active is None:
+            await self.changed.wait(self.changed.count)
+        self._active.channel.send(message, *sockets)
+
+    # Which gate accepts.
+
+    def _is_current(self, gate: _Gate) -> bool:
+        return gate.hello is not None and gate.hello.build == self._build and not gate.is_finishing
+
+    def _needs_another(self) -> bool:
+        if self._table is None or not self._table.services:
+            return False
+        current = list(filter(self._is_current, self._gates))
+        return len(current) < GATES_MAX and all(gate.load.is_crowded for gate in current)
+
+    async def _start_another(self, nursery: trio.Nursery) -> None:
+        try:
+            gate = _Gate(*await trio.to_thread.run_sync(start_gate, self._directory, self._build))
+        except OSError as error:
+            failure = f"the gate cannot start: {error}"
+        else:
+            await nursery.start(self._serve, gate)
+            failure = "" if gate.hello else f"the gate does not start; see {self._directory / LOG_NAME}"
+
+        if failure != self._failure:
+            self._failure = failure
+            self.on_failure(failure)
+            if failure:
+                _log.error(failure)
+
+    def _direct(self) -> None:
+        """Choose the gate that accepts, and tell each one what has changed for it."""
+        self.changed.notify()
+        table = self._table
+        if table is None:
+            return
+
+        # A gate that is crowded or outdated goes on until its successor is ready.
+        usable = [gate for gate in self._gates if gate.hello is not None and not gate.is_finishing]
+        usable.sort(key=lambda gate: (gate.load.is_crowded, not self._is_current(gate), gate is not self._active))
+        self._active = usable[0] if usable and table.services else None
+
+        for gate in self._gates:
+            if gate.hello is not None:
+                self._update(gate, table)
+
+    def _update(self, gate: _Gate, table: Table) -> None:
+        if gate.table != table:
+            gate.sent_tables += 1
+            gate.channel.send(table)
+        gate.table = table
+
+        wanted = set(self.listeners) if gate is self._active else set()
+        for entrance in gate.entrances - wanted:
+            gate.channel.send(Unlisten(entrance))
+        for entrance in wanted - gate.entrances:
+            gate.channel.send(Listen(entrance), self.listeners[entrance].dup())
+        gate.entrances = wanted
+
+        if gate is not self._active and not (gate.load.services or gate.is_finishing):
+            gate.is_finishing = True
+            gate.channel.send(Finish())
+
+    # One gate.
+
+    async def _serve(self, gate: _Gate, *, task_status: trio.TaskStatus[None]) -> None:
+        """Serve a gate until it has exited. This has started once the gate has said hello, or has failed to."""
+        self._gates.append(gate)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(gate.channel.write)
+                nursery.start_soon(self._give_up_if_hung, gate, nursery.cancel_scope)
+                while (message := await gate.channel.receive()) is not None:
+                    self._on_message(gate, message, nursery)
+                    if isinstance(message, Hello):
+                        task_status.started()
+                nursery.cancel_scope.cancel()
+            await trio.Path(gate.path).unlink(missing_ok=True)
+        finally:
+            self._gates.remove(gate)
+            gate.channel.close()
+            if gate is self._active:
+                self._active = None
+
+        if gate.hello is None:
+            task_status.started()
+        elif not gate.is_finishing:
+            _log.error("a gate has exited, which has reset its connections", log=str(self._directory / LOG_NAME))
+        self.on_load(Load())
+        self._direct()
+
+    def _on_message(self, gate: _Gate, message: GateMessage, nursery: trio.Nursery) -> None:
+        match message:
+            case Confirm() | Dial():
+                nursery.start_soon(self._respond, gate, message)
+                return
+            case Listen():
+                listener = gate.channel.take_socket()
+                gate.entrances.add(message.entrance)
+                if self.listeners.setdefault(message.entrance, listener) is not listener:
+                    listener.close()
+            case Hello():
+                gate.hello = message
+            case Applied():
+                gate.applied_tables += 1
+            case Load():
+                gate.load = message
+                self.on_load(message)
+            case _:
+                assert_never(message)
+        self._direct()
+
+    async def _respond(self, gate: _Gate, request: Confirm | Dial) -> None:
+        sockets = []
+        try:
+            if isinstance(request, Confirm):
+                await self._confirm(request.hold)
+            else:
+                sockets.append(await self._dial(request))
+        except (OrcaError, OSError):
+            gate.channel.send(Reply(request.number, is_done=False))
+        else:
+            gate.channel.send(Reply(request.number, is_done=True, has_socket=bool(sockets)), *sockets)
+
+    async def _give_up_if_hung(self, gate: _Gate, scope: trio.CancelScope) -> None:
+        """A hung gate would keep its clients waiting, and the daemon from reusing the addresses in its table."""
+        silent_checks = 0
+        while silent_checks < SILENT_CHECKS_MAX:
+            applied_before = gate.applied_tables
+            if gate.hello is not None and applied_before == gate.sent_tables:
+                silent_checks = 0
+                await self.changed.wait(self.changed.count)
+            else:
+                await trio.sleep(1)
+                silent_checks = silent_checks + 1 if gate.applied_tables == applied_before else 0
+
+        if gate.hello is not None:
+            with suppress(ProcessLookupError):
+                os.kill(gate.hello.pid, signal.SIGKILL)
+        scope.cancel()

@@ -1,0 +1,226 @@
+"""Accept a gate's connections, and keep track of them."""
+
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
+from functools import partial
+from typing import Final
+from weakref import WeakValueDictionary
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from node.core.client_address import plain_address
+from node.core.wakeup import Wakeup
+from node.ingress.gate.confirmation_queue import ConfirmationQueue
+from node.ingress.gate.connection import Connection, Shared
+from node.ingress.gate.daemon_requests import DaemonRequests
+from node.ingress.gate.dialing import Dialer, Path
+from node.ingress.gate.flow import Plumbing, reset_on_close
+from node.ingress.gate.links import ACCEPTED, read_request
+from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, Destination, Entrance, Service, Table
+from node.ingress.gate.occupancy import Occupancy
+from node.ingress.gate.receive_buffers import ReceiveBuffers
+from node.network.client_addresses import original_destination
+from node.proxy.transport.epoll_reactor import Reactor
+from orca.model.failover import WriteHold
+
+_log = structlog.get_logger("orca.gate")
+ACCEPTS_MAX: Final = 32
+"""So many connections are accepted before the other tasks get a turn."""
+ACCEPT_PAUSE_S: Final = 0.1
+SUCCESSOR_S: Final = 10.0
+"""A gate that becomes crowded leaves new clients in the backlog for this long, while its successor starts."""
+REQUEST_S: Final = 10.0
+STRANGERS_MAX: Final = 256
+"""Beyond so many links that have yet to show their key, the oldest is dropped."""
+
+
+class GateServer:
+    """Serves up to `capacity` connections in `nursery`. `changed` is notified when `occupancy` has changed."""
+
+    def __init__(self, daemon: DaemonRequests, capacity: int, nursery: trio.Nursery) -> None:
+        self.table = Table()
+        self.listeners: dict[Entrance, socket.socket] = {}
+        self.occupancy = Occupancy(capacity)
+        self.changed = Wakeup()
+        self._daemon = daemon
+        self._nursery = nursery
+        self._dialer = Dialer(lambda: self.table, daemon, self.occupancy)
+        self._reactor = Reactor(lambda: None)
+        self._shared = Shared(Plumbing(self._reactor), ReceiveBuffers(), nursery, self._on_closed)
+        self._connections: dict[Connection, Path] = {}
+        self._queues: WeakValueDictionary[WriteHold, ConfirmationQueue] = WeakValueDictionary()
+        self._accepting: dict[Entrance, trio.CancelScope] = {}
+        self._strangers: dict[trio.CancelScope, None] = {}
+
+        nursery.start_soon(self._reactor.run)
+        nursery.start_soon(self._shared.buffers.run)
+
+    def set_table(self, table: Table) -> None:
+        """Use `table` for new connections, and reset those that it makes unsafe or hopeless."""
+        self.table = table
+        for connection, path in list(self._connections.items()):
+            if self._is_outdated(path):
+                connection.reset()
+
+    def listen(self, entrance: Entrance, listener: socket.socket) -> None:
+        """Accept on `listener`."""
+        self.unlisten(entrance)
+        self.listeners[entrance] = listener
+        self._accepting[entrance] = trio.CancelScope()
+        self._nursery.start_soon(self._keep_accepting, entrance, listener, self._accepting[entrance])
+
+    def unlisten(self, entrance: Entrance) -> None:
+        """Close a listener. Its connections go on."""
+        if self.listeners.pop(entrance, None) is not None:
+            self._accepting.pop(entrance).cancel()
+
+    def adopt(self, client: socket.socket, destination: Destination, address: str, received: bytes = b"") -> None:
+        """Connect a client to a replica, which first gets the bytes that were `received` from it already."""
+        reach = partial(self._dialer.reach_any, destination, address)
+        if self._admit(client, destination):
+            self._nursery.start_soon(self._connect, client, destination, reach, received, b"")
+
+    def join(self, client: socket.socket, replica: socket.socket, path: Path) -> None:
+        """Relay between two sockets that are connected already."""
+
+        async def reach() -> tuple[socket.socket, Path]:
+            return replica, path
+
+        if self._admit(client, path.destination):
+            self._nursery.start_soon(self._connect, client, path.destination, reach, b"", b"")
+        else:
+            replica.close()
+
+    # Accepting.
+
+    async def _keep_accepting(self, entrance: Entrance, listener: socket.socket, scope: trio.CancelScope) -> None:
+        has_waited = False
+        with listener, scope:
+            while True:
+                await trio.lowlevel.wait_readable(listener)
+                if self.occupancy.is_crowded and not has_waited:
+                    has_waited = True
+                    await trio.sleep(SUCCESSOR_S)
+
+                try:
+                    for _ in range(ACCEPTS_MAX):
+                        client, (address, *_) = listener.accept()
+                        self._on_accepted(entrance, client, plain_address(address))
+                        if self.occupancy.is_crowded:
+                            break
+                except (BlockingIOError, ConnectionAbortedError):
+                    continue
+                except OSError as error:
+                    _log.warning("cannot accept a connection", port=entrance.port, reason=str(error))
+                    await trio.sleep(ACCEPT_PAUSE_S)
+
+    def _on_accepted(self, entrance: Entrance, client: socket.socket, address: str) -> None:
+        client.setblocking(False)
+        reset_on_close(client)
+        if entrance.kind == FOR_GATES:
+            self._nursery.start_soon(self._serve_link, client)
+            return
+
+        destination = self._callee_of(client) if entrance.kind == FOR_CALLS else self.table.ports.get(entrance.port)
+        if destination is None:
+            client.close()
+        else:
+            self.adopt(client, destination, address)
+
+    def _callee_of(self, client: socket.socket) -> Destination | None:
+        """The host's rules redirect only the calls that are allowed. Any other has this listener's own address."""
+        try:
+            address, port = original_destination(client)
+        except OSError:
+            return None
+        destination = self.table.addresses.get(str(address))
+        return None if destination is None else replace(destination, port=port)
+
+    async def _serve_link(self, link: socket.socket) -> None:
+        if len(self._strangers) >= STRANGERS_MAX:
+            oldest = next(iter(self._strangers))
+            del self._strangers[oldest]
+            oldest.cancel()
+
+        try:
+            with trio.fail_after(REQUEST_S) as scope:
+                self._strangers[scope] = None
+                request = await read_request(link, self.table.key)
+        except (OSError, trio.TooSlowError):
+            link.close()
+            return
+        finally:
+            self._strangers.pop(scope, None)
+
+        if self._admit(link, request.destination):
+            await self._connect(link, request.destination, partial(self._dialer.reach_local, request), b"", ACCEPTED)
+
+    # Connections.
+
+    def _admit(self, client: socket.socket, destination: Destination) -> bool:
+        reset_on_close(client)
+        if not self.occupancy.admit(destination.service):
+            client.close()
+            return False
+        self.changed.notify()
+        return True
+
+    async def _connect(
+        self,
+        client: socket.socket,
+        destination: Destination,
+        reach: Callable[[], Awaitable[tuple[socket.socket, Path]]],
+        for_replica: bytes,
+        for_client: bytes,
+    ) -> None:
+        """Establish an admitted connection, or reset its client. Each side first gets the bytes that are for it."""
+        try:
+            with ExitStack() as on_failure:
+                on_failure.callback(self.changed.notify)
+                on_failure.callback(self.occupancy.release, destination.service)
+                on_failure.enter_context(client)
+                replica, path = await reach()
+                reset_on_close(on_failure.enter_context(replica))
+
+                await _send_all(replica, for_replica)
+                await _send_all(client, for_client)
+                if not self._is_outdated(path):
+                    self._start(client, replica, path)
+                    on_failure.pop_all()
+        except OSError:
+            pass  # The reset tells the client.
+        except Exception:  # noqa: BLE001 - a bug in one connection must not close the others
+            _log.exception("cannot establish a connection", service=destination.service)
+
+    def _start(self, client: socket.socket, replica: socket.socket, path: Path) -> None:
+        queue = None
+        if path.hold is not None:
+            queue = ConfirmationQueue(path.hold, self._daemon.confirm, self._reactor, self._nursery)
+            queue = self._queues.setdefault(path.hold, queue)
+
+        self._connections[Connection(client, replica, self._shared, queue)] = path
+        self.occupancy.on_connected(path.destination.allocation)
+        self.changed.notify()
+
+    def _is_outdated(self, path: Path) -> bool:
+        if path.node is not None and path.node not in self.table.nodes:
+            return True
+        # A connection from before the service failed over has no ownership to be confirmed under.
+        is_unheld = path.destination.is_held and path.hold is None
+        return is_unheld and self.table.services.get(path.destination.service, Service()).hold is not None
+
+    def _on_closed(self, connection: Connection) -> None:
+        destination = self._connections.pop(connection).destination
+        self.occupancy.release(destination.service, destination.allocation)
+        self.changed.notify()
+
+
+async def _send_all(connected: socket.socket, payload: bytes) -> None:
+    while payload:
+        try:
+            payload = payload[connected.send(payload) :]
+        except BlockingIOError:
+            await trio.lowlevel.wait_writable(connected)

@@ -1,0 +1,81 @@
+"""Derive a gate's table from the desired and the observed state. No I/O."""
+
+from collections.abc import Callable, Mapping
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.replicated_data.lookup import takes_traffic
+from node.core.observed_state import ObservedTable
+from node.ingress.gate.messages import Destination, Replica, Service, Table
+from node.ingress.route_builder import hold_of, queue_timeout_s
+from node.network.backend_selection import ready_backends, taking_traffic
+from orca.model.allocation import DesiredStatus, Phase
+from orca.model.ids import AllocationId, NodeId
+from orca.model.ingress import Balance
+from orca.model.published_ports import has_opted_out, relays_of
+from orca.model.spec import RuntimeKind
+
+HostOf = Callable[[AllocationId], str]
+"""Returns the address of a container that runs on this node; empty for any other."""
+
+
+def build_table(
+    state: ClusterState, observed: ObservedTable, own: NodeId, host_of: HostOf, addresses: Mapping[str, Destination]
+) -> Table:
+    """Return the table of node `own`, without its keys. Containers call the `addresses` through the gate."""
+    ports: dict[int, Destination] = {}
+    services = {}
+    for record in state.services.values():
+        spec = record.spec
+        if not spec.relayed_ports:
+            continue
+        services[record.id] = _service(state, observed, record, own, host_of)
+        for relay in relays_of(spec):
+            is_held = not has_opted_out(spec, relay.listen)
+            ports[relay.listen] = Destination(service=record.id, port=relay.port, is_held=is_held)
+
+    # A node whose daemon restarts seems dead for a while, but keeps its replicas.
+    nodes = set(observed.nodes)
+    for service in services:
+        placed = state.allocation_table.of_service(service).values()
+        nodes.update(allocation.node for allocation in placed if allocation.desired is DesiredStatus.RUNNING)
+    return Table(services=services, ports=ports, addresses=dict(addresses), nodes=frozenset(nodes))
+
+
+def _service(
+    state: ClusterState, observed: ObservedTable, record: ServiceRecord, own: NodeId, host_of: HostOf
+) -> Service:
+    ready = taking_traffic(record, ready_backends(state, record, observed.statuses, own, observed.nodes))
+    is_even = record.spec.ingress.balance is Balance.EVEN
+    distances = {backend.allocation: 0 if is_even else backend.distance for backend in ready}
+
+    replicas = []
+    for allocation in state.allocation_table.of_service(record.id).values():
+        status = observed.statuses.get(allocation.id)
+        is_running = status is not None and status.phase in {Phase.RUNNING, Phase.STOPPING}
+        is_wanted = allocation.desired is DesiredStatus.RUNNING
+        if not (is_wanted or is_running):
+            continue
+
+        host = ""
+        ports = {}
+        if allocation.node == own and status is not None and is_running:
+            host = host_of(allocation.id)
+            if status.endpoints and (
+                record.spec.runtime is RuntimeKind.WASM or status.endpoints[0].host == "127.0.0.1"
+            ):
+                host = status.endpoints[0].host
+                ports = {endpoint.port: endpoint.host_port for endpoint in status.endpoints}
+
+        # Some apps become healthy only after a call to their port, so without a ready replica any will do.
+        is_preferred = allocation.id in distances if ready else is_wanted and takes_traffic(state, allocation)
+        replicas.append(
+            Replica(
+                allocation=allocation.id,
+                node=None if allocation.node == own else allocation.node,
+                host=host,
+                ports=ports,
+                is_preferred=is_preferred,
+                distance=distances.get(allocation.id, 0),
+            )
+        )
+    return Service(replicas=tuple(replicas), hold=hold_of(state, record), wait_s=queue_timeout_s(record))

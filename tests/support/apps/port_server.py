@@ -1,0 +1,89 @@
+"""A TCP server that greets each client, and then does what its first line says: `port_server.py HOST PORT`."""
+
+import contextlib
+import hashlib
+import random
+import select
+import socket
+import socketserver
+import struct
+import sys
+import time
+
+GREETING = b"hello\n"
+
+
+def content(size):
+    return random.Random(size).randbytes(size)
+
+
+class Handler(socketserver.StreamRequestHandler):
+    rbufsize = 0
+
+    def handle(self):
+        with contextlib.suppress(OSError, ValueError):
+            self.request.sendall(GREETING)
+            name, *numbers = self.rfile.readline().decode().split()
+            getattr(self, name)(*map(int, numbers))
+
+    def echo(self):
+        while piece := self.request.recv(65536):
+            self.request.sendall(piece)
+
+    def address(self):
+        self.request.sendall(self.client_address[0].encode())
+
+    def digest(self):
+        self.request.sendall(hashlib.sha256(self.rfile.read()).digest())
+
+    def send(self, size):
+        self.request.sendall(content(size))
+
+    def send_and_reset(self, size):
+        """The pause lets the kernel send the content, which the reset would otherwise discard on any port."""
+        self.send(size)
+        time.sleep(0.2)
+        self.request.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+    def refuse_upload(self):
+        self.request.recv(1)
+        time.sleep(0.1)
+        self.request.sendall(b"too large")
+
+    def urgent(self):
+        select.select([], [], [self.request], 10)
+        self.request.sendall(self.request.recv(1, socket.MSG_OOB) + b"|" + self.rfile.read())
+
+    def record(self, key, closes_first):
+        """Keep how much the client has sent, and how it has ended."""
+        self.request.sendall(b"go")
+        if closes_first:
+            self.request.shutdown(socket.SHUT_WR)
+        size, ending = 0, "closed"
+        try:
+            while piece := self.request.recv(65536):
+                size += len(piece)
+        except ConnectionResetError:
+            ending = "reset"
+        self.server.records[key] = f"{size} {ending}"
+
+    def report(self, key):
+        while key not in self.server.records:
+            time.sleep(0.01)
+        self.request.sendall(self.server.records.pop(key).encode())
+
+
+class Server(socketserver.ThreadingTCPServer):
+    daemon_threads = True
+    request_queue_size = 1024
+
+    def __init__(self, host, port):
+        super().__init__((host, port), Handler)
+        self.records = {}
+
+    def shutdown_request(self, request):
+        request.close()  # the default would end every connection in good order first
+
+
+if __name__ == "__main__":
+    Server(sys.argv[1], int(sys.argv[2])).serve_forever()
