@@ -15,7 +15,7 @@ from node.network.cached_address_redirects import redirect
 from node.network.connection_reset import reset_connections
 from node.network.conntrack import Flow, delete_flows, list_flows
 from node.network.container_lookup_interface import LocalContainers
-from node.network.forwarding_table import Container, Table
+from node.network.forwarding_table import Container, HeldService, Table
 from node.network.iptables.commands import Kernel
 from node.network.replica_addresses import routed_address
 from node.network.service_directory import Attachments, Directory
@@ -78,6 +78,8 @@ class Forwarding:
         self._is_installed = False
         self._table_s = 0.0
         self.addresses_changed = Hook[[]]()
+        self.held_changed = Hook[[tuple[HeldService, ...]]]()
+        """Called before the rules send other calls to the gate."""
 
     @property
     def failure(self) -> str:
@@ -111,11 +113,12 @@ class Forwarding:
             if not (self._is_installed and await self._update()):
                 reason = self._failure or "that takes root and iptables"
                 raise RuntimeUnavailableError(f"cannot keep a preview from connecting to its host: {reason}")
-        if not (self._is_installed and self._tunnels.reachable):
+        has_held_calls = self._directory.has_held_calls(project)
+        if not (self._is_installed and (self._tunnels.reachable or has_held_calls)):
             return
         with trio.move_on_after(ADOPTION_S):
             await self._is_adopted.wait()
-        if self._published is None or not self.bridges().keys() <= self._published.bridges:
+        if has_held_calls or self._published is None or not self.bridges().keys() <= self._published.bridges:
             await self._update()
 
     async def install(self, relay_port: int) -> None:
@@ -225,7 +228,10 @@ class Forwarding:
         previous, self._written = self._written, None
         before = previous or Table()
         changed = {one.bridge for one in table.local_backends - before.local_backends}
-        await self._kernel.bridges.prepare(changed, {one.bridge for one in table.local_backends})
+        changed |= table.held_bridges - before.held_bridges
+        await self._kernel.bridges.prepare(changed, {one.bridge for one in table.local_backends} | table.held_bridges)
+        if previous is None or table.held != before.held:
+            self.held_changed(table.held)
         for container in table.isolated:
             if container not in before.isolated:
                 await self._kernel.add_route(container.attachments[0].namespace)

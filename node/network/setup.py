@@ -23,6 +23,7 @@ from node.network.dns.daemon_and_standby_lifecycle import DnsService
 from node.network.dns.snapshot_builder import SnapshotBuilder
 from node.network.engine_firewall import EngineFirewall
 from node.network.firewall.host_rules import read_filter
+from node.network.forwarding_table import HeldService
 from node.network.guest_access import GuestAccess
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
@@ -32,6 +33,7 @@ from node.network.stale_routes import StaleRoutes
 from node.network.subnet_allocator import SubnetAllocator
 from node.network.tcp_relay import Relay
 from node.network.tunnel.controller import ENGINE_TIMEOUT_S, NFTABLES_FIX, NO_DOCKER_FIREWALL, Tunnels
+from node.proxy.output_gate import ConfirmWrites
 from node.proxy.routing.idle_tracking import ServiceActivity
 from node.proxy.transport.mesh_tunnels import RemoteReplicas
 from node.runtime.network_attachment_types import PublishedPort
@@ -105,6 +107,8 @@ class Network:
         self._forwarding: Forwarding | None = None
         self.addresses_changed = Hook[[]]()
         """Called when running replicas may have got a cluster address."""
+        self.held_changed = Hook[[tuple[HeldService, ...]]]()
+        """Called with the services that this host's containers call through the gate."""
         self._directory = Directory(
             node, context.config.port_offset, state, context.observed, context.rng(), self.addresses.leases
         )
@@ -138,6 +142,23 @@ class Network:
     def address_of(self, allocation: AllocationId) -> str:
         """Return the cluster address of a running container on this node; empty if it has none."""
         return "" if self._forwarding is None else self._forwarding.cluster_address(allocation)
+
+    @property
+    def node_address(self) -> str:
+        """The address at which containers reach this node."""
+        return str(self._directory.node_address)
+
+    def hold_relayed_calls(self, confirm_writes: ConfirmWrites) -> None:
+        """Set what the relay waits for. Until then, it fails each call that must be held."""
+        self._relay.confirm_writes = confirm_writes
+
+    def hosts_of(self, allocation: AllocationId) -> tuple[str, ...]:
+        """Return all addresses of a running local container, beginning with that of `host_of`."""
+        first = self.host_of(allocation)
+        if self._docker is None or not first:
+            return ()
+        others = self._docker.neighbours.attachments().get(allocation, ())[1:]
+        return (first, *(attachment.address for attachment in others))
 
     def host_of(self, allocation: AllocationId) -> str:
         """Return a running local container's address on the network with its default route; otherwise nothing."""
@@ -242,6 +263,7 @@ class Network:
             uses_nftables=self._uses_nftables,
         )
         forwarding.addresses_changed.subscribe(self.addresses_changed)
+        forwarding.held_changed.subscribe(self.held_changed)
         self._forwarding = forwarding
         snapshots = SnapshotBuilder(node, lambda: replica.state, context.observed, directory, containers)
         dns = DnsService(str(directory.node_address), context.data_path, snapshots, context.observed)

@@ -17,9 +17,11 @@ from consensus.state.cluster import ServiceRecord
 from node.network.backend_selection import Backend
 from node.network.client_addresses import original_destination
 from node.network.container_lookup_interface import LocalContainers
+from node.network.held_stream import HeldStream
 from node.network.relay_limits import RelayLimits
 from node.network.service_directory import Directory
 from node.proxy.limits import WAKE_S
+from node.proxy.output_gate import ConfirmWrites, confirm_nothing
 from node.proxy.routing.idle_tracking import ServiceActivity
 from node.proxy.transport.mesh_tunnels import RemoteReplicas, pass_bytes
 from orca.errors import OrcaError
@@ -48,6 +50,7 @@ class Relay:
         uses: ServiceActivity,
         on_full: Callable[[ServiceId], None],
     ) -> None:
+        self.confirm_writes: ConfirmWrites = confirm_nothing
         self._uses = uses
         self._on_full = on_full
         self._limits = RelayLimits(directory.own)
@@ -112,8 +115,13 @@ class Relay:
         found = self.destination(caller, address)
         if found is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"{address} is in none of the caller's networks")
-        async with self.connect_to(*found, port) as stream:
-            yield stream
+        record, replica = found
+
+        # The hold is read before the replica is chosen. If the owner changes in between, its confirmations fail.
+        present_hold = partial(self._directory.hold_of_call, caller, record.id)
+        hold = present_hold()
+        async with self.connect_to(record, replica, port) as stream:
+            yield HeldStream(stream, hold, present_hold, self.confirm_writes)
 
     @asynccontextmanager
     async def connect_to(

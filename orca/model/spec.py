@@ -443,9 +443,10 @@ class LogSpec(_Value, frozen=True):
 class ServiceSpec(_Value, frozen=True):
     """Complete specification of a service.
 
-    The cluster fills in two fields at a deploy, and ignores them in requests. `relayed_ports` are the published TCP
+    The cluster fills in four fields at a deploy, and ignores them in requests. `relayed_ports` are the published TCP
     ports that the ingress serves instead of the replica's runtime. A Redis that `has_append_only_file` is started so
-    that it writes each change before it replies.
+    that it writes each change before it replies. If a service `holds_calls`, its replies to other projects wait for a
+    standby, and so do those to a service of its own project that `is_tunnel`.
     """
 
     name: ServiceName
@@ -488,6 +489,8 @@ class ServiceSpec(_Value, frozen=True):
     failover: FailoverSpec | None = None
     relayed_ports: tuple[int, ...] = ()
     has_append_only_file: bool = False
+    holds_calls: bool = False
+    is_tunnel: bool = False
 
     @property
     def id(self) -> ServiceId:
@@ -535,8 +538,10 @@ class ServiceSpec(_Value, frozen=True):
         return port.protocol is Protocol.TCP and port.host_port in self.relayed_ports
 
     def as_written(self) -> "ServiceSpec":
-        """Return the spec without the two fields that the cluster fills in."""
-        return msgspec.structs.replace(self, relayed_ports=(), has_append_only_file=False)
+        """Return the spec without the fields that the cluster fills in."""
+        return msgspec.structs.replace(
+            self, relayed_ports=(), has_append_only_file=False, holds_calls=False, is_tunnel=False
+        )
 
 
 def blobs_of(spec: ServiceSpec) -> tuple[BlobDigest, ...]:
@@ -600,6 +605,7 @@ def without_wasm_options(spec: ServiceSpec) -> ServiceSpec:
 _NOT_IN_TEMPLATE = (
     *("replicas", "routes", "placement", "deploy", "depends_on", "drain_timeout_s", "restart", "ingress"),
     *("mode", "priority", "preempts", "disconnect", "schedule", "scale", "backup", "standby", "failover"),
+    *("holds_calls", "is_tunnel"),
 )
 
 

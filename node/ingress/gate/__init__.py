@@ -6,7 +6,8 @@ gate has its own descriptors and memory, and keeps its listeners and its last ta
 A connection goes through these steps:
 
 1. The gate of the node that the client chose accepts it (`server`). On ports 80 and 443 the proxy does, and passes the
-   socket on once it knows that no route claims it.
+   socket on once it knows that no route claims it. The host's rules also redirect the calls of other projects and of
+   tunnels to it (`node.network.held_calls`).
 2. That gate picks a replica (`dialing`). It reaches one on another node through that node's gate (`links`), or through
    the daemons if there is no tunnel or the node runs 0.4.0.
 3. The last gate on the way holds the output (`holding`). It counts the bytes that wait in the replica's socket, asks

@@ -71,7 +71,7 @@ class GateProcess:
         for entrance, listener in server.listeners.items():
             channel.send(Listen(entrance), listener.dup())
         channel.send(server.occupancy.take_load())
-        channel.send(Hello(build=self._build, pid=os.getpid(), peers=server.table.peers))
+        channel.send(Hello(build=self._build, pid=os.getpid(), table=server.table))
         self._daemon.attach(channel)
 
         try:

@@ -13,7 +13,7 @@ from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.links import LinkRequest, NoLinkError, open_link
 from node.ingress.gate.messages import Destination, Replica, Service, Table
 from node.ingress.gate.occupancy import Occupancy
-from node.network.client_addresses import ClientAddresses
+from node.network.client_addresses import ClientAddresses, source_address
 from node.proxy.limits import HOP
 from node.proxy.transport.buffered_socket import bare_socket
 from orca.errors import RuntimeUnavailableError
@@ -93,10 +93,10 @@ class Dialer:
         with trio.move_on_after(ATTEMPT_S), suppress(RuntimeUnavailableError):
             if replica.node is not None:
                 return await self._reach_remote(replica.node, path, client)
-            if replica.host:
+            if replica.hosts:
                 # The loopback address of a WebAssembly replica also has the ports of the host itself.
                 port = replica.ports.get(destination.port, 0) if replica.ports else destination.port
-                return bare_socket(await self._addresses.connect(client, replica.host, port)), path
+                return bare_socket(await self._addresses.connect(client, _host_for(client, replica.hosts), port)), path
         raise ConnectionRefusedError(f"cannot connect to replica {replica.allocation}")
 
     async def _reach_remote(self, node: NodeId, path: Path, client: str) -> tuple[socket.socket, Path]:
@@ -118,3 +118,10 @@ class Dialer:
         if tries_link:
             self._detour_until[node] = trio.current_time() + DETOUR_S
         return connected, path
+
+
+def _host_for(client: str, hosts: tuple[str, ...]) -> str:
+    """Return the replica's address on the network by which it replies to `client`. The first has its default route."""
+    if len(hosts) == 1:
+        return hosts[0]
+    return next((host for host in hosts if source_address(client, host) is None), hosts[0])

@@ -14,6 +14,7 @@ from node.feature import NodeContext
 from node.ingress.gate.links import LinkRequest, open_link
 from node.ingress.gate.listeners import HOSTS, Listeners
 from node.ingress.gate.messages import (
+    FOR_CALLS,
     FOR_CLIENTS,
     FOR_GATES,
     Adopt,
@@ -27,7 +28,8 @@ from node.ingress.gate.messages import (
 )
 from node.ingress.gate.peer_keys import PeerKeys
 from node.ingress.gate.processes import GateProcesses
-from node.ingress.gate.table_builder import build_table
+from node.ingress.gate.table_builder import build_table, called_addresses
+from node.network.forwarding_table import HeldService
 from node.network.iptables.rules import GATE_PORT
 from node.network.setup import Network
 from node.network.subnet_plan import tunnel_address
@@ -59,6 +61,7 @@ class Gate:
         self._table = Table()
         self._is_started = False
         self._shared_ports: set[int] = set()
+        self._called: dict[str, Destination] | None = None
         self._arrivals, self._waiting = trio.open_memory_channel[tuple[ForGate, Sequence[socket.socket]]](WAITING_MAX)
 
         directory = context.data_path / DIRECTORY
@@ -68,6 +71,8 @@ class Gate:
         self._processes.on_load.subscribe(self._on_load)
         self._processes.on_failure.subscribe(self._on_start_failure)
         network.port_restrictions.changed.subscribe(context.observed.bump)
+        network.held_changed.subscribe(self._on_held_changed)
+        network.hold_relayed_calls(self._confirm)
 
     def set_ingress_ports(self, ports: dict[str, int]) -> None:
         """Record the ports of the ingress, by scheme. The proxy accepts on 80 and 443 for the gate."""
@@ -78,7 +83,11 @@ class Gate:
         observed = self._context.observed
         async with trio.open_nursery() as nursery:
             await nursery.start(self._processes.run)
-            self.keys.known |= {node: peer.key for node, peer in self._processes.inherited_peers.items() if peer.key}
+            inherited = self._processes.inherited
+            self.keys.known |= {node: peer.key for node, peer in inherited.peers.items() if peer.key}
+            if self._called is None:  # the host still has the rules of the previous daemon
+                self._called = inherited.addresses
+
             nursery.start_soon(self.keys.run)
             nursery.start_soon(self._pass_on_arrivals)
 
@@ -120,7 +129,11 @@ class Gate:
             return
         context = self._context
         table = build_table(
-            self._cluster.replica.state, context.observed, context.identity.node, self._network.host_of, {}
+            self._cluster.replica.state,
+            context.observed,
+            context.identity.node,
+            self._network.hosts_of,
+            self._called or {},
         )
         if table.services:
             table = replace(table, key=self.keys.own())
@@ -128,6 +141,10 @@ class Gate:
 
         self._listeners.update(set(self._entrances()), self._is_handed_over)
         self._processes.set_table(self._table)
+
+    def _on_held_changed(self, held: Sequence[HeldService]) -> None:
+        self._called = called_addresses(held)
+        self._update()
 
     def _peers(self, table: Table) -> Iterator[tuple[NodeId, Peer]]:
         """Yield the way to each node with a replica. One whose key is on its way is left out, so that clients wait."""
@@ -149,6 +166,9 @@ class Gate:
                 may_open = self._may_open(port, version)
                 if may_open or (may_open is None and entrance in self._processes.listeners):
                     yield entrance
+
+        if self._table.addresses:
+            yield Entrance(kind=FOR_CALLS, host=self._network.node_address, port=GATE_PORT)
 
         own = self._cluster.replica.state.nodes.get(self._context.identity.node)
         if self._table.services and own is not None and own.tunnel is not None and own.subnets:

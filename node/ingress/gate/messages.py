@@ -15,13 +15,13 @@ from orca.model.ids import AllocationId, NodeId, ServiceId
 class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """A replica on `node`, which is None for this one.
 
-    A local replica has a `host` while it runs, and `ports` if it listens on other numbers than its spec names. It gets
+    A local replica has `hosts` while it runs, and `ports` if it listens on other numbers than its spec names. It gets
     the service's new connections only if it `is_preferred`, and fewer of them at a greater `distance`.
     """
 
     allocation: AllocationId
     node: NodeId | None = None
-    host: str = ""
+    hosts: tuple[str, ...] = ()
     ports: dict[int, int] = {}
     is_preferred: bool = True
     distance: int = 0
@@ -121,11 +121,11 @@ class Finish(msgspec.Struct, frozen=True, tag=True):
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Follows the gate's listeners when a daemon connects. `peers` are those of its last table."""
+    """Follows the gate's listeners when a daemon connects. It has the `table` of the last one."""
 
     build: str
     pid: int
-    peers: dict[NodeId, Peer] = {}
+    table: Table
 
 
 class Applied(msgspec.Struct, frozen=True, tag=True):

@@ -26,7 +26,6 @@ from node.ingress.gate.messages import (
     Join,
     Listen,
     Load,
-    Peer,
     Reply,
     Table,
     Unlisten,
@@ -34,7 +33,6 @@ from node.ingress.gate.messages import (
 from node.proxy.output_gate import ConfirmWrites
 from node.proxy.transport.ipc_channel import Channel
 from orca.errors import OrcaError
-from orca.model.ids import NodeId
 
 _log = structlog.get_logger("orca.gate")
 GATES_MAX: Final = 8
@@ -89,9 +87,9 @@ class GateProcesses:
         return [gate.load for gate in self._gates]
 
     @property
-    def inherited_peers(self) -> dict[NodeId, Peer]:
-        """The peers that the previous daemon knew."""
-        return {node: peer for gate in self._gates if gate.hello for node, peer in gate.hello.peers.items()}
+    def inherited(self) -> Table:
+        """The last table of the previous daemon."""
+        return next((gate.hello.table for gate in self._gates if gate.hello), Table())
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Take over the running gates with their listeners, and then start others as needed. They outlive this call."""

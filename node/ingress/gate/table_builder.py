@@ -1,6 +1,6 @@
 """Derive a gate's table from the desired and the observed state. No I/O."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
@@ -8,27 +8,32 @@ from node.core.observed_state import ObservedTable
 from node.ingress.gate.messages import Destination, Replica, Service, Table
 from node.ingress.route_builder import hold_of, queue_timeout_s
 from node.network.backend_selection import ready_backends, taking_traffic
+from node.network.forwarding_table import HeldService
+from node.network.held_calls import networks_with_held_calls
 from orca.model.allocation import DesiredStatus, Phase
 from orca.model.ids import AllocationId, NodeId
 from orca.model.ingress import Balance
 from orca.model.published_ports import has_opted_out, relays_of
 from orca.model.spec import RuntimeKind
 
-HostOf = Callable[[AllocationId], str]
-"""Returns the address of a container that runs on this node; empty for any other."""
+HostsOf = Callable[[AllocationId], tuple[str, ...]]
+"""Returns the addresses of a container that runs on this node; none for any other."""
 
 
 def build_table(
-    state: ClusterState, observed: ObservedTable, own: NodeId, host_of: HostOf, addresses: Mapping[str, Destination]
+    state: ClusterState, observed: ObservedTable, own: NodeId, hosts_of: HostsOf, addresses: Mapping[str, Destination]
 ) -> Table:
     """Return the table of node `own`, without its keys. Containers call the `addresses` through the gate."""
+    # Every node is ready for these, so that a takeover or a new caller does not have to wait for a gate to start.
+    called = networks_with_held_calls(state)
+
     ports: dict[int, Destination] = {}
     services = {}
     for record in state.services.values():
         spec = record.spec
-        if not spec.relayed_ports:
+        if not (spec.relayed_ports or record.id in called):
             continue
-        services[record.id] = _service(state, observed, record, own, host_of)
+        services[record.id] = _service(state, observed, record, own, hosts_of)
         for relay in relays_of(spec):
             is_held = not has_opted_out(spec, relay.listen)
             ports[relay.listen] = Destination(service=record.id, port=relay.port, is_held=is_held)
@@ -41,8 +46,18 @@ def build_table(
     return Table(services=services, ports=ports, addresses=dict(addresses), nodes=frozenset(nodes))
 
 
+def called_addresses(held: Iterable[HeldService]) -> dict[str, Destination]:
+    """Return where each address leads whose calls this host's rules send to the gate."""
+    addresses = {}
+    for service in held:
+        addresses[service.address] = Destination(service=service.service)
+        for address, allocation in service.replicas.items():
+            addresses[address] = Destination(service=service.service, allocation=allocation)
+    return addresses
+
+
 def _service(
-    state: ClusterState, observed: ObservedTable, record: ServiceRecord, own: NodeId, host_of: HostOf
+    state: ClusterState, observed: ObservedTable, record: ServiceRecord, own: NodeId, hosts_of: HostsOf
 ) -> Service:
     ready = taking_traffic(record, ready_backends(state, record, observed.statuses, own, observed.nodes))
     is_even = record.spec.ingress.balance is Balance.EVEN
@@ -56,14 +71,14 @@ def _service(
         if not (is_wanted or is_running):
             continue
 
-        host = ""
+        hosts: tuple[str, ...] = ()
         ports = {}
         if allocation.node == own and status is not None and is_running:
-            host = host_of(allocation.id)
+            hosts = hosts_of(allocation.id)
             if status.endpoints and (
                 record.spec.runtime is RuntimeKind.WASM or status.endpoints[0].host == "127.0.0.1"
             ):
-                host = status.endpoints[0].host
+                hosts = (status.endpoints[0].host,)
                 ports = {endpoint.port: endpoint.host_port for endpoint in status.endpoints}
 
         # Some apps become healthy only after a call to their port, so without a ready replica any will do.
@@ -72,7 +87,7 @@ def _service(
             Replica(
                 allocation=allocation.id,
                 node=None if allocation.node == own else allocation.node,
-                host=host,
+                hosts=hosts,
                 ports=ports,
                 is_preferred=is_preferred,
                 distance=distances.get(allocation.id, 0),

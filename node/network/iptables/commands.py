@@ -112,7 +112,9 @@ class Kernel:
         for table, hook, chain in (*self._hooks, ("raw", "PREROUTING", self._chains.raw)):
             for arguments in (["-D", hook, "-j", chain], ["-F", chain], ["-X", chain]):
                 await succeeds(_iptables(table, *arguments))
-        for table, chain in (("nat", self._chains.local), ("filter", self._chains.sealed)):
+        chains = self._chains
+        inner = (("nat", chains.local), ("filter", chains.sealed), ("nat", chains.held), ("filter", chains.held))
+        for table, chain in inner:
             await succeeds(_iptables(table, "-F", chain))
             await succeeds(_iptables(table, "-X", chain))
         await self.ports.uninstall()

@@ -17,7 +17,7 @@ HOLD = WriteHold(project="shop", group="g1", epoch=1, timeout_s=30.0)
 KEY = b"k" * 32
 CLIENTS = Entrance(kind=FOR_CLIENTS, host="127.0.0.1", port=7000)
 GATES = Entrance(kind=FOR_GATES, host="127.0.0.1", port=688)
-LOCAL = Replica(allocation="a1", host="127.0.0.1")
+LOCAL = Replica(allocation="a1", hosts=("127.0.0.1",))
 
 
 def table_for(port, replica=LOCAL, hold=HOLD, **fields):
@@ -28,7 +28,7 @@ def table_for(port, replica=LOCAL, hold=HOLD, **fields):
 
 def table_through(port, gate_port, key=KEY):
     peers = {"owner": Peer(host="127.0.0.1", port=gate_port, key=key)}
-    return table_for(port, replace(LOCAL, node="owner", host=""), peers=peers, nodes=frozenset(peers))
+    return table_for(port, replace(LOCAL, node="owner", hosts=()), peers=peers, nodes=frozenset(peers))
 
 
 class Daemon:

@@ -1,0 +1,60 @@
+"""Decide which calls from this host's containers go through the gate. No I/O.
+
+The caller's host decides, because it knows a container before that starts. On a network that is open to clients, every
+call is held unless its source is known to belong to the project. An unknown container is therefore slow, but safe.
+"""
+
+from collections.abc import Callable, Mapping
+
+from consensus.state.cluster import ClusterState, ServiceRecord
+from node.network.address_leases import Lease
+from node.network.forwarding_table import Container, HeldService
+from orca.model.held_calls import is_client_of, open_networks
+from orca.model.ids import AllocationId, NodeId, ServiceId
+
+
+def networks_with_held_calls(state: ClusterState) -> dict[ServiceId, frozenset[str]]:
+    """Return the services whose replies to clients' calls are held, each with the networks that those come from."""
+    specs = [record.spec for record in state.services.values()]
+    if not any(spec.holds_calls for spec in specs):
+        return {}
+    found = open_networks(specs)
+    return {service: networks for service, networks in found.items() if state.services[service].spec.holds_calls}
+
+
+def local_addresses(
+    state: ClusterState, own: NodeId, running: Mapping[AllocationId, Container], leases: Mapping[str, Lease]
+) -> dict[str, AllocationId]:
+    """Return the allocation at each address on this host. A leased one is known before its container starts."""
+    placed = state.allocation_table.of_node(own)
+    found = {address: lease.holders[-1] for address, lease in leases.items() if lease.holders[-1] in placed}
+    for container in running.values():
+        found |= dict.fromkeys(container.addresses.values(), container.allocation)
+    return found
+
+
+def held_service(
+    state: ClusterState,
+    record: ServiceRecord,
+    address: str,
+    bridges: tuple[str, ...],
+    local: Mapping[str, AllocationId],
+    remote_address: Callable[[AllocationId], str],
+) -> HeldService:
+    """Return the calls from `bridges` to one service that are held. `local` is the result of `local_addresses`."""
+    replicas = {}
+    for allocation in state.allocation_table.of_service(record.id):
+        if allocation not in local.values() and (found := remote_address(allocation)):
+            replicas[found] = allocation
+
+    insiders = {}
+    for source, allocation in local.items():
+        placed = state.allocations[allocation]
+        if placed.service == record.id:
+            replicas[source] = allocation
+
+        # A service can become a tunnel without a new container, so its present spec counts.
+        caller = state.services.get(placed.service)
+        if not is_client_of(state.spec_of(placed) if caller is None else caller.spec, record.spec.project):
+            insiders[source] = allocation
+    return HeldService(service=record.id, address=address, replicas=replicas, bridges=bridges, insiders=insiders)
