@@ -1,6 +1,10 @@
-"""WebDAV, socket.io, Redis, RabbitMQ and git, with default settings and only `ports`, while each host loses power."""
+"""WebDAV, socket.io, Redis, RabbitMQ and git, with default settings and only `ports`, while each host loses power.
+
+The first steps compare a held port with one that Docker publishes.
+"""
 
 import contextlib
+import select
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -8,7 +12,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.apps.failover import cut_power_after_last_writes, failover_view, set_failover, wait_for_protection
+from tests.support.apps.port_clients import begin, observe, receive, rest_of
+from tests.support.apps.port_server import GREETING
 from tests.support.apps.server_images import push_debian_servers, push_python_servers
+from tests.support.apps.twin_ports import HELD_PORTS, PLAIN_PORT, TwinPorts
 from tests.support.apps.writers import Broker, Chat, Git, Shop, WebDav, collect_connections
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -16,6 +23,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.steps,
+    pytest.mark.medium,
     pytest.mark.alone,  # six servers and their clients need both cores
     pytest.mark.filterwarnings("ignore::ResourceWarning"),  # the client libraries do not close a broken connection
 ]
@@ -48,6 +56,13 @@ def office(cluster, git):
     shutil.copytree(ROOT / "tests/support/apps/office", host.path("office"), ignore=shutil.ignore_patterns("__*"))
     host.path("office/.env").write_text(f"PUBLIC_KEY={git.public_key}\n")
     return SimpleNamespace(name="office", cluster=cluster, host=host)
+
+
+@pytest.fixture(scope="module")
+def twins(cluster):
+    project = TwinPorts(cluster)
+    project.deploy()
+    return project
 
 
 def for_each(writers, step):
@@ -84,6 +99,53 @@ def hosts_open_to_stranger(cluster):
             return connection.connect_ex((host.address, 8000)) == 0
 
     return list(filter(is_open, cluster.hosts))
+
+
+def test_held_port_is_open_before_its_app_is_healthy(cluster, twins):
+    for host in cluster.hosts:
+        wait_for(lambda host=host: all(twins.greets(host.address, port) for port in HELD_PORTS), "the ports are open")
+    assert cluster.service("twins/app")["ready"] == 0
+
+    assert rest_of(begin(twins.connector(cluster.hosts[1].address, HELD_PORTS[0]), "set_up")) == (b"", "closed")
+    cluster.ready_replicas("twins/app")
+
+
+def test_clients_cannot_tell_a_held_port_on_any_node_from_the_one_that_docker_publishes(cluster, twins):
+    owner = twins.owner()
+    expected = observe(twins.connector(owner.address, PLAIN_PORT))
+    assert expected["own_address"] == (cluster.client.address.encode(), "closed")
+    for host in cluster.hosts:
+        for port in HELD_PORTS:
+            assert observe(twins.connector(host.address, port)) == expected, f"port {port} of {host.name}"
+
+    for number, network in enumerate((owner.network, cluster.client), 1):
+        network.run("ip", "address", "add", f"fd76::{number}/64", "dev", "eth0", "nodad")
+    assert twins.greets("fd76::1", HELD_PORTS[0]) == twins.greets("fd76::1", PLAIN_PORT)
+
+
+def test_connections_survive_their_daemons_and_output_waits_meanwhile(cluster, twins):
+    owner = twins.owner()
+    links = [begin(twins.connector(host.address, port), "echo") for host in cluster.hosts for port in HELD_PORTS]
+
+    owner.kill()
+    new_links = [twins.connector(host.address, HELD_PORTS[0])() for host in cluster.hosts]
+    for link in links:
+        link.sendall(GREETING)
+    readable, _, _ = select.select([*links, *new_links], [], [], 1)
+    owner.spawn("up")
+    assert readable == []
+    assert {receive(link, len(GREETING)) for link in (*links, *new_links)} == {GREETING}
+
+    cluster.wait_for_members()
+    cluster.others(owner)[0].reload_daemon()
+    cluster.wait_for_members()
+    for link in links:
+        link.sendall(b"again")
+    assert {receive(link, 5) for link in links} == {b"again"}
+
+    for link in (*links, *new_links):
+        link.close()
+    cluster.orca("down", twins.name, "--volumes", "--yes")
 
 
 def test_file_deploys_unchanged_although_it_publishes_port_80(cluster, office, writers):
@@ -142,6 +204,7 @@ def test_node_that_loses_the_rule_closes_the_port_until_the_restriction_ends(clu
     wait_for(lambda: level() == "protected" and len(hosts_open_to_stranger(cluster)) == 3, "the port opens")
 
 
+@pytest.mark.long
 def test_rollback_to_before_the_line_keeps_the_protection(cluster, office, writers):
     """The power cuts below then happen to the revisions that these rollbacks have made."""
     for service in ("office/redis", "office/shop"):
@@ -161,7 +224,7 @@ def test_servers_see_the_address_of_the_client_also_after_a_firewall_reload(clus
     assert seen_addresses(cluster) == {cluster.client.address}
 
 
-@pytest.mark.parametrize("number", range(3))
+@pytest.mark.parametrize("number", [0, *(pytest.param(number, marks=pytest.mark.long) for number in (1, 2))])
 def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, number):
     host = cluster.hosts[number]
     with contextlib.ExitStack() as traffic:
@@ -177,6 +240,7 @@ def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, number)
     wait_for_protection(office)
 
 
+@pytest.mark.long
 def test_first_owner_still_has_the_files_to_deploy_from(cluster, office, writers):
     if wait_for_protection(office) is office.host:
         cluster.orca("switchover", "office/", "--to", cluster.hosts[1].name)
@@ -187,6 +251,7 @@ def test_first_owner_still_has_the_files_to_deploy_from(cluster, office, writers
     assert_nothing_lost(writers)
 
 
+@pytest.mark.long
 def test_servers_find_their_data_after_down_and_deploy(cluster, office, writers):
     """RabbitMQ's files are under the hostname of its very first container."""
     cluster.orca("down", "office", "--yes")
@@ -195,6 +260,7 @@ def test_servers_find_their_data_after_down_and_deploy(cluster, office, writers)
     assert_nothing_lost(writers)
 
 
+@pytest.mark.long
 def test_without_holding_every_writer_loses_an_acknowledged_write(cluster, office, writers):
     """This shows that each check above can fail."""
     path = office.host.path(COMPOSE_FILE)

@@ -1,7 +1,8 @@
 """A rolling upgrade from the last release, with a power cut halfway, while clients write to protected apps.
 
-Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that, and a user's
-session and webhook. The longest run repeats the upgrade from 0.3.0, which has neither journals nor single sign-on.
+Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that, a Redis at a
+held port, and a user's session and webhook. The longest run repeats the upgrade from 0.3.0, which has no journals, held
+ports or single sign-on.
 """
 
 import contextlib
@@ -17,6 +18,7 @@ from tests.support.apps.failover import (
 )
 from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import Comments
+from tests.support.apps.writers import Redis
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
@@ -32,6 +34,9 @@ from tests.support.oidc.provider import (
 
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
 only_from_last_release = pytest.mark.parametrize("commit", [LAST_RELEASE], indirect=True)
+STORE = """services:
+  store: { image: "redis:7", restart: always, ports: ["6379:6379"] }
+"""
 
 
 @pytest.fixture(scope="module", params=[LAST_RELEASE, pytest.param(RELEASE_0_3, marks=pytest.mark.long)])
@@ -48,12 +53,30 @@ def cluster(commit):
 
 
 @pytest.fixture(scope="module")
-def comments(cluster):
+def comments(commit, cluster):
     site = Comments(cluster, cluster.hosts[0])
     set_failover(site)
+    if commit == LAST_RELEASE:
+        site.edit("compose.yaml", "services:\n", STORE)
     site.install()
     site.host.disk.sync()
     return site
+
+
+@pytest.fixture(scope="module")
+def store(cluster):
+    return Redis(cluster)
+
+
+@pytest.fixture
+def writes_to_held_port(commit, cluster, comments, store):
+    """Write through every node during a step. Afterwards each node must take a write, and none may be lost."""
+    hosts = cluster.hosts if commit == LAST_RELEASE else []
+    with store.writing(hosts):
+        yield
+    for host in hosts:
+        store.wait_for_write(host)
+        assert store.lost(host) == set()
 
 
 @pytest.fixture(scope="module")
@@ -155,10 +178,12 @@ def test_user_of_the_last_release_creates_a_webhook(comments, session):
     assert webhook_of(comments.host)["created_by"] == "sso:admin@example.com"
 
 
+@pytest.mark.usefixtures("writes_to_held_port")
 def test_upgrade_of_a_standby_replaces_no_container(cluster, comments, ledger):
     upgrade(cluster, cluster.others(wait_for_protection(comments))[0], comments, ledger)
 
 
+@pytest.mark.usefixtures("writes_to_held_port")
 def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(cluster, comments, ledger):
     owner = wait_for_protection(comments)
     if ledger.settle() is not owner:
@@ -180,6 +205,7 @@ def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(
     cluster.ready_replicas("ledger/client")
 
 
+@pytest.mark.usefixtures("writes_to_held_port")
 def test_upgrade_of_the_other_nodes_replaces_no_container(commit, cluster, comments, ledger):
     # The owner goes first, so that it takes writes with an upgraded standby while a node can still go back.
     owner = wait_for_protection(comments)

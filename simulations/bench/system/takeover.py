@@ -240,8 +240,8 @@ class HeldPosts:
     def measure_latency(self):
         latency, written = self._baseline
         what = f"added to a POST beside {self._files:,} files and a day of history"
-        yield absolute(f"{what}, p50", latency.p50, "ms", goal=40)
-        yield absolute(f"{what}, p99", latency.p99, "ms", goal=200)
+        yield absolute(f"{what}, p50", latency.p50, "ms", goal=35)
+        yield absolute(f"{what}, p99", latency.p99, "ms", goal=150)
 
         owner = wait_for_protection(self.pair[1])
         standby_bytes = max(written[host] for host in self._cluster.others(owner))
@@ -252,7 +252,7 @@ class HeldPosts:
         write_ms(self.pair[0])  # so that both have a thread to count
         write_ms(self.pair[1])
         latency = added_latency(self.pair, count_ms, self._median_samples)
-        yield absolute("added to a POST that writes nothing, p50", latency.p50, "ms", goal=3)
+        yield absolute("added to a POST that writes nothing, p50", latency.p50, "ms", goal=2)
 
     def measure_delay(self):
         """Take the median of several rounds, because each is a difference of four timings."""

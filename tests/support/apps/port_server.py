@@ -9,6 +9,7 @@ import socketserver
 import struct
 import sys
 import time
+from pathlib import Path
 
 GREETING = b"hello\n"
 
@@ -29,6 +30,9 @@ class Handler(socketserver.StreamRequestHandler):
     def echo(self):
         while piece := self.request.recv(65536):
             self.request.sendall(piece)
+
+    def set_up(self):
+        Path("/data/ready").touch()
 
     def address(self):
         self.request.sendall(self.client_address[0].encode())
