@@ -25,6 +25,7 @@ from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_all
 from node.mesh.stream_purpose import Purpose
+from node.network.firewall.address_set import AddressSet
 from node.network.firewall.host_rules import without_rules
 from node.network.firewall.known_restrictions import KnownRestrictions, Restriction
 from node.network.firewall.port_decisions import Decision, ServedPort, decide_ports, review_new_ports, served_ports
@@ -87,11 +88,11 @@ class PortRestrictions:
 
         self._decided_from: object = None
         self._decisions: dict[ServedPort, Decision] = {}
-        self._answers: dict[tuple[int, int], bool | None] = {}
+        self._answers: dict[tuple[int, int], Decision] = {}
         self._listen_failures: dict[int, str] = {}
         self._closed: tuple[ClosedPort, ...] = ()
         self.changed = Hook[[]]()
-        """Called when an answer of `may_open` has changed."""
+        """Called when an answer of `may_open` or `banned` has changed."""
         self.closed_changed = Hook[[tuple[ClosedPort, ...]]]()
 
         read_request = reader(msgspec.msgpack.Decoder(_Request), "firewall request")
@@ -100,7 +101,13 @@ class PortRestrictions:
 
     def may_open(self, port: int, version: int) -> bool | None:
         """Return whether this node may listen on a published port; None to leave the listener as it is for now."""
-        return self._answers.get((port, version))
+        decision = self._answers.get((port, version))
+        return None if decision is None else decision.may_open
+
+    def banned(self, port: int, version: int) -> AddressSet | None:
+        """Return the clients that this node must refuse at a published port; None unless it is open to all others."""
+        decision = self._answers.get((port, version))
+        return None if decision is None else decision.banned
 
     def set_listen_failure(self, port: int, reason: str) -> None:
         """Record why this node cannot listen on `port`. An empty `reason` means that it can."""
@@ -218,7 +225,7 @@ class PortRestrictions:
         self._decisions = await trio.to_thread.run_sync(decide_ports, *inputs) if ports else {}
         self._decided_from = inputs
 
-        answers = {(port.relay.listen, port.version): decision.may_open for port, decision in self._decisions.items()}
+        answers = {(port.relay.listen, port.version): decision for port, decision in self._decisions.items()}
         if answers != self._answers:
             self._answers = answers
             self.changed()
@@ -226,7 +233,7 @@ class PortRestrictions:
 
     def _report(self) -> None:
         by_service: dict[ServiceId, dict[int, ClosedPort]] = {}
-        for port, (may_open, closed) in self._decisions.items():
+        for port, (may_open, closed, _) in self._decisions.items():
             number = port.relay.listen
             found = by_service.setdefault(port.service, {})
             if may_open and (reason := self._listen_failures.get(number)):

@@ -29,6 +29,7 @@ from node.ingress.gate.messages import (
 from node.ingress.gate.peer_keys import PeerKeys
 from node.ingress.gate.processes import GateProcesses
 from node.ingress.gate.table_builder import build_table, called_addresses
+from node.network.firewall.address_set import AddressSet
 from node.network.forwarding_table import HeldService
 from node.network.iptables.rules import GATE_PORT
 from node.network.setup import Network
@@ -70,7 +71,8 @@ class Gate:
         self._listeners = Listeners(self._processes.listeners, context.config.port_offset, self._on_listen_failure)
         self._processes.on_load.subscribe(self._on_load)
         self._processes.on_failure.subscribe(self._on_start_failure)
-        network.port_restrictions.changed.subscribe(context.observed.bump)
+        network.port_restrictions.changed.subscribe(self._update)
+        network.port_restrictions.changed.subscribe(context.observed.bump)  # so that `run` retries a port in use
         network.held_changed.subscribe(self._on_held_changed)
         network.hold_relayed_calls(self._confirm)
 
@@ -137,7 +139,8 @@ class Gate:
         )
         if table.services:
             table = replace(table, key=self.keys.own())
-        self._table = replace(table, peers=dict(self._peers(table)))
+        banned = {port: self._banned_from(port) for port in table.ports}
+        self._table = replace(table, peers=dict(self._peers(table)), banned=banned)
 
         self._listeners.update(set(self._entrances()), self._is_handed_over)
         self._processes.set_table(self._table)
@@ -159,6 +162,12 @@ class Gate:
             elif node in self.keys.known:
                 yield node, Peer(host=str(tunnel_address(record)), port=GATE_PORT, key=self.keys.known[node])
 
+    def _banned_from(self, port: int) -> tuple[AddressSet, ...]:
+        restrictions = self._network.port_restrictions
+        if restrictions.may_open(port, 4) is None:  # this daemon has yet to read the rules
+            return self._processes.inherited.banned.get(port, ())
+        return tuple(filter(None, (restrictions.banned(port, version) for version in HOSTS)))
+
     def _entrances(self) -> Iterator[Entrance]:
         for port in self._table.ports.keys() - self._shared_ports:
             for version, host in HOSTS.items():
@@ -178,9 +187,17 @@ class Gate:
         """Return whether a published port is open for an IP version; None if that is not decided yet."""
         destination = self._table.ports.get(port)
         record = None if destination is None else self._cluster.replica.state.services.get(destination.service)
-        if record is None or (version == 6 and port not in ipv6_ports(record.spec)):
+        if record is None:
             return False
-        return self._network.port_restrictions.may_open(port, version)
+
+        restrictions = self._network.port_restrictions
+        if version == 4 or port in ipv6_ports(record.spec):
+            return restrictions.may_open(port, version)
+
+        # The ingress's own ports are open on IPv6 anyway. That must be no way around a list of allowed clients.
+        if port not in self._shared_ports:
+            return False
+        return restrictions.may_open(port, 4) and restrictions.banned(port, 4) is not None
 
     def _is_handed_over(self, port: int) -> bool:
         """Return whether a container on this node may still have `port` from Docker."""
@@ -268,6 +285,8 @@ class Gate:
                 await self.catch_up()
             while self._may_open(port, version) is None:
                 await self._processes.changed.wait(self._processes.changed.count)
-        if not self._may_open(port, version):
+
+        destination = self._table.destination_of(port, client)
+        if destination is None or not self._may_open(port, version):
             raise ConnectionRefusedError(f"published port {port} is closed on this node")
-        return self._table.ports[port]
+        return destination

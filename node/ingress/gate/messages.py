@@ -4,10 +4,11 @@ A gate of any earlier release may still be running, and ends the channel at a me
 is added only with a default, and a new message is sent only to a gate whose `Hello.build` is the daemon's own.
 """
 
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 
+from node.network.firewall.address_set import AddressSet
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
@@ -61,10 +62,16 @@ class Table(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
     services: dict[ServiceId, Service] = {}
     ports: dict[int, Destination] = {}
+    banned: dict[int, tuple[AddressSet, ...]] = {}
     addresses: dict[str, Destination] = {}
     peers: dict[NodeId, Peer] = {}
     nodes: frozenset[NodeId] = frozenset()
     key: bytes = b""
+
+    def destination_of(self, port: int, client: str) -> Destination | None:
+        """Return where a published port leads; None if nowhere, or if `client` is `banned` from it."""
+        is_banned = any(client in clients for clients in self.banned.get(port, ()))
+        return None if is_banned else self.ports.get(port)
 
 
 class Entrance(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,9 +82,9 @@ class Entrance(msgspec.Struct, frozen=True, kw_only=True):
     port: int
 
 
-FOR_CLIENTS = "clients"
-FOR_GATES = "gates"
-FOR_CALLS = "calls"
+FOR_CLIENTS: Final = "clients"
+FOR_GATES: Final = "gates"
+FOR_CALLS: Final = "calls"
 
 
 class Listen(msgspec.Struct, frozen=True, tag=True):

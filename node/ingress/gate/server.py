@@ -124,7 +124,11 @@ class GateServer:
             self._nursery.start_soon(self._serve_link, client)
             return
 
-        destination = self._callee_of(client) if entrance.kind == FOR_CALLS else self.table.ports.get(entrance.port)
+        if entrance.kind == FOR_CALLS:
+            destination = self._callee_of(client)
+        else:
+            destination = self.table.destination_of(entrance.port, address)
+
         if destination is None:
             client.close()
         else:

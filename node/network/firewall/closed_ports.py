@@ -7,6 +7,7 @@ that admit some hosts to every port do not count: they are usually meant for the
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from node.network.firewall.address_set import AddressSet
 from node.network.iptables.port_access import (
     BLOCKING,
     USER_CHAIN,
@@ -35,10 +36,15 @@ class HostPorts:
         table = Table(host)
         self._chains = (InputChain("", "INPUT", table.drops_input, table.chains), *host.native_chains)
 
+    def banned(self, port: RelayedPort) -> AddressSet | None:
+        """Return the clients that are banned from `port`; None if it is open only to a few."""
+        return self._access.banned(port)
+
     def too_open(self, port: RelayedPort) -> ClosedPort | None:
         """Return why the host must not listen on `port`, or None if it may."""
         opening = self._access.opening(port)
-        if opening is None:
+        # The gate enforces bans. If one closed the port, anyone could take a site down by provoking fail2ban.
+        if opening is None or self.banned(port) is not None:
             return None
         reason = f"INPUT would admit clients that {USER_CHAIN} on {opening.restricted_on} keeps out"
         return ClosedPort(port=port.listen, reason=reason, fix=restriction_fix(port.listen, self._version))

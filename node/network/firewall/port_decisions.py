@@ -4,6 +4,7 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
+from node.network.firewall.address_set import AddressSet
 from node.network.firewall.closed_ports import HostPorts, restriction_fix
 from node.network.firewall.known_restrictions import KnownRestrictions
 from node.network.iptables.port_access import USER_CHAIN, HostFilter, PortAccess, filter_program, restricting_rules
@@ -25,10 +26,14 @@ class ServedPort(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """Whether a node may listen on a port, or None if it cannot tell yet, and why clients do not reach it there."""
+    """Whether a node may listen on a port, or None if it cannot tell yet, and why clients do not reach it there.
+
+    It must refuse the `banned` clients itself. That is None unless the port is open to all others.
+    """
 
     may_open: bool | None
     closed: ClosedPort | None
+    banned: AddressSet | None = None
 
 
 def served_ports(specs: Iterable[ServiceSpec]) -> list[ServedPort]:
@@ -84,11 +89,13 @@ def decide_ports(
         try:
             too_open = firewall(restrictions, port.version).too_open(port.relay)
             blocked = firewall(restrictions, port.version).blocked(port.relay)
+            banned = firewall(restrictions, port.version).banned(port.relay)
         except ValueError as error:
             fix = f"look for that rule in `{filter_program(port.version)} -S`"
             unreadable = ClosedPort(port=number, reason=f"Orca cannot read a firewall rule: {error}", fix=fix)
             too_open = unreadable if restrictions else None
             blocked = None
+            banned = AddressSet()
 
         if too_open is not None:
             return Decision(may_open=False, closed=too_open)
@@ -96,6 +103,6 @@ def decide_ports(
             reason = "the other nodes have not reported their firewall rules yet"
             fix = "if that lasts, check the connections between the nodes with `orca doctor`"
             return Decision(may_open=None, closed=ClosedPort(port=number, reason=reason, fix=fix))
-        return Decision(may_open=True, closed=blocked)
+        return Decision(may_open=True, closed=blocked, banned=banned)
 
     return {port: decide(port) for port in ports}

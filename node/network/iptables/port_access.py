@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from node.network.firewall.address_set import AddressSet
 from orca.model.ingress import RelayedPort
 
 USER_CHAIN: Final = "DOCKER-USER"
@@ -111,11 +112,23 @@ class _Clients:
         self._address = IPv4Address if version == 4 else IPv6Address
         end = 2 ** self._address(0).max_prefixlen
         self._starts = sorted({0, *(bound for network in networks for bound in _bounds(network))} - {end})
+        self._end = end
         self.all = (1 << len(self._starts)) - 1
 
     def within(self, network: str) -> int:
         first, end = (bisect_left(self._starts, bound) for bound in _bounds(network))
         return (1 << end) - (1 << first)
+
+    def as_minority(self, ranges: int) -> AddressSet | None:
+        """Return the addresses of `ranges`; None if those are most of all addresses."""
+        bounds: list[int] = []
+        for index, start in enumerate([*self._starts, self._end]):
+            if ranges >> index & 1 != len(bounds) % 2:
+                bounds.append(start)
+
+        if sum(bounds[1::2]) - sum(bounds[::2]) > self._end // 2:
+            return None
+        return AddressSet(tuple(self._address(bound).packed for bound in bounds if bound < self._end))
 
     def example(self, ranges: int) -> str:
         return str(self._address(self._starts[ranges.bit_length() - 1]))
@@ -254,6 +267,13 @@ class PortAccess:
     def is_restricted(self, port: RelayedPort) -> bool:
         """Return whether `DOCKER-USER` keeps any client from `port`."""
         return any(walk.blocked() for walk in self._walks_to_docker(port))
+
+    def banned(self, port: RelayedPort) -> AddressSet | None:
+        """Return the clients that `DOCKER-USER` may keep from `port`; None if it admits only a few instead."""
+        excluded = 0
+        for walk in self._walks_to_docker(port):
+            excluded |= walk.blocked()
+        return self._clients.as_minority(excluded)
 
     def loses_clients(self, port: RelayedPort) -> bool:
         """Return whether `INPUT` blocks a client that every `DOCKER-USER` chain admits."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from node.ingress.gate import launcher, processes
 from node.ingress.gate.links import LinkRequest, open_link
 from node.ingress.gate.messages import Adopt, Destination, Join, Peer, Service
+from node.network.firewall.address_set import AddressSet
 from node.proxy.transport.buffered_socket import bare_socket
 from node.proxy.transport.socket_pairs import open_connection_pair
 from node.proxy.upload_window import WINDOW_BYTES_MIN
@@ -178,6 +179,15 @@ async def test_crash_resets_the_clients_and_another_gate_takes_the_port(tmp_path
                 process.kill()
         await assert_reset(client)
         await assert_echoes(await reach(world, daemon.port))
+
+
+async def test_banned_client_never_reaches_the_app(tmp_path, world, app):
+    banned = {7000: (AddressSet((socket.inet_aton("127.0.0.1"), socket.inet_aton("127.0.0.2"))),)}
+    async with running_daemon(tmp_path, table_for(app.port, banned=banned), delay_s=0) as daemon:
+        await assert_reset(await reach(world, daemon.port))
+        async with await trio.open_tcp_stream("127.0.0.1", daemon.port, local_address="127.0.0.2") as neighbour:
+            await assert_echoes(sockets.Peer(neighbour))
+        assert len(app.connections) == 1
 
 
 async def test_crowded_gate_gets_a_successor(tmp_path, world, app, monkeypatch):

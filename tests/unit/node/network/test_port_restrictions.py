@@ -166,3 +166,14 @@ async def test_return_to_a_revision_is_refused_if_it_would_open_a_port(cluster, 
     with pytest.raises(ConflictError, match="from port 7002 of shop/web"):
         await ways_back[way_back]()
     assert world.state.revision == revision
+
+
+async def test_ban_on_one_node_is_enforced_on_all_and_closes_no_port(cluster):
+    bans = ("198.51.100.7/32", "198.51.100.8/32", "240.0.0.0/4")
+    cluster.start("n1", *(f"-A DOCKER-USER -s {source} -j REJECT" for source in bans))
+    other = cluster.start("n2")
+    assert await cluster.answers() == {"n1": True, "n2": True}
+    assert await other.diagnose() == []
+
+    clients = [*(f"198.51.100.{last}" for last in range(6, 10)), "255.255.255.255", "fd00::1"]
+    assert [client in other.banned(7002, 4) for client in clients] == [False, True, True, False, True, False]
