@@ -117,13 +117,13 @@ class GateProcess:
             await changed.wait(heard)
 
 
-async def run_gate(path: str, descriptor: str, build: str, connections_max: str) -> None:
+async def run_gate(path: str, descriptor: int, build: str, connections_max: int) -> None:
     """Run the gate until it is no longer needed."""
     _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
-    capacity = min(int(connections_max), int(descriptors_max / DESCRIPTORS_EACH))
+    capacity = min(connections_max, int(descriptors_max / DESCRIPTORS_EACH))
 
-    with socket.socket(fileno=int(descriptor)) as control:
+    with socket.socket(fileno=descriptor) as control:
         async with trio.open_nursery() as nursery:
             process = GateProcess(build, capacity, nursery)
             nursery.start_soon(process.serve_daemons, control)
@@ -132,4 +132,4 @@ async def run_gate(path: str, descriptor: str, build: str, connections_max: str)
 
 
 if __name__ == "__main__":
-    trio.run(run_gate, *sys.argv[1:5])
+    trio.run(run_gate, sys.argv[1], int(sys.argv[2]), sys.argv[3], int(sys.argv[4]))
