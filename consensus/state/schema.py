@@ -44,6 +44,8 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:
     """Return the oldest schema that has every field that `spec` uses."""
+    if spec.holds_calls or spec.is_tunnel or spec.ingress.tunnel is not None:
+        return SchemaGate.HELD_CALLS
     if spec.relayed_ports or spec.has_append_only_file or spec.ingress.unheld_ports:
         return SchemaGate.HELD_OUTPUT
     if spec.placement.architecture or pin_of(spec).architectures:
@@ -70,6 +72,8 @@ def _sets_snapshot_interval(spec: ServiceSpec) -> bool:
 
 def _failover_key(spec: ServiceSpec) -> str:
     """Return the key of the newest setting of failover, history or held responses in `spec`; empty if it has none."""
+    if spec.ingress.tunnel is not None:
+        return "ingress.tunnel"
     if _sets_snapshot_interval(spec):
         return "failover.snapshot_every"
     if spec.ingress.unheld_ports:

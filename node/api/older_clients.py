@@ -71,6 +71,10 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
         ImageOrigin: "architectures",
         PlacementSpec: "architecture",
     },
+    (0, 5): {
+        ServiceSpec: "holds_calls is_tunnel",
+        IngressSpec: "tunnel",
+    },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
     (0, 1): {

@@ -152,7 +152,7 @@ LIMITS: Final = (
         "Mount the project's volumes, a tmpfs and shipped files; back up, restore and remove those volumes, and let "
         "them fail over",
         fields={
-            ServiceSpec: "failover has_append_only_file",
+            ServiceSpec: "failover has_append_only_file holds_calls is_tunnel",
             FailoverSpec: "standbys prefer hold_timeout_s snapshot_every_s rebuild_after_s verify_every_s history",
             HistorySpec: "keep_s bytes_max",
             MountSpec: "target kind source read_only shared is_data must_exist options",
@@ -185,7 +185,7 @@ LIMITS: Final = (
             AskSpec: "headers",
             RedirectSpec: "to is_permanent keeps_path",
             IngressSpec: "queue_timeout_s queue_max https rules protocol proxy_protocol pages balance slow_start_s "
-            "copy_max has_breaker unheld_ports",
+            "copy_max has_breaker unheld_ports tunnel",
             RelayedPort: "port",
         },
     ),

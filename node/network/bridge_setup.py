@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import socket
 from collections.abc import Collection, Set
 from pathlib import Path
 from typing import Final
@@ -10,6 +11,8 @@ from node.network.host_commands import run_command, succeeds
 
 SYSCTLS: Final = Path("/proc/sys/net/bridge")
 """Exists while the module br_netfilter is loaded."""
+IPV6_ADDRESSES: Final = Path("/proc/net/if_inet6")
+_GLOBAL_SCOPE: Final = "00"
 _FAMILIES: Final = ("iptables", "ip6tables", "arptables")
 
 
@@ -30,6 +33,22 @@ class Bridges:
             unfiltered |= {one for one in changed - self._filtered if not await self._filter(one)}
             self._filtered |= changed - unfiltered
         self.unfiltered = frozenset(unfiltered)
+
+    def bypass_reason(self, bridge: str) -> str:
+        """Return why calls on the network of `bridge` can get past iptables; empty if they cannot."""
+        try:
+            socket.if_nametoindex(bridge)
+        except OSError:
+            return "the network is not a bridge, or has a custom bridge name"
+        if bridge in self.unfiltered:
+            return "the kernel module br_netfilter is not loaded"
+
+        with contextlib.suppress(FileNotFoundError):  # the kernel has no IPv6
+            for line in IPV6_ADDRESSES.read_text().splitlines():
+                *_, scope, _, interface = line.split()
+                if interface == bridge and scope == _GLOBAL_SCOPE:
+                    return "the network has IPv6"
+        return ""
 
     async def _filter(self, bridge: str) -> bool:
         """Pass a bridge's packets through iptables, which translates responses back without hiding the client."""

@@ -9,17 +9,18 @@ from collections.abc import Callable, Mapping
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.network.address_leases import Lease
 from node.network.forwarding_table import Container, HeldService
-from orca.model.held_calls import is_client_of, open_networks
+from orca.model.held_calls import is_client_of, network_members, open_networks
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
 
 def networks_with_held_calls(state: ClusterState) -> dict[ServiceId, frozenset[str]]:
     """Return the services whose replies to clients' calls are held, each with the networks that those come from."""
     specs = [record.spec for record in state.services.values()]
-    if not any(spec.holds_calls for spec in specs):
+    holding = [spec for spec in specs if spec.holds_calls and spec.fails_over]
+    if not holding:
         return {}
-    found = open_networks(specs)
-    return {service: networks for service, networks in found.items() if state.services[service].spec.holds_calls}
+    members = network_members(specs)
+    return {spec.id: frozenset(networks) for spec in holding if (networks := open_networks(spec, members))}
 
 
 def local_addresses(

@@ -86,6 +86,14 @@ class Forwarding:
         """The reason why the rules cannot be written; empty if the last attempt succeeded."""
         return self._failure
 
+    def unheld_networks(self) -> dict[str, str]:
+        """Return the networks on which calls that should be held can get past the rules, each with the reason."""
+        held = (self._published or Table()).held_bridges
+        reasons = {bridge: reason for bridge in held if (reason := self._kernel.bridges.bypass_reason(bridge))}
+        if not reasons:
+            return {}
+        return {network: reasons[bridge] for bridge, network in self.bridges().items() if bridge in reasons}
+
     def cluster_address(self, allocation: AllocationId) -> str:
         """Return the address at which other hosts reach a running container; empty until the rules let them."""
         if self._published is None or not self._published.subnets:

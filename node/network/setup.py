@@ -50,6 +50,7 @@ if TYPE_CHECKING:
 
 _log = structlog.get_logger("orca.network")
 POLL_S: Final = 0.1
+REPORT_S: Final = 2.0
 WITHDRAW_S: Final = 20.0
 """Longer than the rules of the previous daemon may stay."""
 _NFTABLES: Final = NetworkLimit(
@@ -124,10 +125,11 @@ class Network:
 
     def feature(self) -> Feature:
         """Return the mesh handlers and tasks."""
+        docker_tasks = {"Docker's firewall rules": self._engine_firewall.run, "unheld calls": self._report_unheld_calls}
         return Feature(
             mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve, Purpose.FIREWALL: self.port_restrictions.rpc.serve},
             tasks={"address leases": self.addresses.run, "port restrictions": self.port_restrictions.run}
-            | ({} if self.discovery is None else {"Docker's firewall rules": self._engine_firewall.run}),
+            | ({} if self.discovery is None else docker_tasks),
             early_tasks={"tunnels": self.tunnels.run}
             | ({} if self.discovery is None else {"service discovery": self.discovery.run}),
         )
@@ -213,6 +215,18 @@ class Network:
         if self._forwarding is not None and (failure := self._forwarding.failure):
             faults.append(NetworkLimit(problem=f"Orca cannot write its firewall rules: {failure}", fix=_IPTABLES_FIX))
         return faults
+
+    async def _report_unheld_calls(self) -> None:
+        """Keep this node's facts up to date, from which every node derives the protection of a project."""
+        assert self.discovery is not None, "only called on a node with Docker"
+        assert self._forwarding is not None, "it is made with the discovery"
+        local_node = self._cluster.local_node
+        while True:
+            problem = self.discovery.problem or self._engine.network_problem or self._forwarding.failure
+            networks = self._forwarding.unheld_networks()
+            if (problem, networks) != (local_node.facts.redirect_problem, local_node.facts.unheld_networks):
+                local_node.update(redirect_problem=problem, unheld_networks=networks)
+            await trio.sleep(REPORT_S)
 
     def _firewall_users(self) -> tuple[frozenset[str], frozenset[str]] | None:
         if self._docker is None or self._forwarding is None or self.discovery is None or not self.discovery.is_serving:

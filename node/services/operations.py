@@ -77,7 +77,7 @@ from node.services.previews.status import preview_views
 from node.services.projects.rollback_plan import rollback_plan
 from node.services.restores.undone_warnings import undone_by_deploy, undone_by_rollback
 from node.services.settings_files import choose_mounts
-from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_relayed_ports
+from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_held_calls, with_relayed_ports
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
@@ -201,7 +201,7 @@ class ServiceOperations:
         comparison = await compare_credentials(self._encryption, request, is_allowed=may_compare_secrets)
         request = msgspec.structs.replace(request, specs=comparison.specs)
         request, warnings = await self._images.resolve(request, deployer, is_plan=True)
-        request = self._with_append_only_files(request)
+        request = self._with_write_protection(request)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request, state = msgspec.structs.replace(request, specs=storage.specs), self._storage.preview(storage)
         conflict, notes = self._review_data(request, storage, deployer)
@@ -256,11 +256,11 @@ class ServiceOperations:
         specs = (with_relayed_ports(state, nodes, spec, is_confined=bool(deployer.projects)) for spec in request.specs)
         return msgspec.structs.replace(request, specs=tuple(specs))
 
-    def _with_append_only_files(self, request: DeployRequest) -> DeployRequest:
+    def _with_write_protection(self, request: DeployRequest) -> DeployRequest:
         """Call this once the images are pinned, because the volume of a Redis may be one that its image declares."""
         source = None if request.copy is None else request.copy.source
         specs = (with_append_only_setting(self._replica.state, spec, source) for spec in request.specs)
-        return msgspec.structs.replace(request, specs=tuple(specs))
+        return msgspec.structs.replace(request, specs=with_held_calls(self._replica.state, tuple(specs)))
 
     async def _review_omissions(self, request: DeployRequest) -> list[str]:
         """Return warnings about services, networks and settings that the files do not define."""
@@ -372,7 +372,7 @@ class ServiceOperations:
         schema = self._replica.state.schema
         request = await self._encrypted(request)
         request, warnings = await self._images.resolve(request, deployer, is_plan=False)
-        request = self._with_append_only_files(request)
+        request = self._with_write_protection(request)
         request, preview, data_warnings = await with_data(self._sources, prepared._replace(request=request), remote)
         storage = await self._storage.plan(request.specs, is_confined=bool(deployer.projects))
         request = msgspec.structs.replace(request, specs=storage.specs)

@@ -1,7 +1,7 @@
 """Decide at a deploy what Orca does differently from a service's file, and say so. No I/O.
 
-The decisions are stored in the spec, because they change the container. An upgrade therefore replaces no container, and
-the next plan shows the change.
+The decisions are stored in the spec, because they change the container or its connections. An upgrade therefore disturbs
+neither, and the next plan shows the change.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
+from orca.model.held_calls import acts_as_tunnel, network_members, open_networks, wants_held_calls
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
 from orca.model.image_pin import pin_of, with_pin
 from orca.model.node import NodeFacts
@@ -74,8 +75,27 @@ def _has_append_only_file(state: ClusterState, service: ServiceId) -> bool:
     return record.spec.has_append_only_file
 
 
+def with_held_calls(state: ClusterState, specs: tuple[ServiceSpec, ...]) -> tuple[ServiceSpec, ...]:
+    """Mark the tunnels of the projects that fail over, and the services whose replies to clients' calls are held.
+
+    A service is marked even if no client is on its networks yet, because another project can join those at any time.
+    """
+    if state.schema < SchemaGate.HELD_CALLS:
+        return specs
+    projects = {spec.project for spec in _specs_after(state, specs) if spec.fails_over}
+    marked = (replace(spec, is_tunnel=spec.project in projects and acts_as_tunnel(spec)) for spec in specs)
+    return tuple(replace(spec, holds_calls=wants_held_calls(spec)) for spec in marked)
+
+
+def _specs_after(state: ClusterState, deployed: Sequence[ServiceSpec]) -> Collection[ServiceSpec]:
+    specs = {record.id: record.spec for record in state.services.values()}
+    specs.update((spec.id, spec) for spec in deployed)
+    return specs.values()
+
+
 def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
     """Describe the adaptations that begin or end with this deploy."""
+    yield from _held_call_notes(state, specs)
     for spec in specs:
         name = display_name(spec.id)
         record = state.services.get(spec.id)
@@ -99,4 +119,24 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
             yield (
                 f"{name} writes each change to an append-only file before it replies, unless its configuration file "
                 "turns persistence off. It keeps the data that it has"
+            )
+
+
+def _held_call_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    members_before = network_members(record.spec for record in state.services.values())
+    members = network_members(_specs_after(state, specs))
+    for spec in specs:
+        name = display_name(spec.id)
+        record = state.services.get(spec.id)
+        before = spec.as_written() if record is None else record.spec
+
+        if spec.is_tunnel and not before.is_tunnel:
+            reason = "as `ingress.tunnel` says" if spec.ingress.tunnel else "unless you set `ingress.tunnel: false`"
+            yield f"{name} is treated as a tunnel whose calls are those of clients, {reason}"
+
+        held_before = open_networks(before, members_before) if before.holds_calls else {}
+        if spec.holds_calls and (added := open_networks(spec, members).keys() - held_before.keys()):
+            yield (
+                f"the replies of {name} to other projects and tunnels on network {', '.join(sorted(added))} wait for a "
+                "standby. Their open connections are reset once, and new ones come from a network's gateway address"
             )

@@ -24,6 +24,7 @@ _ESSENTIAL_KEYS: Final = {
     "failover": "failover",
     "snapshot_every_s": "failover.snapshot_every",
     "hold": "hold",
+    "tunnel": "ingress.tunnel",
     "copy": "copy",
 }
 """The fields that are never left out, each with the key by which a user knows it."""

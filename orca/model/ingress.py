@@ -64,7 +64,8 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     `tcp` and `udp` forward raw ports. `passes_tls` forwards TLS for the service's domains without terminating it.
     `proxy_protocol` is the PROXY protocol version (1 or 2; 0 is off) sent on forwarded connections. With `failover`,
-    the output on published and `tcp` ports waits for a standby, except on the `unheld_ports` of the host.
+    the output on published and `tcp` ports waits for a standby, except on the `unheld_ports` of the host. `tunnel` says
+    whether the service brings clients in by dialing out; None leaves that to its image.
 
     `pages` are custom HTML pages, by status code or `maintenance`. `balance` is the load balancing policy. A newly
     ready replica ramps up to its full share over `slow_start_s`. During a canary or blue-green rollout, requests with
@@ -92,6 +93,7 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     has_breaker: bool = False
     preview_header: str = ""
     unheld_ports: tuple[int, ...] = ()
+    tunnel: bool | None = None
 
 
 _PRIVATE_SUFFIXES: Final = ("localhost", "local", "internal", "lan", "home.arpa", "invalid", "onion")

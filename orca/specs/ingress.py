@@ -19,7 +19,7 @@ _ALLOWED: Final = (
     '"acme", "passthrough", or a certificate and key, each a file path or a secret such as "${secrets.web_key}"'
 )
 _KEYS: Final = (
-    *("queue_timeout", "queue_max", "https", "tls", "tcp", "udp", "proxy_protocol", "protocol"),
+    *("queue_timeout", "queue_max", "https", "tls", "tcp", "udp", "proxy_protocol", "protocol", "tunnel"),
     *("pages", "balance", "slow_start", "preview_header", "replica_requests_max", "breaker", "unheld_ports"),
 )
 PAGE_KINDS: Final = ("401", "403", "413", "429", "502", "503", "504", "maintenance")
@@ -68,6 +68,7 @@ def read_ingress(item: Item | None, origins: dict[str, Item], service: ServiceNa
         has_breaker=table.read("breaker", Item.boolean, default.has_breaker),
         preview_header=table.read("preview_header", Item.filled_text, "").lower(),
         unheld_ports=table.read("unheld_ports", _read_port_numbers, default.unheld_ports),
+        tunnel=table.read("tunnel", Item.boolean, default.tunnel),
         rules=read_rules(table, origins, "ingress.rules", default.rules, service, context),
     )
 

@@ -14,7 +14,8 @@ from orca.model.replication import replicates_itself
 from orca.model.spec import ContainerImage, PortSpec, Protocol, ServiceSpec
 from orca.model.storage import local_volumes
 
-_TURN_ON: Final = "remove `failover: false` from the service"
+TURN_ON: Final = "remove `failover: false` from the service"
+DEPLOY_AGAIN: Final = "deploy again once every node is upgraded"
 _OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
 _MONGO: Final = re.compile(r"(.*/)?(mongo|mongodb(-community-server)?|percona-server-mongodb)([:@][^/]*)?")
 _DELAYED_COMMIT: Final = re.compile(r"synchronous[_-]commit=off|innodb[_-]flush[_-]log[_-]at[_-]trx[_-]commit=0")
@@ -36,7 +37,7 @@ def service_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
         )
     if any(not volume.mount.read_only for volume in local_volumes(spec)):
         if not spec.fails_over:
-            yield ProtectionGap(kind=GapKind.VOLUME, problem=f"{spec.name} has opted out of failover", fix=_TURN_ON)
+            yield ProtectionGap(kind=GapKind.VOLUME, problem=f"{spec.name} has opted out of failover", fix=TURN_ON)
         elif fix := _memory_fix(spec):
             problem = f"{spec.name} can acknowledge writes that are only in its memory"
             yield ProtectionGap(kind=GapKind.MEMORY, problem=problem, fix=fix)
@@ -50,8 +51,7 @@ def _network_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
             fix="replace `network_mode: host` with `ports`",
         )
     for network in spec.networks:
-        definition = definition_of(spec, network)
-        if definition.external or definition.driver in {"macvlan", "ipvlan"}:
+        if definition_of(spec, network).driver in {"macvlan", "ipvlan"}:
             yield ProtectionGap(
                 kind=GapKind.HOST_NETWORK,
                 problem=f"output to clients outside the project on network {network}, such as a proxy, is not held",
@@ -83,7 +83,7 @@ def _port_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
 
 def _opt_out_fix(spec: ServiceSpec, listen: int) -> str:
     if not spec.fails_over:
-        return _TURN_ON
+        return TURN_ON
     return _OPT_IN if has_opted_out(spec, listen) else ""
 
 
@@ -104,7 +104,7 @@ def _route_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
             yield ProtectionGap(
                 kind=GapKind.ROUTE,
                 problem=f"some responses of {spec.name} at {route.domain or '*'}{route.path} are not held",
-                fix="remove `hold`" if spec.fails_over else _TURN_ON,
+                fix="remove `hold`" if spec.fails_over else TURN_ON,
             )
 
 
@@ -112,7 +112,7 @@ def _memory_fix(spec: ServiceSpec) -> str:
     """Return how to make a well-known server write before it replies; empty if it does, or is not known."""
     if replies_from_memory(spec) and not spec.has_append_only_file:
         if can_get_append_only_file(spec):
-            return "deploy again once every node is upgraded"
+            return DEPLOY_AGAIN
         return (
             "run `config set appendonly yes` in it, wait until that has written the file, and then start it with "
             "`--appendonly yes --appendfsync always`"

@@ -6,6 +6,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.secret_pins import pins_of, replica_pins
 from orca.model.core_api_view import RolloutState
+from orca.model.held_calls import wants_held_calls
 from orca.model.published_ports import can_relay, is_held_if_relayed
 from orca.model.redis_server import can_get_append_only_file
 from orca.model.spec import ServiceSpec, template_hash
@@ -19,21 +20,29 @@ def with_present_failover(state: ClusterState, record: ServiceRecord, target: Re
 
 
 def with_present_adaptations(state: ClusterState, record: ServiceRecord, target: RevisionRecord) -> RevisionRecord:
-    """Keep the held ports and the append-only file, although `target` was deployed without them.
+    """Keep the held calls and ports and the append-only file, although `target` was deployed without them.
 
     They are taken from the last revision that has worked. In a later one, they may be the reason for the rollback.
     """
     proven = record.current if record.rollout.state is RolloutState.COMPLETED else record.base or record.current
+    target = replace(target, spec=_holding_calls_like(proven.spec, target.spec))
     spec = _adapted_like(proven.spec, target.spec)
     if spec == target.spec:
         return target
 
-    # Both settings are a part of the container, so the replicas of `target` cannot be kept.
+    # The ports and the file are a part of the container, so the replicas of `target` cannot be kept.
     digest = template_hash(spec)
     has_same_secrets = replica_pins(spec, pins_of(state, target)) == replica_pins(spec, pins_of(state, proven))
     if has_same_secrets and digest == template_hash(proven.spec):
         return replace(target, spec=spec, template=proven.template)
     return replace(target, spec=spec, template=f"{digest}+a{record.current.revision + 1}")
+
+
+def _holding_calls_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
+    # The image is not consulted: nodes of different releases know different tunnels, and must get the same result.
+    if present.is_tunnel and earlier.ingress.tunnel is not False:
+        earlier = replace(earlier, is_tunnel=True)
+    return replace(earlier, holds_calls=(present.holds_calls or earlier.holds_calls) and wants_held_calls(earlier))
 
 
 def _adapted_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
