@@ -43,6 +43,8 @@ class Destination(msgspec.Struct, frozen=True, kw_only=True):
     port: int = 0
     allocation: AllocationId | None = None
     is_held: bool = True
+    is_call: bool = False
+    """The client is a container, and does not keep its address: Docker drops a reply to it from another bridge."""
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):

@@ -50,9 +50,9 @@ def called_addresses(held: Iterable[HeldService]) -> dict[str, Destination]:
     """Return where each address leads whose calls this host's rules send to the gate."""
     addresses = {}
     for service in held:
-        addresses[service.address] = Destination(service=service.service)
+        addresses[service.address] = Destination(service=service.service, is_call=True)
         for address, allocation in service.replicas.items():
-            addresses[address] = Destination(service=service.service, allocation=allocation)
+            addresses[address] = Destination(service=service.service, allocation=allocation, is_call=True)
     return addresses
 
 
