@@ -77,7 +77,12 @@ from node.services.previews.status import preview_views
 from node.services.projects.rollback_plan import rollback_plan
 from node.services.restores.undone_warnings import undone_by_deploy, undone_by_rollback
 from node.services.settings_files import choose_mounts
-from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_held_calls, with_relayed_ports
+from node.services.spec_adaptation import (
+    adaptation_notes,
+    with_append_only_setting,
+    with_held_calls,
+    with_relayed_ports,
+)
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService

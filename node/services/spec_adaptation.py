@@ -1,7 +1,7 @@
 """Decide at a deploy what Orca does differently from a service's file, and say so. No I/O.
 
-The decisions are stored in the spec, because they change the container or its connections. An upgrade therefore disturbs
-neither, and the next plan shows the change.
+The decisions are stored in the spec, because they change the container or its connections. An upgrade therefore
+disturbs neither, and the next plan shows the change.
 """
 
 from collections.abc import Collection, Iterator, Sequence
