@@ -5,6 +5,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover.call_gaps import CallGaps
 from consensus.scheduler.failover.protection import protection_of
 from consensus.scheduler.failover.status import failover_view
 from consensus.scheduler.failover.volumes import failover_projects
@@ -20,9 +21,10 @@ class Verdicts:
     def __init__(self, situation: SchedulingContext, only: Collection[str] = ()) -> None:
         self.undecided: list[ProjectName] = []
         self._views: list[FailoverView] = []
+        calls = CallGaps(situation.state, situation.observed.nodes)
         for name, project in failover_projects(situation.state, only or None).items():
             view = failover_view(situation, name, project)
-            protection = protection_of(situation, project, view)
+            protection = protection_of(situation, project, view, calls)
             self._views.append(replace(view, protection=protection))
             if protection is not None and protection.level is not ProtectionLevel.UNPROTECTED:
                 self.undecided.append(name)

@@ -1,13 +1,15 @@
 """Find the calls from other projects and from tunnels whose replies are not held. No I/O."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.service_gaps import DEPLOY_AGAIN, TURN_ON
+from consensus.state.cluster import ClusterState
 from orca.model.connectivity import definition_of, joined_namespaces, network_of
-from orca.model.held_calls import acts_as_tunnel, needs_held_calls, open_networks, wants_held_calls
+from orca.model.held_calls import acts_as_tunnel, needs_held_calls, network_members, open_networks, wants_held_calls
+from orca.model.ids import NodeId
 from orca.model.job_derivation import is_run
+from orca.model.node import NodeFacts
 from orca.model.protection import GapKind, ProtectionGap
 from orca.model.spec import RuntimeKind, ServiceSpec
 
@@ -18,36 +20,57 @@ _NO_WAY_IN: Final = ProtectionGap(
 )
 
 
-def call_gaps(situation: SchedulingContext, specs: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
-    """Yield the gaps of the project that consists of `specs`."""
-    specs = [spec for spec in specs if not is_run(spec)]
-    tunnels = [spec for spec in specs if spec.is_tunnel or acts_as_tunnel(spec)]
-    for tunnel in tunnels:
-        yield from _tunnel_gaps(tunnel, [spec for spec in specs if spec not in tunnels])
+class CallGaps:
+    """Checks the projects in `state` against what the live `nodes` report."""
 
-    for spec in filter(needs_held_calls, specs):
-        for identity, network in open_networks(spec, situation.network_members).items():
-            problem = f"the replies of {spec.name} to clients on network {identity} are not held"
-            if fix := _spec_fix(spec, network):
-                yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix=fix)
-            elif spec.runtime is RuntimeKind.DOCKER:  # no call reaches a WebAssembly guest without passing Orca
-                for node, reason in _node_obstacles(situation, spec, identity):
-                    fix = f"change that on {node}, or use a route or a published port instead"
-                    yield ProtectionGap(kind=GapKind.CALL, problem=f"{problem} on {node}: {reason}", fix=fix)
+    def __init__(self, state: ClusterState, nodes: Mapping[NodeId, NodeFacts]) -> None:
+        self._state = state
+        self._nodes = nodes
+        self._members = network_members(record.spec for record in state.services.values())
 
-    # Each way in that is not held has a gap of its own.
-    if not any(_has_way_in(situation, spec) for spec in specs):
-        yield _NO_WAY_IN
+    def of_project(self, specs: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
+        """Yield the gaps of the project that consists of `specs`."""
+        specs = [spec for spec in specs if not is_run(spec)]
+        tunnels = [spec for spec in specs if spec.is_tunnel or acts_as_tunnel(spec)]
+        for tunnel in tunnels:
+            yield from _tunnel_gaps(tunnel, [spec for spec in specs if spec not in tunnels])
 
+        for spec in filter(needs_held_calls, specs):
+            for identity, network in open_networks(spec, self._members).items():
+                problem = f"the replies of {spec.name} to clients on network {identity} are not held"
+                if fix := _spec_fix(spec, network):
+                    yield ProtectionGap(kind=GapKind.CALL, problem=problem, fix=fix)
+                elif spec.runtime is RuntimeKind.DOCKER:  # no call reaches a WebAssembly guest without passing Orca
+                    for node, reason in self._node_obstacles(spec, identity):
+                        fix = f"change that on {node}, or use a route or a published port instead"
+                        yield ProtectionGap(kind=GapKind.CALL, problem=f"{problem} on {node}: {reason}", fix=fix)
 
-def _has_way_in(situation: SchedulingContext, spec: ServiceSpec) -> bool:
-    has_route = any(route.redirect is None for route in spec.routes)
-    has_port = any(port.host_port is not None for port in spec.ports)
-    if has_route or has_port or spec.ingress.tcp or spec.ingress.udp or network_of(spec).mode == "host":
-        return True
-    if acts_as_tunnel(spec) and not spec.is_tunnel:
-        return True
-    return not spec.is_tunnel and bool(open_networks(spec, situation.network_members))
+        # Each way in that is not held has a gap of its own.
+        if not any(self._has_way_in(spec) for spec in specs):
+            yield _NO_WAY_IN
+
+    def _has_way_in(self, spec: ServiceSpec) -> bool:
+        has_route = any(route.redirect is None for route in spec.routes)
+        has_port = any(port.host_port is not None for port in spec.ports)
+        if has_route or has_port or spec.ingress.tcp or spec.ingress.udp or network_of(spec).mode == "host":
+            return True
+        if acts_as_tunnel(spec) and not spec.is_tunnel:
+            return True
+        return not spec.is_tunnel and bool(open_networks(spec, self._members))
+
+    def _node_obstacles(self, spec: ServiceSpec, network: str) -> Iterator[tuple[str, str]]:
+        """Yield each node that is on `network` or may take over, but cannot redirect calls, with its reason."""
+        state = self._state
+        group = state.failover.get(spec.project)
+        for node, facts in self._nodes.items():
+            reason = facts.redirect_problem or facts.unheld_networks.get(network)
+            if not reason:
+                continue
+
+            services = {allocation.service for allocation in state.allocation_table.of_node(node).values()}
+            is_on_network = any(member.id in services for member in self._members[network])
+            if is_on_network or (group is not None and node in group.members):
+                yield facts.name, reason
 
 
 def _tunnel_gaps(tunnel: ServiceSpec, apps: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
@@ -76,18 +99,3 @@ def _spec_fix(spec: ServiceSpec, network: str) -> str:
     if definition_of(spec, network).enable_ipv6:
         return "create the network again without `enable_ipv6`, because only IPv4 is held"
     return "" if spec.holds_calls else DEPLOY_AGAIN
-
-
-def _node_obstacles(situation: SchedulingContext, spec: ServiceSpec, network: str) -> Iterator[tuple[str, str]]:
-    """Yield the name and the report of each node that cannot redirect calls, but is on `network` or may take over."""
-    state = situation.state
-    group = state.failover.get(spec.project)
-    for node, site in situation.places.sites.items():
-        reason = site.facts.redirect_problem or site.facts.unheld_networks.get(network)
-        if not reason:
-            continue
-
-        services = {allocation.service for allocation in state.allocation_table.of_node(node).values()}
-        is_on_network = any(member.id in services for member in situation.network_members[network])
-        if is_on_network or (group is not None and node in group.members):
-            yield site.facts.name, reason

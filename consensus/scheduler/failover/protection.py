@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from consensus.raft.quorum import quorum_size
 from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.failover.call_gaps import CallGaps
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.port_gaps import closed_port_gaps
 from consensus.scheduler.failover.service_gaps import service_gaps
@@ -24,7 +25,9 @@ from orca.model.roles_and_ca_states import NodeRole
 from orca.model.volume_use import runs_postgres
 
 
-def protection_of(situation: SchedulingContext, project: FailoverProject, view: FailoverView) -> Protection | None:
+def protection_of(
+    situation: SchedulingContext, project: FailoverProject, view: FailoverView, calls: CallGaps
+) -> Protection | None:
     """Return a project's protection before any forecast; None if it does not ask for failover, or has no volumes."""
     if view.is_history_only or view.state in {FailoverState.UNNEEDED, FailoverState.ENDING}:
         return None
@@ -41,6 +44,7 @@ def protection_of(situation: SchedulingContext, project: FailoverProject, view: 
         )
     for spec in project.specs:
         gaps += service_gaps(spec)
+    gaps += calls.of_project(project.specs)
     gaps += _stranded_services(situation, project)
     gaps += _dns_gaps(situation, project)
     gaps += closed_port_gaps(situation, project.specs)

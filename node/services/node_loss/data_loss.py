@@ -137,8 +137,9 @@ def _pooled_volume(
             project=group.project,
             message=f"keeps every confirmed write; {UNCONFIRMED_WRITES} of {window} may be lost",
         )
-        specs = (record.spec for record in scenario.state.services.values() if record.spec.project == group.project)
+        specs = [record.spec for record in scenario.state.services.values() if record.spec.project == group.project]
         gaps = [gap for spec in specs for gap in service_gaps(spec) if gap.kind is not GapKind.VOLUME]
+        gaps += (gap for gap in scenario.call_gaps.of_project(specs) if gap.kind is GapKind.CALL)
         if not gaps or scenario.node != group.owner:
             return impact
         message = f"may lose acknowledged writes: {gaps[0].problem}"

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from consensus.raft.config import RaftConfig
+from consensus.scheduler.failover.call_gaps import CallGaps
 from consensus.scheduler.forecast import Forecast
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState, ServiceRecord
@@ -60,6 +61,7 @@ class Scenario:
         voters = sorted(facts.voters & self.remaining)
         self.voters_left = sum(not facts.observed.nodes[voter].store_problem for voter in voters)
         self.keeps_quorum = self.voters_left > len(facts.voters) // 2
+        self.call_gaps = CallGaps(facts.state, facts.observed.nodes)
         self.forecast = Forecast(facts.state, facts.observed, facts.now_ms)
         self.forecast.lose(node)
 

@@ -11,7 +11,7 @@ from orca.model.allocation import DesiredStatus, Phase
 from orca.model.core_api_view import ServicesReply
 from orca.model.failover import ChangeReport, CopyReport, FailoverSpec, PoolReport, SnapshotId
 from orca.model.postgres import Priority
-from orca.model.spec import MountSpec
+from orca.model.spec import MountSpec, RouteSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.node.scheduling import Admitted
@@ -24,6 +24,8 @@ ALONE = FailoverSpec(prefer=Priority.AVAILABILITY)
 
 def app(name="web", volume="data", failover=SETTING, **fields):
     mounts = fields.pop("mounts", (MountSpec(target="/data", source=volume),) if volume else ())
+    # Without a way in, a project is only partly protected.
+    fields.setdefault("routes", (RouteSpec(domain=f"{name}.test", port=80),) if mounts else ())
     return replace(make_spec(name, **fields), project="shop", mounts=mounts, failover=failover)
 
 

@@ -31,6 +31,7 @@ class Host:
 
         directory = SimpleNamespace(table=lambda *_: self.table, local_specs=list, range=RANGE, node_address=NODE)
         directory.is_sealed = "copy".__eq__
+        directory.has_held_calls = lambda _: False
         containers = SimpleNamespace(attachments=lambda: {"db": DATABASE.attachments}, bridges=lambda _: {})
         self.bridges, self.precede_docker = SimpleNamespace(prepare=nothing), nothing
         self.forwarding = Forwarding(

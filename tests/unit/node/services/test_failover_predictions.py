@@ -76,7 +76,7 @@ def test_loss_of_the_owner_names_the_window_of_unconfirmed_writes(every_s, windo
 
 
 def test_loss_of_one_of_two_standbys_stops_nothing():
-    loss = predict(FailoverWorld.running(), "n-b")
+    loss = predict(FailoverWorld.running(app(routes=())), "n-b")
     assert [one.message for one in loss.impacts] == ["loses a standby and keeps serving: its volumes are on a"]
 
 

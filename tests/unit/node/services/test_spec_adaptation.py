@@ -11,7 +11,12 @@ from consensus.state.handlers.restore_goals import revisions_for_goals
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.handlers.rollbacks import roll_back_service
 from consensus.state.restore_records import ServiceGoal
-from node.services.spec_adaptation import adaptation_notes, with_append_only_setting, with_relayed_ports
+from node.services.spec_adaptation import (
+    adaptation_notes,
+    with_append_only_setting,
+    with_held_calls,
+    with_relayed_ports,
+)
 from orca.model.image_pin import ImagePin, with_pin
 from orca.model.node import HeldPort
 from orca.model.redis_server import replies_from_memory
@@ -71,6 +76,43 @@ def test_web_ports_are_shared_without_failover_if_docker_could_not_publish_them(
     assert relayed(FailoverWorld.running(schema=4), spec) == ()
 
 
+@pytest.mark.parametrize(
+    ("image", "settings", "marks"),
+    [
+        ("web:1", {}, (True, False)),
+        ("web:1", {"ingress": {"hold": False}}, (False, False)),
+        ("web:1", {"failover": False}, (False, False)),
+        ("web:1", {"schedule": "@daily"}, (False, False)),
+        ("web:1", {"ingress": {"tunnel": True}}, (False, True)),
+        ("cloudflare/cloudflared:2025.1.0", {}, (False, True)),
+        ("ghcr.io/fosrl/newt", {"failover": False}, (False, True)),
+        ("ngrok/ngrok", {"ingress": {"tunnel": False}}, (True, False)),
+        ("tailscale/golink", {}, (True, False)),
+    ],
+)
+def test_deploy_marks_held_services_and_tunnels_once_every_node_is_upgraded(world, image, settings, marks):
+    written = spec_of(image=image, restart="no", **{"x-orca": settings})
+    assert with_held_calls(world.state, (written,)) == (written,)
+
+    state = FailoverWorld.running(schema=6).state
+    (spec,) = with_held_calls(state, (written,))
+    assert (spec.holds_calls, spec.is_tunnel) == marks
+    assert ("treated as a tunnel" in "".join(adaptation_notes(state, [spec]))) == spec.is_tunnel
+
+    plain = replace(written, project="other", failover=None)
+    assert with_held_calls(state, (plain,)) == (plain,)
+
+
+def test_plan_names_a_held_network_once():
+    written = (spec_of(), replace(spec_of(image="frpc", volumes=[]), name="tunnel"))
+    world = FailoverWorld.running(*written, schema=6)
+    specs = with_held_calls(world.state, written)
+    assert "on network shop_default wait for a standby" in "".join(adaptation_notes(world.state, specs))
+
+    world.put(*specs)
+    assert not list(adaptation_notes(world.state, specs))
+
+
 def roll_back(world):
     state = world.state
     command = RollbackService(request_id="back", actor="test", at_ms=world.at_ms, service="shop/app", to=1)
@@ -81,6 +123,18 @@ def roll_back(world):
 def restore(world):
     (revision,) = revisions_for_goals(world.state, {"shop/app": ServiceGoal(revision=1, is_running=True)})
     return revision
+
+
+@pytest.mark.parametrize("go_back", [roll_back, restore])
+@pytest.mark.parametrize("mark", ["holds_calls", "is_tunnel"])
+def test_earlier_revision_keeps_the_held_calls_and_its_containers(go_back, mark):
+    world = FailoverWorld.running(spec_of(), schema=6)
+    template = world.state.services["shop/app"].current.template
+    world.put(replace(spec_of(image="web:2"), **{mark: True}))
+    world.run(30)
+
+    revision = go_back(world)
+    assert (revision.spec, revision.template) == (replace(spec_of(), **{mark: True}), template)
 
 
 @pytest.mark.parametrize("go_back", [roll_back, restore])

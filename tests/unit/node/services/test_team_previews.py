@@ -27,7 +27,7 @@ from orca.model.sso import SsoRule
 from tests.support.consensus.scheduler.failover_world import app
 from tests.support.node.restores import RestoreWorld
 
-WEB = replace(app(), failover=None, mounts=(), replicas=1)
+WEB = app(volume="", failover=None)
 GRANT = TokenGrant(token="team", name="team", role=ApiRole.DEPLOYER, projects=("shop",))
 TEAM = "token:team"
 

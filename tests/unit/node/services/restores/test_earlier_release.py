@@ -18,7 +18,7 @@ from tests.unit.node.services.restores.test_restored_code import mounts
 from tests.unit.node.services.restores.test_restores import NEW, OLD, deploy, web
 
 ROUTE = (RouteSpec(domain="shop.test", port=80),)
-DB = app("db", "db")
+DB = app("db", "db", routes=())
 BLOB = "sha256:" + "a" * 64
 PASSWORD = "shop/password"
 

@@ -27,7 +27,7 @@ OLD, NEW = {"web": "1", "db": None}, {"web": "2", "db": None}
 
 
 def web(version, **fields):
-    return replace(app(env={"VERSION": version}), **fields)
+    return replace(app(env={"VERSION": version}, routes=()), **fields)
 
 
 def deploy(world, *specs):
