@@ -16,6 +16,7 @@ from node.network.connection_reset import reset_connections
 from node.network.conntrack import Flow, delete_flows, list_flows
 from node.network.container_lookup_interface import LocalContainers
 from node.network.forwarding_table import Container, HeldService, Table
+from node.network.held_calls import newly_held
 from node.network.iptables.commands import Kernel
 from node.network.replica_addresses import routed_address
 from node.network.service_directory import Attachments, Directory
@@ -249,6 +250,8 @@ class Forwarding:
         await self._kernel.forward(table if self._can_cross_bridges else replace(table, multihomed=()))
         if table.subnets and (table.bridges - before.bridges or not before.subnets):
             await self._kernel.precede_docker()
+        if self._published is not None and table.held != self._published.held:
+            await self._reset_unheld_calls(self._published, table)
         self._published = table
         if (table.subnets, table.mappings) != (before.subnets, before.mappings):
             self.addresses_changed()
@@ -256,6 +259,14 @@ class Forwarding:
         if lacked_rules or before.backends - table.backends or table.sole_servers.items() - before.sole_servers.items():
             await self._move_flows(table, lacked_rules=lacked_rules)
         self._written = table
+
+    async def _reset_unheld_calls(self, before: Table, table: Table) -> None:
+        """The rules already stop these calls, but their reset is not translated back, so the caller would hang."""
+        node = str(self._directory.node_address)
+        with contextlib.suppress(OSError):  # `_move_flows` has reported it
+            direct = [flow for flow in await self._flows() if flow.is_open and flow.backend != node]
+            if unheld := list(newly_held(direct, before, table)):
+                await trio.to_thread.run_sync(reset_connections, unheld)
 
     async def _move_flows(self, table: Table, *, lacked_rules: bool) -> None:
         """Reset stale flows; a UDP socket that keeps sending would otherwise stay with a removed replica."""

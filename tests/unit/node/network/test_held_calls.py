@@ -2,6 +2,7 @@
 
 import random
 import re
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -12,6 +13,7 @@ from node.core.observed_state import ObservedTable
 from node.ingress.gate.table_builder import called_addresses
 from node.network import bridge_setup
 from node.network.address_leases import AddressLeases, Lease
+from node.network.held_calls import newly_held
 from node.network.held_stream import HeldStream
 from node.network.iptables.rules import Chains
 from node.network.service_directory import Directory
@@ -118,6 +120,15 @@ def test_next_daemon_learns_which_containers_are_the_projects_own(host):
     table = replace(host.table, services=())
     listing = host.chains.relay_rules(1, 0) + host.chains.table_rules(table, 1)
     assert host.local["shop/worker"] in host.chains.inherited(listing, 0).clients
+
+
+def test_connection_is_reset_when_the_hold_begins_or_its_caller_becomes_a_tunnel(host):
+    (service,) = host.table.held
+    worker, tunnel = (SimpleNamespace(service=service.address, client=client) for client in ("10.0.1.3", "10.0.1.4"))
+    unmarked = replace(service, insiders=service.insiders | {tunnel.client: host.local["shop/tunnel"]})
+
+    for before, expected in (((), [tunnel]), ((unmarked,), [tunnel]), ((service,), [])):
+        assert list(newly_held([worker, tunnel], replace(host.table, held=before), host.table)) == expected
 
 
 def test_relay_holds_the_same_callers(host):
