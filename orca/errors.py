@@ -162,7 +162,7 @@ class QuotaExceededError(ConflictError):
 
 
 class DeployFailedError(OrcaError):
-    """A new revision did not become healthy; the previous one keeps serving."""
+    """A new revision did not become healthy."""
 
     code = "deploy_failed"
     http_status = 409

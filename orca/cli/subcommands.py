@@ -162,7 +162,11 @@ _SERVICE_COMMANDS = ("ls", "ps", "status", "inspect", "logs", "scale", "restart"
 """Commands that may follow `orca service`, as in Docker."""
 
 _WIDTH = 80
-_INTRODUCTION = ("Usage: orca [OPTIONS] COMMAND", "", "A peer-to-peer orchestrator for containers and WebAssembly.")
+_INTRODUCTION = (
+    "Usage: orca [OPTIONS] COMMAND",
+    "A peer-to-peer orchestrator for containers and WebAssembly.",
+    "With `x-orca: { failover: true }`, an app survives the loss of a server.",
+)
 _MORE = "`orca COMMAND --help` shows a command's options and examples."
 
 FIRST_STEPS = (

@@ -150,8 +150,9 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any], 
     *wait_options(),
     more=_FILES
     + "\n\nImages with a build section are built first. The command waits until every replica is healthy. If one "
-    "fails, it prints the reason and the last log lines and exits with code 1; the old revision keeps "
-    "serving.\n\nTo deploy with git push: git remote add orca orca::PROJECT",
+    "fails, it prints the reason and the last log lines and exits with code 1. The old revision keeps serving, "
+    "unless it had to stop first, as one does that writes to a volume or publishes a port."
+    "\n\nTo deploy with git push: git remote add orca orca::PROJECT",
     examples=[
         "orca deploy",
         "orca deploy -f compose.yaml -f production.yaml --prune",
