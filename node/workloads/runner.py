@@ -108,6 +108,7 @@ class ReplicaRunner:
         self._clock = clock
         self.health = HealthDriver(clock, None if docker is None else docker.pause_gate)
         self.members = MemberDriver(node, cluster.replica, self._observed)
+        self._without_shell: set[AllocationId] = set()
         self.probation = Probation(self._publish_again)
         self.early = None if docker is None else EarlyCreation(node, lambda: cluster.replica.state, docker, builder)
         machine = Reconciler(node, config.reconciler, context.rng(), finished)
@@ -138,6 +139,7 @@ class ReplicaRunner:
                 self.singletons.on_status(effect.status)
             case StatusDropped():
                 self.probation.forget(effect.allocation)
+                self._without_shell.discard(effect.allocation)
                 self._observed.drop_status(effect.allocation)
                 self._cluster.membership.drop_status(effect.allocation)
                 self.journal.add(effect.allocation)
@@ -227,6 +229,8 @@ class ReplicaRunner:
         status = msgspec.structs.replace(status, reason=reason, is_on_probation=is_on_probation, postgres=report)
         if status.phase in {Phase.RUNNING, Phase.STOPPING}:
             status = msgspec.structs.replace(status, address=self._traffic.address_of(status.allocation))
+        if status.allocation in self._without_shell:
+            status = msgspec.structs.replace(status, lacks_shell=True)
         if container := self._container_with_volumes(status):
             status = msgspec.structs.replace(status, container=container)
         before = self._observed.statuses.get(status.allocation)
@@ -269,7 +273,7 @@ class ReplicaRunner:
     def _start_probes(self, effect: StartProbes) -> None:
         spec, endpoints = effect.spec, effect.endpoints
         docker = self._docker if spec.runtime is RuntimeKind.DOCKER else None
-        needs_image = spec.healthcheck is not None and spec.runtime is RuntimeKind.DOCKER
+        needs_image = (spec.healthcheck is not None or spec.has_append_only_file) and spec.runtime is RuntimeKind.DOCKER
 
         def where() -> tuple[Endpoint, ...]:
             return endpoints
@@ -282,6 +286,11 @@ class ReplicaRunner:
             plain = await self._cluster.secrets.credentials.reveal(spec)
             if docker is None or not needs_image or (image := await docker.running_image(effect.allocation)) is None:
                 return select(plain)
+
+            # This also runs for a container that an earlier daemon has started.
+            if spec.has_append_only_file and not await docker.inventory.has_shell(image):
+                self._without_shell.add(effect.allocation)
+                self._publish_again(effect.allocation)
             return select(plain, (await docker.inventory.with_settings(image)).healthcheck)
 
         self.health.start(

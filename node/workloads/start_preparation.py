@@ -78,6 +78,10 @@ class WorkloadBuilder:
         if spec.postgres is not None:
             return supervised(spec, self.state().postgres.get(spec.id), image)
 
+        # Without the script, `--appendonly yes` would make the server ignore its dump. Its status reports the gap.
+        if image is not None and not await self.images.has_shell(image):
+            return spec
+
         record = self.state().services.get(spec.id)
         if record is None:
             raise NotAvailableError("the service has been removed")

@@ -90,6 +90,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `is_unknown` means that its runtime is unavailable: it keeps its traffic, but does not count as healthy.
     `is_on_probation` means that its latest run is not known to have lasted a second; it is set only in a rollout.
     `container` is the short ID of a container with volumes, which is its hostname unless it was given one.
+    `lacks_shell` means that a Redis runs as written, because its image cannot run the script for its append-only file.
     """
 
     allocation: AllocationId
@@ -114,3 +115,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_on_probation: bool = False
     postgres: PostgresReport | None = None
     container: str = ""
+    lacks_shell: bool = False

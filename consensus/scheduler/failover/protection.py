@@ -7,6 +7,7 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.call_gaps import CallGaps
 from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.port_gaps import closed_port_gaps
+from consensus.scheduler.failover.redis_gaps import redis_gaps
 from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.scheduler.placement.feasible import check_static_fit
@@ -47,6 +48,7 @@ def protection_of(
     gaps += calls.of_project(project.specs)
     gaps += _stranded_services(situation, project)
     gaps += _dns_gaps(situation, project)
+    gaps += redis_gaps(situation, project.specs)
     gaps += closed_port_gaps(situation, project.specs)
     return protection_with(gaps)
 

@@ -9,7 +9,7 @@ from orca.model.connectivity import definition_of, is_isolated, network_of
 from orca.model.image_pin import image_of
 from orca.model.protection import GapKind, ProtectionGap
 from orca.model.published_ports import can_relay, describe_ports, has_opted_out
-from orca.model.redis_server import can_get_append_only_file, replies_from_memory
+from orca.model.redis_server import can_get_append_only_file, is_dragonfly, replies_from_memory
 from orca.model.replication import replicates_itself
 from orca.model.spec import ContainerImage, PortSpec, Protocol, ServiceSpec
 from orca.model.storage import local_volumes
@@ -117,6 +117,9 @@ def _memory_fix(spec: ServiceSpec) -> str:
             "run `config set appendonly yes` in it, wait until that has written the file, and then start it with "
             "`--appendonly yes --appendfsync always`"
         )
+
+    if is_dragonfly(spec):
+        return "use Redis or Valkey, or mount a tmpfs instead of its volume if it is only a cache"
 
     command = " ".join(spec.source.command or ()) if isinstance(spec.source, ContainerImage) else ""
     if _MONGO.fullmatch(image_of(spec)):

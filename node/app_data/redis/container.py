@@ -1,5 +1,6 @@
 """Put `start.sh` in front of the command of a Redis or Valkey container."""
 
+import shlex
 from functools import cache
 from importlib.resources import files
 
@@ -18,7 +19,7 @@ def with_append_only_file(spec: ServiceSpec, record: ServiceRecord, image: Local
     if source.entrypoint is not None:
         entrypoint = source.entrypoint
         command = source.command or ()
-    elif image is None:
+    elif image is None or image.is_opaque:
         entrypoint = ("docker-entrypoint.sh",)
         command = source.command or (official_program(spec),)
     else:
@@ -26,14 +27,16 @@ def with_append_only_file(spec: ServiceSpec, record: ServiceRecord, image: Local
         command = source.command or image.command
 
     arguments = server_arguments((*(source.entrypoint or ()), *command)) or ()
+    words = (*entrypoint, *command)
     environment = {
         "ORCA_REDIS_START": _script(),
-        "ORCA_REDIS_SETTINGS": "\n".join(f"{name} {value}" for name, value in storage_settings(arguments).items()),
+        "ORCA_REDIS_SETTINGS": "\n".join(f"{name} {value}" for name, value in storage_settings(arguments)),
+        "ORCA_REDIS_LAUNCHER": shlex.join(words[: len(words) - len(arguments)]),
         "ORCA_REDIS_SINCE": str(_append_only_since_ms(record)),
         "ORCA_REDIS_FAILS_OVER": "yes" if spec.fails_over else "no",
     }
     start = ("sh", "-c", 'eval "$ORCA_REDIS_START"', "orca-redis")
-    source = replace(source, entrypoint=start, command=(*entrypoint, *command))
+    source = replace(source, entrypoint=start, command=words)
     return replace(spec, source=source, env=spec.env | environment)
 
 

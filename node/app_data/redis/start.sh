@@ -7,7 +7,8 @@ set -u
 settings=$ORCA_REDIS_SETTINGS
 since=$ORCA_REDIS_SINCE
 fails_over=$ORCA_REDIS_FAILS_OVER
-unset ORCA_REDIS_START ORCA_REDIS_SETTINGS ORCA_REDIS_SINCE ORCA_REDIS_FAILS_OVER
+launcher=$ORCA_REDIS_LAUNCHER # the quoted words before the server's own arguments
+unset ORCA_REDIS_START ORCA_REDIS_SETTINGS ORCA_REDIS_SINCE ORCA_REDIS_FAILS_OVER ORCA_REDIS_LAUNCHER
 
 directory=.
 dump=dump.rdb
@@ -16,33 +17,42 @@ aof_directory=appendonlydir
 save=default
 appendonly=no
 appendfsync=everysec
+io_threads=1
 marker=.orca-append-only
-carriage_return=$(printf '\r')
 
 fail() {
   echo "orca: cannot turn on the append-only file: $1. No data was deleted." >&2
-  echo "orca: let the container's user read the configuration and write to the data directory." >&2
+  echo "orca: ${2:-let the user of the container read the configuration and write to the data directory}." >&2
   exit 1
 }
 
 lower_case() { printf %s "$1" | tr '[:upper:]' '[:lower:]'; }
 
+# The server changes its directory as soon as it reads `dir`, so each later path is relative to that.
+in_directory() {
+  case $1 in
+    /*) printf %s "$1" ;;
+    *) printf %s "$directory/$1" ;;
+  esac
+}
+
 # Reads settings in the format of redis.conf from the standard input.
 read_settings() {
   while read -r name value || [ -n "$name" ]; do
     case $name in '' | '#'*) continue ;; *[A-Z]*) name=$(lower_case "$name") ;; esac
-    value=${value%"$carriage_return"}
+    value=${value%"${value##*[![:space:]]}"} # without the spaces and the carriage return at its end
     value=${value#[\"\']}
     value=${value%[\"\']}
     case $name in
-      dir) directory=$value ;;
+      dir) directory=$(in_directory "$value") ;;
       dbfilename) dump=$value ;;
       appendfilename) aof=$value ;;
       appenddirname) aof_directory=$value ;;
       save) save=$value ;;
       appendonly) appendonly=$(lower_case "$value") ;;
       appendfsync) appendfsync=$(lower_case "$value") ;;
-      include) read_files "$value" ;;
+      io-threads) io_threads=$value ;;
+      include) read_files "$(in_directory "$value")" ;;
     esac
   done
 }
@@ -55,6 +65,45 @@ read_files() {
     [ -f "$file" ] || continue
     [ -r "$file" ] || fail "$file cannot be read"
     read_settings <"$file"
+  done
+}
+
+# Valkey's entrypoint puts the words of this variable after all other arguments, so they have the last say.
+has_extra_flags() {
+  [ -n "${VALKEY_EXTRA_FLAGS:-}" ] || return
+  eval "set -- $launcher"
+  for word; do
+    grep -qs VALKEY_EXTRA_FLAGS "$(command -v -- "$word")" && return
+  done
+  return 1
+}
+
+print_extra_flags() {
+  for word in $VALKEY_EXTRA_FLAGS; do
+    case $word in
+      --*) printf '\n%s' "${word#--}" ;;
+      *) printf ' %s' "$word" ;;
+    esac
+  done
+}
+
+# Redis 8's entrypoint gives the directory to its user only if that has nothing but *.rdb and appendonlydir. So the
+# entrypoint runs once before this script adds its files, while an earlier marker has such a name.
+let_entrypoint_set_owners() {
+  [ "$(id -u)" = 0 ] || return 0
+  [ ! -e "$marker" ] || mv "$marker" "$marker.rdb"
+  eval "$launcher --version" >/dev/null 2>&1
+  [ ! -e "$marker.rdb" ] || mv "$marker.rdb" "$marker"
+}
+
+# A setting that this script cannot see or read may point to such a dump. The server would then start empty.
+refuse_unexplained_dump() {
+  for file in ./*.rdb ./*/*.rdb ./*/*/*.rdb; do
+    case ${file##*/} in temp-* | *.base.rdb) continue ;; esac
+    if [ -s "$file" ]; then
+      fail "there is no $PWD/$dump, but $file may have the server's data" \
+        "name that file with --dir and --dbfilename in the command, or rename it if the server does not use it"
+    fi
   done
 }
 
@@ -83,6 +132,10 @@ prepare_files() {
     fail "$aof_directory cannot be read"
   fi
 
+  if [ ! -s "$dump" ] && [ ! -e "$marker" ] && ! has_aof; then
+    refuse_unexplained_dump
+  fi
+
   if [ -s "$dump" ] && has_aof && is_aof_outdated; then
     aside=$(mktemp -d outdated-aof.XXXXXX) || fail "$PWD cannot be written"
     for file in "$aof" "$aof_directory"; do
@@ -106,18 +159,28 @@ prepare_files() {
 
 read_settings <<END
 $settings
+$(has_extra_flags && print_extra_flags)
 END
 
+added=
 if [ "$appendonly" != yes ]; then
   if [ -z "$save" ]; then
     exec "$@" # it is configured not to persist
   fi
+  let_entrypoint_set_owners
   (prepare_files) || exit
-  set -- "$@" --appendonly yes
+  added="--appendonly yes"
 fi
 
-# With `everysec`, the server replies before it writes while a sync is running. Snapshots sync the file instead.
-if [ "$fails_over" = yes ] && [ "$appendfsync" = everysec ]; then
-  set -- "$@" --appendfsync no
+# The server can reply before it writes: with `everysec` while a sync is running, and from its I/O threads at any time.
+# It need not sync at all, because snapshots do that.
+if [ "$fails_over" = yes ] && [ "$appendfsync" != always ]; then
+  added="$added --appendfsync no"
+  [ "$io_threads" = 1 ] || added="$added --io-threads 1"
 fi
-exec "$@"
+
+if has_extra_flags; then
+  VALKEY_EXTRA_FLAGS="$VALKEY_EXTRA_FLAGS $added"
+fi
+# shellcheck disable=SC2086 # these are separate words
+exec "$@" $added

@@ -9,6 +9,7 @@ import argparse
 import contextlib
 import functools
 import json
+import operator
 import os
 import re
 import statistics
@@ -443,7 +444,8 @@ def main(options):
     """Run the selected parts, and return whether all of them finished."""
     found = []
     failed = []
-    with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True) as cluster:
+    configure = operator.methodcaller("use_transport", options.transport)
+    with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True, configure=configure) as cluster:
         push_app_images(cluster.registry)
         posts = HeldPosts(cluster, options.files, options.samples)
         steps = {
@@ -482,6 +484,7 @@ def main(options):
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", action="append", choices=PARTS)
+    parser.add_argument("--transport", choices=("vxlan", "wireguard"), default="vxlan")
     parser.add_argument("--files", type=int, default=100_000, help="files beside Isso's database")
     parser.add_argument("--samples", type=int, default=300, help="POSTs for a p99; a p50 alone takes a third of them")
     parser.add_argument("--upload-mb", type=int, default=1000, help="the size of the large upload")

@@ -3,8 +3,8 @@
 import operator
 import re
 import secrets
-from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from itertools import takewhile
 from typing import Any, Final
@@ -45,6 +45,7 @@ class ImageInventory:
         self._owner = re.sub(r"[^a-z0-9/]+", "-", f"{cluster}/{node}".lower())
         self._fingerprints: dict[str, str] = {}
         self._used_at: dict[str, float] = {}
+        self._shells: dict[str, bool] = {}
         self._builds = 0
         self._had_containerd_store = False
 
@@ -66,6 +67,16 @@ class ImageInventory:
         return msgspec.structs.replace(
             image, volumes=declared_volumes(config), healthcheck=declared_healthcheck(config)
         )
+
+    async def has_shell(self, image: LocalImage) -> bool:
+        """Return whether `image` has /bin/sh."""
+        if image.id not in self._shells:
+            try:
+                look = partial(_has_shell, image.id)
+                self._shells[image.id] = await self._calls.change("create_container", f"image {image.id}", look)
+            except DockerApiError as refusal:
+                raise as_error(refusal, f"look for a shell in image {image.id}") from refusal
+        return self._shells[image.id]
 
     async def ids(self) -> set[str]:
         """List every image, intermediate ones included."""
@@ -261,10 +272,23 @@ class ImageInventory:
 
 
 def _inherit(image_id: str, client: Any) -> dict[str, Any]:
-    """Return the configuration of a container of this image, which is never started."""
+    """Return the configuration that a container of this image gets."""
+    with _unstarted_container(image_id, client) as container:
+        return dict(client.inspect_container(container)["Config"])
+
+
+def _has_shell(image_id: str, client: Any) -> bool:
+    """Only a definite answer counts as a no."""
+    with _unstarted_container(image_id, client) as container:
+        url = f"{client.base_url}/v{client.api_version}/containers/{container}/archive"
+        return bool(client.head(url, params={"path": "/bin/sh"}, timeout=client.timeout).status_code != 404)
+
+
+@contextmanager
+def _unstarted_container(image_id: str, client: Any) -> Iterator[str]:
     request = {"Image": image_id, "Entrypoint": ["none"], "HostConfig": {"NetworkMode": "none"}}
     container = client.create_container_from_config(request, None)["Id"]
     try:
-        return dict(client.inspect_container(container)["Config"])
+        yield container
     finally:
         client.remove_container(container, v=True)

@@ -60,6 +60,7 @@ def verdict(world):
         ({"mounts": (*app().mounts, SOCKET)}, "docker-socket"),
         ({"source": ContainerImage(image="mongo:7")}, "memory"),
         ({"source": ContainerImage(image="redis:7")}, "memory"),
+        ({"source": ContainerImage(image="registry.example/dragonflydb/dragonfly")}, "memory"),
         ({"source": ContainerImage(image="redis:7"), "has_append_only_file": True}, None),
     ],
 )

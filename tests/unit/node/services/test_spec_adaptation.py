@@ -186,6 +186,20 @@ def test_opt_out_must_name_a_port_of_the_host():
     assert "port 80 is neither" in problem.message
 
 
+@pytest.mark.parametrize(
+    ("flags", "is_adapted", "is_unsafe"),
+    [
+        ("--dir /data/x", True, True),
+        ("--appendonly no", False, True),
+        ("--appendonly yes --appendfsync always", False, False),
+    ],
+)
+def test_valkeys_variable_counts_like_its_command(world, flags, is_adapted, is_unsafe):
+    written = spec_of(image="valkey/valkey:8", environment={"VALKEY_EXTRA_FLAGS": flags})
+    spec = with_append_only_setting(world.state, written, None)
+    assert (spec.has_append_only_file, replies_from_memory(spec)) == (is_adapted, is_unsafe)
+
+
 def test_lines_that_plan_suggests_for_a_domain_are_valid():
     block = {"routes": [{"domain": "app.example.com", "port": 80}], "ingress": {"tls": "acme", "https": "redirect"}}
     assert list(find_limit_faults(spec_of(ports=["8080:80"], **{"x-orca": block}))) == []
@@ -206,6 +220,12 @@ def test_lines_that_plan_suggests_for_a_domain_are_valid():
         ("redis-commander", None, "left"),
         ("redis", "redis-server --appendonly no", "reported"),
         ("redis", "sh -c 'exec redis-server --requirepass x'", "reported"),
+        ("redis", "--appendonly yes --appendfsync no", "left"),
+        ("redis", "--appendonly yes --appendfsync no --io-threads 4", "adapted"),
+        ("redis", "/etc/redis.conf --appendonly yes --appendfsync no", "adapted"),
+        ("redis", "/etc/redis.conf --save ''", "adapted"),
+        ("registry.example/redict:7", None, "reported"),
+        ("registry.example/redict:7", "redict-server --appendonly yes --appendfsync always", "left"),
         ("someone/redis:7", None, "reported"),
     ],
 )
