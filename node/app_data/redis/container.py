@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ServiceRecord
 from node.runtime.image_identity import LocalImage
+from orca.model.image_pin import image_of
 from orca.model.redis_server import official_program, server_arguments, storage_settings
 from orca.model.spec import ContainerImage, ServiceSpec
 
@@ -32,7 +33,7 @@ def with_append_only_file(spec: ServiceSpec, record: ServiceRecord, image: Local
         "ORCA_REDIS_START": _script(),
         "ORCA_REDIS_SETTINGS": "\n".join(f"{name} {value}" for name, value in storage_settings(arguments)),
         "ORCA_REDIS_LAUNCHER": shlex.join(words[: len(words) - len(arguments)]),
-        "ORCA_REDIS_SINCE": str(_append_only_since_ms(record)),
+        "ORCA_REDIS_SINCE": str(_append_only_since_ms(record, source.image)),
         "ORCA_REDIS_FAILS_OVER": "yes" if spec.fails_over else "no",
     }
     start = ("sh", "-c", 'eval "$ORCA_REDIS_START"', "orca-redis")
@@ -40,10 +41,14 @@ def with_append_only_file(spec: ServiceSpec, record: ServiceRecord, image: Local
     return replace(spec, source=source, env=spec.env | environment)
 
 
-def _append_only_since_ms(record: ServiceRecord) -> int:
+def _append_only_since_ms(record: ServiceRecord, image: str) -> int:
     """Return a time that rises whenever the server may have run without an append-only file."""
-    without = (revision.at_ms + 1 for revision in record.revisions if not revision.spec.has_append_only_file)
-    return max([record.created_at_ms, *without])
+    since_ms: int = record.created_at_ms
+    for revision in record.revisions:
+        # Another image may have had no shell.
+        if not revision.spec.has_append_only_file or image_of(revision.spec) != image:
+            since_ms = max(since_ms, revision.at_ms + 1)
+    return since_ms
 
 
 @cache

@@ -181,3 +181,14 @@ def test_server_does_not_start_empty_beside_a_dump_that_a_hidden_setting_names(s
     assert process.returncode == 1
 
     server.assert_counts_through_kills(2, "--dbfilename", "hidden.rdb")
+
+
+def test_marker_does_not_vouch_for_the_time_with_another_image():
+    def revision(at_ms, image):
+        return SimpleNamespace(
+            at_ms=at_ms, spec=replace(app(), source=ContainerImage(image=image), has_append_only_file=True)
+        )
+
+    revisions = [revision(10, "redis:8"), revision(20, "redis:8-minimal"), revision(30, "redis:8")]
+    started = with_append_only_file(revisions[-1].spec, SimpleNamespace(created_at_ms=10, revisions=revisions), None)
+    assert started.env["ORCA_REDIS_SINCE"] == "21"

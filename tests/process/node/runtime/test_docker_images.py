@@ -171,3 +171,14 @@ async def test_waiters_of_one_image_share_one_pull(subject: DockerSubject) -> No
         registry.cancel_scope.cancel()
         assert runtime.calls.counts["registry_auth"] == 1
     assert len(errors) == 5
+
+
+async def test_image_without_a_shell_is_told_from_one_with(subject: DockerSubject) -> None:
+    empty = f"orca-test-{subject.project}:empty"
+    docker("import", "-", empty, stdin=bytes(1024))
+    runtime = subject.make()
+    async with running(runtime):
+        inventory = runtime.inventory
+        found = [await inventory.has_shell(await inventory.inspect(name)) for name in (ensure_image(), empty)]
+    docker("rmi", empty)  # which would fail if a container were left
+    assert found == [True, False]

@@ -75,6 +75,13 @@ def test_status_and_plan_name_each_exception_with_its_fix(fields, kind):
     assert plan(running(app(failover=None)), spec).protection == view.protection
 
 
+def test_redis_whose_image_has_no_shell_is_an_exception():
+    world = running(replace(app(), source=ContainerImage(image="redis:8"), has_append_only_file=True))
+    for allocation, status in list(world.statuses.items()):
+        world.report(allocation, status.phase, is_ready=True, lacks_shell=True)
+    assert verdict(world) == ("partly protected", ["memory"])
+
+
 def test_project_is_not_protected_without_a_quorum_to_spare():
     assert verdict(running(nodes="ab")) == ("not protected", ["quorum"])
     world = running()
