@@ -44,7 +44,7 @@ def inject_and_check(cluster, rng, fault, target):
     cluster.restart_dead()
 
 
-@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
 def test_random_kills_keep_the_majority_writable_and_lose_no_acknowledged_write(count):
     print(f"seed {SEED}")  # noqa: T201
     with running_cluster(count, config="[cluster]\nvoters = 3\nvoter_replace_after_s = 600\n") as cluster:

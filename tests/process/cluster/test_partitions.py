@@ -62,7 +62,7 @@ def cut(wall, victims, direction):
         wall.cut(itertools.product(others, isolated))
 
 
-@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
 def test_random_partitions_keep_the_majority_writable_and_stay_linearizable(count):
     print(f"seed {SEED}")  # noqa: T201
     with firewall(count) as wall, running_cluster(count, config=CONFIG, hosts=wall.hosts) as cluster:
