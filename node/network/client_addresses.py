@@ -9,12 +9,15 @@ established, so a failure never hides the client or lets output past the ingress
 
 import hashlib
 import math
+import re
 import socket
 import struct
 from contextlib import suppress
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network, ip_address
 from typing import Final
 
+import psutil
 import structlog
 import trio
 
@@ -33,6 +36,7 @@ _MARK: Final = f"{FROM_CLIENT_ADDRESS:#x}/{FROM_CLIENT_ADDRESS:#x}"
 _SO_ORIGINAL_DST: Final = 80
 _IP_BIND_ADDRESS_NO_PORT: Final = 24
 _IP_LOCAL_PORT_RANGE: Final = 51
+_DOCKER_BRIDGE: Final = re.compile(r"docker0|br-[0-9a-f]{12}")
 _TABLE: Final = "6880"
 _MANGLE: Final = ("iptables", "--wait", "-t", "mangle")
 _MARKING_RULES: Final = (
@@ -100,10 +104,23 @@ def source_address(client: str, replica: str) -> str | None:
         digest = hashlib.sha256(address.packed[:8]).digest()
         return str(IPV6_STAND_INS[int.from_bytes(digest[:4]) % IPV6_STAND_INS.num_addresses])
 
-    # The replica would reply to a neighbour on its own bridge directly, and not through this host.
+    # The replies would not reach this host's socket. Docker drops those to a container on another bridge.
+    is_container = _is_of_docker_bridge(_own_address_towards(client))
+    return None if is_container or is_neighbour(client, replica) else client
+
+
+def is_neighbour(client: str, replica: str) -> bool:
+    """Return whether two addresses are on one bridge, so that the replica would reply to the client directly."""
     own_address = _own_address_towards(client)
-    is_neighbour = own_address is not None and own_address == _own_address_towards(replica)
-    return None if is_neighbour else client
+    return own_address is not None and own_address == _own_address_towards(replica)
+
+
+@lru_cache(maxsize=1024)
+def _is_of_docker_bridge(own_address: str | None) -> bool:
+    for interface, addresses in psutil.net_if_addrs().items():
+        if _DOCKER_BRIDGE.fullmatch(interface) and any(found.address == own_address for found in addresses):
+            return True
+    return False
 
 
 def original_destination(connected: socket.socket | trio.socket.SocketType) -> tuple[IPv4Address, int]:

@@ -118,6 +118,12 @@ def test_clients_cannot_tell_a_held_port_on_any_node_from_the_one_that_docker_pu
         for port in HELD_PORTS:
             assert observe(twins.connector(host.address, port)) == expected, f"port {port} of {host.name}"
 
+    # A container on another bridge of the same host is a client too.
+    call = "import socket, sys; print({socket.create_connection((sys.argv[1], p), 9).recv(9) for p in sys.argv[2:]})"
+    image = owner.containers("twins/app")[0]["Image"]
+    ports = map(str, (PLAIN_PORT, *HELD_PORTS))
+    assert owner.docker("run", "--rm", image, "python3", "-c", call, owner.address, *ports).strip() == str({GREETING})
+
     for number, network in enumerate((owner.network, cluster.client), 1):
         network.run("ip", "address", "add", f"fd76::{number}/64", "dev", "eth0", "nodad")
     assert twins.greets("fd76::1", HELD_PORTS[0]) == twins.greets("fd76::1", PLAIN_PORT)

@@ -13,7 +13,7 @@ from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.links import LinkRequest, NoLinkError, open_link
 from node.ingress.gate.messages import Destination, Replica, Service, Table
 from node.ingress.gate.occupancy import Occupancy
-from node.network.client_addresses import ClientAddresses, source_address
+from node.network.client_addresses import ClientAddresses, is_neighbour
 from node.proxy.limits import HOP
 from node.proxy.transport.buffered_socket import bare_socket
 from orca.errors import RuntimeUnavailableError
@@ -126,4 +126,4 @@ def _host_for(client: str, hosts: tuple[str, ...]) -> str:
     """Return the replica's address on the network by which it replies to `client`. The first has its default route."""
     if len(hosts) == 1:
         return hosts[0]
-    return next((host for host in hosts if source_address(client, host) is None), hosts[0])
+    return next((host for host in hosts if is_neighbour(client, host)), hosts[0])
