@@ -50,6 +50,8 @@ class MeshStream(trio.abc.HalfCloseableStream):
         self.number = number
         self.over = trio.Event()
         """Set when nothing more can be sent."""
+        self.keeps_unread_data = False
+        """Whether what arrived before an abort can still be read, as it can from a TCP socket."""
         self._connection = carrier
         self._arrived: deque[bytes] = deque()
         self._changed = trio.Event()
@@ -85,9 +87,10 @@ class MeshStream(trio.abc.HalfCloseableStream):
         self.over.set()
 
     def broke(self, error: OrcaError) -> None:
-        """Abort both directions and discard unread data."""
+        """Abort both directions and discard unread data, unless the stream `keeps_unread_data`."""
         self._read_error = error
-        self._arrived.clear()
+        if not self.keeps_unread_data:
+            self._arrived.clear()
         self._changed.set()
         self.stopped(error)
 
@@ -96,6 +99,11 @@ class MeshStream(trio.abc.HalfCloseableStream):
         self._room.set()
 
     # ------------------------------------------------------------------ stream interface
+
+    @property
+    def has_unsent_bytes(self) -> bool:
+        """Whether an abort would discard data that was sent."""
+        return self._connection.queued(self.number) > 0
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         """Queue `data`, blocking while the send queue is full. Raises trio.BrokenResourceError."""

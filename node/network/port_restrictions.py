@@ -25,7 +25,7 @@ from node.mesh.driver import Mesh
 from node.mesh.message_decoder import reader
 from node.mesh.rpc import Rpc, ask_all
 from node.mesh.stream_purpose import Purpose
-from node.network.firewall.address_set import AddressSet
+from node.network.address_set import AddressSet
 from node.network.firewall.host_rules import without_rules
 from node.network.firewall.known_restrictions import KnownRestrictions, Restriction
 from node.network.firewall.port_decisions import Decision, ServedPort, decide_ports, review_new_ports, served_ports

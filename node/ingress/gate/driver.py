@@ -29,7 +29,7 @@ from node.ingress.gate.messages import (
 from node.ingress.gate.peer_keys import PeerKeys
 from node.ingress.gate.processes import GateProcesses
 from node.ingress.gate.table_builder import build_table, called_addresses
-from node.network.firewall.address_set import AddressSet
+from node.network.address_set import AddressSet
 from node.network.forwarding_table import HeldService
 from node.network.iptables.rules import GATE_PORT
 from node.network.setup import Network

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from node.network.firewall.address_set import AddressSet
+from node.network.address_set import AddressSet
 from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, ServiceId
 

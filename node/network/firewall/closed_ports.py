@@ -7,7 +7,7 @@ that admit some hosts to every port do not count: they are usually meant for the
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from node.network.firewall.address_set import AddressSet
+from node.network.address_set import AddressSet
 from node.network.iptables.port_access import (
     BLOCKING,
     USER_CHAIN,

@@ -4,7 +4,7 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
-from node.network.firewall.address_set import AddressSet
+from node.network.address_set import AddressSet
 from node.network.firewall.closed_ports import HostPorts, restriction_fix
 from node.network.firewall.known_restrictions import KnownRestrictions
 from node.network.iptables.port_access import USER_CHAIN, HostFilter, PortAccess, filter_program, restricting_rules

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from node.network.firewall.address_set import AddressSet
+from node.network.address_set import AddressSet
 from orca.model.ingress import RelayedPort
 
 USER_CHAIN: Final = "DOCKER-USER"

@@ -5,12 +5,14 @@ port as its subject. The remote node connects to the replica and confirms with o
 datagrams, flow both ways. The proxy's end is an ordinary loopback TCP connection, so polling and resets work as for a
 local replica.
 
-A replica that must see its client's address is reached this way too, because only its own host can connect from that
-address and receive the replies. The subject then ends with `@` and the address.
+A published port is reached this way too if its node's gate is not. Only the replica's own host can connect from the
+client's address and receive the replies, so the subject then ends with `@` and that address.
 """
 
+import fcntl
 import socket
 import struct
+import termios
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from ipaddress import ip_address
@@ -36,6 +38,9 @@ CHUNK_BYTES: Final = 64 * 1024
 BULK_CHUNK_BYTES: Final = 256 * 1024
 """The size of a read that follows a full one. Fewer task switches speed up a download."""
 CONNECTED: Final = b"\x01"
+LAST_BYTES_S: Final = 10.0
+_POLL_S: Final = 0.01
+_STREAM_ERRORS: Final = (trio.BrokenResourceError, trio.ClosedResourceError)
 _UDP_SUFFIX: Final = "/udp"
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 FindEndpoint = Callable[[AllocationId, int, Protocol], Endpoint | None]
@@ -99,6 +104,7 @@ class RemoteReplicas:
         if client:
             subject += f"@{client}".encode()
         async with self._mesh.connect_stream(node, Purpose.TUNNEL, subject=subject) as far:
+            far.keeps_unread_data = True
             if await far.receive_some(len(CONNECTED)) != CONNECTED:
                 raise PeerProtocolError(f"{node} did not confirm the connection to {allocation}")
             yield far
@@ -170,6 +176,7 @@ class RemoteReplicas:
                 raise self._not_here(AllocationId(allocation), int(port))
             await _pass_datagrams(endpoint, stream)
             return
+        stream.keeps_unread_data = True
         near = await self._open(AllocationId(allocation), int(port), client)
         try:
             await stream.send_all(CONNECTED)
@@ -211,25 +218,52 @@ class _DialAttempt:
 async def pass_bytes(near: trio.SocketStream, far: trio.abc.HalfCloseableStream) -> None:
     """Relay bytes both ways until both directions have closed.
 
-    If either breaks, resets `near` so that the truncation is visible and raises trio.BrokenResourceError.
+    If either breaks, the other still gets what it had sent, which may say why. This then resets `near` so that the
+    truncation is visible, and raises trio.BrokenResourceError.
     """
     broken: Exception | None = None
 
     async def copy(source: trio.abc.HalfCloseableStream, sink: trio.abc.HalfCloseableStream) -> None:
         nonlocal broken
-        try:
-            chunk_bytes = CHUNK_BYTES
-            while data := await source.receive_some(chunk_bytes):
-                chunk_bytes = CHUNK_BYTES if len(data) < CHUNK_BYTES else BULK_CHUNK_BYTES
-                await sink.send_all(data)
-            await sink.send_eof()
-        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            broken = error
-            nursery.cancel_scope.cancel()
+        chunk_bytes = CHUNK_BYTES
+        while True:
+            try:
+                data = await source.receive_some(chunk_bytes)
+            except _STREAM_ERRORS as error:
+                broken = error
+                nursery.cancel_scope.cancel()
+                return
+
+            try:
+                if data:
+                    await sink.send_all(data)
+                elif broken is None:  # a socket whose error a send has taken looks closed in good order
+                    await sink.send_eof()
+            except _STREAM_ERRORS as error:
+                broken = error
+                nursery.cancel_scope.deadline = trio.current_time() + LAST_BYTES_S
+                return
+
+            if not data:
+                return
+            chunk_bytes = CHUNK_BYTES if len(data) < CHUNK_BYTES else BULK_CHUNK_BYTES
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(copy, near, far)
         nursery.start_soon(copy, far, near)
-    if broken is not None:
-        near.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-        raise trio.BrokenResourceError(str(broken)) from broken
+    if broken is None:
+        return
+
+    near.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+    with trio.move_on_after(LAST_BYTES_S):
+        while _has_unsent_bytes(near) or (isinstance(far, MeshStream) and far.has_unsent_bytes):  # noqa: ASYNC110 - no event
+            await trio.sleep(_POLL_S)
+    raise trio.BrokenResourceError(str(broken)) from broken
+
+
+def _has_unsent_bytes(stream: trio.SocketStream) -> bool:
+    try:
+        stream.socket.getpeername()
+    except OSError:
+        return False  # It is the side that has broken.
+    return any(fcntl.ioctl(stream.socket.fileno(), termios.TIOCOUTQ, bytes(4)))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from node.ingress.gate import launcher, processes
 from node.ingress.gate.links import LinkRequest, open_link
 from node.ingress.gate.messages import Adopt, Destination, Join, Peer, Service
-from node.network.firewall.address_set import AddressSet
+from node.network.address_set import AddressSet
 from node.proxy.transport.buffered_socket import bare_socket
 from node.proxy.transport.socket_pairs import open_connection_pair
 from node.proxy.upload_window import WINDOW_BYTES_MIN

@@ -2,6 +2,7 @@
 
 import random
 import socket
+import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -18,6 +19,7 @@ from node.proxy.transport.mesh_tunnels import RemoteReplicas
 from orca.model.allocation import Endpoint
 from orca.model.ids import AllocationId, NodeId
 from orca.model.spec import Protocol
+from tests.support.apps import port_clients, port_server
 from tests.support.node.mesh.credentials import TrustedCluster
 from tests.support.ports import free_port
 
@@ -62,7 +64,7 @@ async def two_nodes(cluster: TrustedCluster) -> AsyncIterator[tuple[RemoteReplic
 
         def find(allocation: AllocationId, wanted: int, protocol: Protocol) -> Endpoint | None:
             is_known = (allocation, wanted) == (REPLICA, 80)
-            return Endpoint(port=80, host="127.0.0.1", host_port=port, protocol=protocol) if is_known else None
+            return Endpoint(port=80, host="127.0.0.1", host_port=instance.port, protocol=protocol) if is_known else None
 
         made = []
         for node in (HERE, THERE):
@@ -156,3 +158,22 @@ async def test_proxy_that_goes_away_is_noticed_by_the_instance(cluster: TrustedC
             assert await stream.receive_some() == b"x"
             stream.socket.close()
         assert instance.served == 3
+
+
+@pytest.mark.parametrize(
+    "behaviour",
+    [port_clients.reset_after_a_reply, port_clients.refusal_of_an_unread_upload, port_clients.reset_after_a_request],
+)
+async def test_last_bytes_before_a_reset_arrive(cluster: TrustedCluster, behaviour) -> None:
+    def connect():
+        link = socket.socket(fileno=trio.from_thread.run(remote.dial, target()).socket.detach())
+        link.settimeout(30)
+        return link
+
+    with port_server.Server("127.0.0.1", 0) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        expected = behaviour(partial(socket.create_connection, server.server_address, 30))
+        async with two_nodes(cluster) as (remote, instance):
+            instance.port = server.server_address[1]
+            assert await trio.to_thread.run_sync(behaviour, connect) == expected
+        server.shutdown()
