@@ -4,12 +4,11 @@ The caller's host decides, because it knows a container before that starts. On a
 call is held unless its source is known to belong to the project. An unknown container is therefore slow, but safe.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.network.address_leases import Lease
-from node.network.conntrack import Flow
-from node.network.forwarding_table import Container, HeldService, Table
+from node.network.forwarding_table import Container, HeldService
 from orca.model.held_calls import is_client_of, network_members, open_networks
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
@@ -60,16 +59,3 @@ def held_service(
         if not is_client_of(state.spec_of(placed) if caller is None else caller.spec, record.spec.project):
             insiders[source] = allocation
     return HeldService(service=record.id, address=address, replicas=replicas, bridges=bridges, insiders=insiders)
-
-
-def newly_held(flows: Iterable[Flow], before: Table, table: Table) -> Iterator[Flow]:
-    """Yield the flows to a service's address that the kernel could carry `before`, and that `table` holds."""
-    earlier = {service.address: service for service in before.held}
-    present = {service.address: service for service in table.held}
-    for flow in flows:
-        service = present.get(str(flow.service))
-        if service is None or str(flow.client) in service.insiders:
-            continue
-        former = earlier.get(service.address)
-        if former is None or former.bridges != service.bridges or str(flow.client) in former.insiders:
-            yield flow

@@ -1,7 +1,7 @@
 """Keep the kernel's forwarding rules in sync with the replicas of the cluster."""
 
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
@@ -16,7 +16,6 @@ from node.network.connection_reset import reset_connections
 from node.network.conntrack import Flow, delete_flows, list_flows
 from node.network.container_lookup_interface import LocalContainers
 from node.network.forwarding_table import Container, HeldService, Table
-from node.network.held_calls import newly_held
 from node.network.iptables.commands import Kernel
 from node.network.replica_addresses import routed_address
 from node.network.service_directory import Attachments, Directory
@@ -288,3 +287,16 @@ class Forwarding:
 
     async def _flows(self) -> list[Flow]:
         return await trio.to_thread.run_sync(list_flows, [self._directory.range])
+
+
+def newly_held(flows: Iterable[Flow], before: Table, table: Table) -> Iterator[Flow]:
+    """Yield the flows to a service's address that the kernel could carry `before`, and that `table` holds."""
+    earlier = {service.address: service for service in before.held}
+    present = {service.address: service for service in table.held}
+    for flow in flows:
+        service = present.get(str(flow.service))
+        if service is None or str(flow.client) in service.insiders:
+            continue
+        former = earlier.get(service.address)
+        if former is None or former.bridges != service.bridges or str(flow.client) in former.insiders:
+            yield flow

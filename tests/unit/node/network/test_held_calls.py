@@ -13,9 +13,9 @@ from node.core.observed_state import ObservedTable
 from node.ingress.gate.table_builder import called_addresses
 from node.network import bridge_setup
 from node.network.address_leases import AddressLeases, Lease
-from node.network.held_calls import newly_held
 from node.network.held_stream import HeldStream
 from node.network.iptables.rules import Chains
+from node.network.iptables_sync import newly_held
 from node.network.service_directory import Directory
 from node.runtime.network_attachment_types import Attachment
 from orca.errors import NotAvailableError
