@@ -3,6 +3,7 @@
 import fcntl
 import hashlib
 import importlib
+import re
 import shutil
 import sys
 from functools import cache
@@ -24,6 +25,7 @@ from tests.support.scratch import scratch_directory
 
 SERVER_WHEELS = ("wsgidav<5", "cheroot<12", "python-socketio<6", "flask<4")
 CLIENT_WHEELS = ("python-socketio[client]<6", "pika<1.4")
+FRONTS = ("/usr/bin/caddy", "/usr/bin/ssh")
 INSTALL = r"""
 printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
 chmod +x /usr/sbin/policy-rc.d
@@ -60,6 +62,13 @@ def push_debian_servers(registry):
         registry.push_layers(image, settings, [layer])
 
 
+def push_fronts(registry):
+    """Serve Python with this machine's Caddy and SSH client."""
+    layers = [image_layers()[0], _cached("fronts.tar.gz", FRONTS, _build_fronts)]
+    settings = {"Env": [PATH, "LD_LIBRARY_PATH=/usr/local/lib"]}
+    registry.push_layers("fronts:1", settings, list(map(Path.read_bytes, layers)))
+
+
 @cache
 def client_library(name):
     """Import `socketio` or `pika`. Only these tests need them, so they are not among the development tools."""
@@ -81,6 +90,16 @@ def _build_python_servers(layer):
     with scratch_directory() as root:
         install_wheels(root, *SERVER_WHEELS)
         pack(root, [SITE_PACKAGES], (), layer)
+
+
+def _build_fronts(layer):
+    libraries = {path for path in re.findall(r"=> (/\S+)", run("ldd", *FRONTS)) if "/libc.so" not in path}
+    with scratch_directory() as root:
+        for directory, files in (("usr/local/bin", FRONTS), ("usr/local/lib", libraries)):
+            (root / directory).mkdir(parents=True)
+            for file in files:
+                shutil.copy(file, root / directory)
+        pack(root, ["usr/local"], (), layer)
 
 
 def _build_debian_servers(layer):
