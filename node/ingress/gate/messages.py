@@ -44,7 +44,7 @@ class Destination(msgspec.Struct, frozen=True, kw_only=True):
     allocation: AllocationId | None = None
     is_held: bool = True
     is_call: bool = False
-    """The client is a container, and does not keep its address: Docker drops a reply to it from another bridge."""
+    """The client is a container, and does not keep its address, to which the replica may have no route."""
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
