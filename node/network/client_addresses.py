@@ -22,6 +22,7 @@ import structlog
 import trio
 
 from node.core.packet_mark import FOR_REPLICA, FROM_CLIENT_ADDRESS
+from node.core.replica_connection import replica_socket
 from node.network.host_commands import run_command, succeeds
 from orca.errors import RuntimeUnavailableError
 
@@ -155,13 +156,10 @@ async def _add_missing_rules() -> None:
 
 
 async def _connect_from(source: str | None, host: str, port: int) -> trio.SocketStream:
-    connection = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    connection = replica_socket(socket.AF_INET)
     try:
         use_whole_port_range(connection)
-        if source is None:
-            with suppress(PermissionError):  # a node without root binds no addresses to replicas either
-                connection.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA)
-        else:
+        if source is not None:
             connection.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA | FROM_CLIENT_ADDRESS)
             # A port that `bind` chooses is lost to all other connections of the host.

@@ -42,6 +42,8 @@ class Kernel:
             ("nat", "POSTROUTING", chains.source),
             ("nat", "PREROUTING", chains.entry),
             ("nat", "PREROUTING", chains.direct),
+            ("nat", "OUTPUT", chains.host),
+            ("filter", "OUTPUT", chains.host),
         )
 
     @staticmethod
@@ -68,8 +70,8 @@ class Kernel:
         """Create and attach the chains; rules for replicas are kept. Raises RuntimeUnavailableError."""
         chains, self._relay_port = self._chains, relay_port
         self.ports.forget()
-        nat = (chains.local, chains.source, chains.direct)
-        for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, "DOCKER-USER"))):
+        nat = (chains.local, chains.source, chains.direct, chains.host)
+        for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, chains.host, "DOCKER-USER"))):
             for chain in names:
                 await succeeds(_iptables(table, "-N", chain))
         await run_command(_RESTORE, chains.relay_rules(relay_port, upgraded_at_ms))

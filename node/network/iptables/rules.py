@@ -49,6 +49,7 @@ class Chains:
         self.sealed = f"ORCA-SEAL-{suffix}"
         self.forward = f"ORCA-FWD-{suffix}"
         self.held = f"ORCA-HOLD-{suffix}"
+        self.host = f"ORCA-HOST-{suffix}"
         self.ports = f"ORCA-PORT-{suffix}"
 
     def relay_rules(self, port: int, upgraded_at_ms: WallMs) -> str:
@@ -104,6 +105,7 @@ class Chains:
         filters = {self.forward: forward, self.sealed: list(self._sealed_rules(table, relay_port))}
 
         nat[self.held], filters[self.held] = self._held_rules(table)
+        nat[self.host], filters[self.host] = self._host_rules(table)
         if table.held:
             for rules in (local, nat[self.direct], forward):
                 rules.insert(0, f"-i {BRIDGES} -p tcp -j {self.held}")
@@ -130,6 +132,19 @@ class Chains:
                 for match in callers:
                     redirects.append(f"{match} -d {address} -p tcp -j DNAT --to-destination {self._node}:{GATE_PORT}")
                     resets.append(f"{match} {called} -j REJECT --reject-with tcp-reset")
+        return redirects, resets
+
+    def _host_rules(self, table: Table) -> tuple[list[str], list[str]]:
+        """Like `_held_rules`, for a proxy in the host's own network. Orca's own connections have a mark."""
+        caller = f"-p tcp -m mark ! --mark {BOUND} -m addrtype --src-type LOCAL"
+        # Only data counts, because the kernel sends some other packets of a marked connection without the mark.
+        unheld = "-m tcp --tcp-flags PSH PSH -m conntrack ! --ctstate DNAT --ctdir ORIGINAL"
+
+        addresses = sorted(address for service in table.held for address in service.replicas)
+        redirects = [
+            f"-d {address} {caller} -j DNAT --to-destination {self._node}:{GATE_PORT}" for address in addresses
+        ]
+        resets = [f"-d {address} {caller} {unheld} -j REJECT --reject-with tcp-reset" for address in addresses]
         return redirects, resets
 
     def _sealed_rules(self, table: Table, relay_port: int) -> Iterator[str]:

@@ -21,6 +21,7 @@ from typing import Final
 import structlog
 import trio
 
+from node.core.replica_connection import connect_to_replica
 from node.mesh.driver import Mesh
 from node.mesh.stream_purpose import Purpose
 from node.mesh.streams import MeshStream
@@ -129,7 +130,7 @@ class RemoteReplicas:
         try:
             with trio.fail_after(CONNECT_S):
                 if not client:
-                    near = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
+                    near = await connect_to_replica(endpoint.host, endpoint.host_port)
                 elif self._connect_as is None:
                     raise OSError("this node cannot connect from a client's address")
                 else:

@@ -10,7 +10,7 @@ from weakref import WeakSet
 
 import trio
 
-from node.core.packet_mark import FOR_REPLICA
+from node.core.replica_connection import connect_to_replica, replica_socket
 from node.proxy.errors import UpstreamLostError
 from node.proxy.limits import ProxyLimits
 from node.proxy.routing.route_table import Target
@@ -25,7 +25,6 @@ SILENCE_MS: Final = 5000
 SAFE_IDLE_S: Final = 0.9
 """A request that cannot be sent twice gets no connection that has been idle for longer, because the server may be
 closing it at that moment. gunicorn does so after two seconds, and others can be set to one."""
-_NOT_BLOCKING: Final = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 
 
 def _key(target: Target) -> _Key:
@@ -41,21 +40,7 @@ async def dial_local(target: Target) -> trio.SocketStream:
     """Connect to a target whose address this node can reach. Raises OSError."""
     if target.needs_mesh:
         raise OSError(f"target is on {target.node}, but connections to other nodes are not available")
-    connection = trio.socket.from_stdlib_socket(_socket(socket.AF_INET6 if ":" in target.host else socket.AF_INET))
-    try:
-        await connection.connect((target.host, target.host_port))
-        return trio.SocketStream(connection)
-    except BaseException:
-        connection.close()
-        raise
-
-
-def _socket(family: int) -> socket.socket:
-    """Return a socket that reaches only the replica, even if its routes are stale because the daemon hangs."""
-    created = socket.socket(family, _NOT_BLOCKING)
-    with suppress(OSError):  # a node without root binds no addresses either
-        created.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, FOR_REPLICA)
-    return created
+    return await connect_to_replica(target.host, target.host_port)
 
 
 def dial_through(remote: Dial) -> Dial:
@@ -151,7 +136,7 @@ class UpstreamPool:
         if known is None or self.reactor is None:
             return None
         try:
-            connected = _socket(known[0])
+            connected = replica_socket(known[0])
         except OSError:
             return None
         try:

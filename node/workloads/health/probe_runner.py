@@ -17,6 +17,7 @@ import structlog
 import trio
 
 from node.core.redaction import Redact
+from node.core.replica_connection import connect_to_replica
 from node.core.wakeup import Wakeup
 from node.runtime.interface import ExecRequest, ExecSession, Runtime
 from node.runtime.pause_gate import PauseGate
@@ -260,10 +261,7 @@ def _subject(check: HealthCheck, main_port: int | None) -> str:
 
 
 def _describe_os_error(error: OSError) -> str:
-    """Return the OS error message. trio's connection error has no errno, but its causes do."""
-    cause = error.__cause__
-    first = cause.exceptions[0] if isinstance(cause, BaseExceptionGroup) else error
-    return os.strerror(first.errno) if isinstance(first, OSError) and first.errno else str(error)
+    return os.strerror(error.errno) if error.errno else str(error)
 
 
 def _find(endpoints: Sequence[Endpoint], port: int | None) -> Endpoint | None:
@@ -281,7 +279,7 @@ async def _check_tcp(check: TcpCheck, endpoints: Sequence[Endpoint], main_port: 
     endpoint = _find(endpoints, port)
     if endpoint is None:
         return _no_endpoint(port)
-    stream = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
+    stream = await connect_to_replica(endpoint.host, endpoint.host_port)
     with stream.socket:
         if isinstance(check, AcceptCheck):
             await stream.send_eof()
@@ -300,7 +298,7 @@ async def _check_http(check: HttpCheck, endpoints: Sequence[Endpoint], main_port
         request = h11.Request(method="GET", target=check.path, headers=[*headers, ("Connection", "close")])
     except h11.LocalProtocolError as error:
         return CheckResult(ok=False, detail=f"GET :{port}{check.path} is not a valid request: {error}")
-    stream = await trio.open_tcp_stream(endpoint.host, endpoint.host_port)
+    stream = await connect_to_replica(endpoint.host, endpoint.host_port)
     try:
         await stream.send_all(pilot.send(request) + pilot.send(h11.EndOfMessage()))
         status = await _read_status(stream, pilot)
