@@ -16,7 +16,7 @@ Waiter: TypeAlias = Callable[[], OnOutcome]
 Ask: TypeAlias = Callable[[WriteHold, OnOutcome], None]
 
 OPEN_MAX: Final = 16
-BULK_INTERVAL_S: Final = 0.01
+BULK_INTERVAL_S: Final = 0.02
 """A download asks this often. If it asked again at once, the daemon would do nothing else."""
 
 

@@ -65,6 +65,14 @@ class Endpoint:
         """Whether the peer's stream ended in a failure. EPIPE means that its reset came after an orderly end."""
         return self.error not in {0, errno.EPIPE}
 
+    def set_muted(self, *, is_muted: bool) -> None:
+        """Tell the kernel whether bytes are left unread on purpose.
+
+        Otherwise it delays their acknowledgement, and the sender stalls as soon as its own buffer is full.
+        """
+        self.is_muted = is_muted
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 2**30 if is_muted else 1)
+
     def unread_bytes(self) -> int:
         """Return how much has arrived, and waits in the socket. It can still be read after a reset."""
         return self._ask(termios.FIONREAD)

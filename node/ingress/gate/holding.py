@@ -10,15 +10,15 @@ from typing import Final, NamedTuple
 
 import trio
 
-from node.ingress.gate.confirmation_queue import ConfirmationQueue, OnOutcome
+from node.ingress.gate.confirmation_queue import BULK_INTERVAL_S, ConfirmationQueue, OnOutcome
 from node.ingress.gate.flow import Endpoint, Flow, Plumbing
 from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.proxy.upload_window import PAUSE_MAX_S, UploadWindow
 
 CONFIRMATIONS_MAX: Final = 3
 """Apps often send a reply in several pieces. With one confirmation at a time, the second would wait twice as long."""
-BULK_BYTES_MIN: Final = 2**20
-"""A flow with this much in one confirmation is a download, for which throughput matters more than delay."""
+BULK_BYTES_MIN: Final = 4 * 2**20
+"""A flow with this much in one `BULK_INTERVAL_S` is a download, for which throughput matters more than delay."""
 
 
 class Holding(NamedTuple):
@@ -32,7 +32,16 @@ class Holding(NamedTuple):
 class HeldOutput(Flow):
     """The flow from the replica to the client."""
 
-    __slots__ = ("_asked_bytes", "_holding", "_is_bulk", "_is_end_asked", "_is_queued", "_open")
+    __slots__ = (
+        "_asked_bytes",
+        "_holding",
+        "_is_bulk",
+        "_is_end_asked",
+        "_is_queued",
+        "_open",
+        "_period_at",
+        "_period_bytes",
+    )
 
     def __init__(self, source: Endpoint, sink: Endpoint, plumbing: Plumbing, holding: Holding) -> None:
         super().__init__(source, sink, plumbing)
@@ -42,6 +51,8 @@ class HeldOutput(Flow):
         self._is_queued = False
         self._open = 0
         self._is_bulk = False
+        self._period_at = 0.0
+        self._period_bytes = 0
         holding.buffers.add(self)
 
     @property
@@ -63,14 +74,15 @@ class HeldOutput(Flow):
 
         # A slow client would otherwise cause a confirmation for each of its reads.
         has_news = new_bytes > backlog_bytes or (self.source.has_ended and not self._is_end_asked)
-        if has_news and not self._is_queued and self._open < CONFIRMATIONS_MAX:
+        open_max = 1 if self._is_bulk else CONFIRMATIONS_MAX  # the owner delays a snapshot while more keep coming
+        if has_news and not self._is_queued and self._open < open_max:
             self._is_queued = True
             self._holding.queue.add(self._count, is_bulk=self._is_bulk)
 
         # A download would wake this process for each packet. Its confirmation or its client wakes it instead.
         is_muted = self._is_bulk and (self.is_waiting or backlog_bytes > 0)
         if is_muted != self.source.is_muted:
-            self.source.is_muted = is_muted
+            self.source.set_muted(is_muted=is_muted)
             self._plumbing.reactor.rewatch(self.source.fd, wants_input=not is_muted)
 
     def stop(self) -> None:
@@ -84,9 +96,18 @@ class HeldOutput(Flow):
         if not self.is_done:
             self._is_end_asked = self.source.has_ended
             arrived_bytes = self.moved_bytes + self.source.unread_bytes()
-            self._is_bulk = arrived_bytes - self._asked_bytes >= BULK_BYTES_MIN
+            self._measure(arrived_bytes - self._asked_bytes)
             self._asked_bytes = arrived_bytes
         return partial(self._on_outcome, self._asked_bytes, self._is_end_asked)
+
+    def _measure(self, new_bytes: int) -> None:
+        """A single count says little, because it may closely follow the last one."""
+        now = trio.current_time()
+        self._period_bytes += new_bytes
+        if now >= self._period_at + BULK_INTERVAL_S:
+            self._is_bulk = self._period_bytes >= BULK_BYTES_MIN
+            self._period_at = now
+            self._period_bytes = 0
 
     def _on_outcome(self, covered_bytes: int, covers_end: bool, is_confirmed: bool) -> None:
         self._open -= 1

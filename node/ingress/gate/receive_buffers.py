@@ -14,7 +14,7 @@ import trio
 from node.ingress.gate.flow import Flow
 
 FIRST_BYTES: Final = 2**20
-LARGEST_BYTES: Final = 64 * 2**20
+LARGEST_BYTES: Final = 256 * 2**20
 GROWTH: Final = 4
 SHARE_OF_MEMORY: Final = 1 / 40
 """The kernel's own limit begins at about a sixteenth."""

@@ -2,6 +2,7 @@
 
 import socket
 from collections import deque
+from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec
@@ -38,8 +39,13 @@ class Channel(Generic[Received]):
 
     def send(self, message: msgspec.Struct, *sockets: socket.socket) -> None:
         """Queue `message` and `sockets` for sending; the sockets are then closed in this process."""
-        self._unsent.append((encode_frame(self._encoder.encode(message)), sockets))
-        self._has_output.set()
+        payload = encode_frame(self._encoder.encode(message))
+        if not (sockets or self._unsent):
+            with suppress(OSError):  # `write` deals with it. Waking that task would delay each confirmation.
+                payload = payload[self._bare.send(payload) :]
+        if payload:
+            self._unsent.append((payload, sockets))
+            self._has_output.set()
 
     async def write(self) -> None:
         """Send until cancelled or until the other end closes."""
@@ -48,7 +54,8 @@ class Channel(Generic[Received]):
                 await self._has_output.wait()
                 self._has_output = trio.Event()
                 while self._unsent:
-                    await self._write_one(*self._unsent.popleft())
+                    await self._write_one(*self._unsent[0])
+                    self._unsent.popleft()
         except OSError:
             return
 
