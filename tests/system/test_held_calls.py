@@ -98,6 +98,12 @@ def call_echo(cluster, callers, stack):
             with entered(f"/proc/{host.init}/root/proc/{container['State']['Pid']}/ns/net"):
                 link = stack.enter_context(socket.create_connection((address, 7000), 60))
             links[begin(lambda link=link: link, "echo")] = f"{container['Name']} on {host.name} to {address}"
+
+        # The outsider also stands for a proxy in the host's own network.
+        if container["Name"] == "/outsider":
+            with entered(f"/run/netns/{host.network.name}"):
+                link = stack.enter_context(socket.create_connection((on_shared_network, 7000), 60))
+            links[begin(lambda link=link: link, "echo")] = f"the host {host.name}"
     return links
 
 
@@ -147,7 +153,7 @@ def test_only_clients_wait_for_the_owners_daemon_and_every_connection_survives_i
     with contextlib.ExitStack() as stack:
         outside = call_echo(cluster, clients, stack)
         inside = call_echo(cluster, cluster.replicas("echo/insider"), stack)
-        assert (len(outside), len(inside)) == (14, 6)
+        assert (len(outside), len(inside)) == (15, 6)
 
         owner.kill()
         for link in outside:
