@@ -105,7 +105,7 @@ def source_address(client: str, replica: str) -> str | None:
         digest = hashlib.sha256(address.packed[:8]).digest()
         return str(IPV6_STAND_INS[int.from_bytes(digest[:4]) % IPV6_STAND_INS.num_addresses])
 
-    # The replies would not reach this host's socket. Docker drops those to a container on another bridge.
+    # Docker hides a container of this host too, and its rules may drop a reply to one from another bridge.
     is_container = _is_of_docker_bridge(_own_address_towards(client))
     return None if is_container or is_neighbour(client, replica) else client
 
