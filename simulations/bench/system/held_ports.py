@@ -14,13 +14,14 @@ import psutil
 
 from simulations.bench.report import Measurement, print_progress
 from tests.support.apps.failover import wait_for_protection
+from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.slow_links import limited_rate
 
 PLAIN_PORT = 9001
 HELD_PORT = 9002
 DOWNLOAD_BYTES = 10**9
 EXCHANGES = 300
-ROUNDS = 5
+ROUNDS = 9
 IDLE_OFFSET = 100
 """The port for idle connections is this much above the other."""
 IDLE_CONNECTIONS = 20_000
@@ -75,6 +76,7 @@ def measure_held_ports(cluster):
         _deploy(owner, "held-port", HELD_PORT, fails_over=False)
     _deploy(owner, "held-port", HELD_PORT, fails_over=True)
     assert wait_for_protection(SimpleNamespace(name="held-port", cluster=cluster)) is owner
+    wait_for(lambda: psutil.cpu_percent(2) < 15, "the standbys have fetched the image")
 
     with contextlib.ExitStack() as stack:
         for name in ("plain-port", "held-port"):
@@ -102,7 +104,7 @@ def measure_held_ports(cluster):
         (replica,) = cluster.replicas("plain-port/app")
         (network,) = replica.container["NetworkSettings"]["Networks"].values()
         across = connect(network["IPAddress"], 9000, other.network)
-        yield _download("through another node, against the cluster network", across, held["another node"], 3)
+        yield _download("through another node, against the cluster network", across, held["another node"], ROUNDS)
         with limited_rate(owner.network, 1000):
             yield _download("through the owner at 1 Gbit/s", plain, held["the owner"], 1)
 
