@@ -63,6 +63,8 @@ class UpstreamPool:
         """Family and address of each local target whose last connect succeeded."""
         self._direct: dict[_Key, WeakSet[socket.socket]] = {}
         """All connections, idle or not, to each target that is reached over the cluster network."""
+        self._published: dict[AllocationId, WeakSet[socket.socket]] = {}
+        """The same for the published ports of replicas on other nodes, whose requests have no timeout."""
         self.reactor: Reactor | None = None
         """The reactor that watches idle connections, if any."""
         self.dial: Dial = dial_local
@@ -120,6 +122,8 @@ class UpstreamPool:
             connected = bare_socket(stream)
             if target.is_direct:
                 self._direct.setdefault(_key(target), WeakSet()).add(connected)
+            if target.client and target.node is not None:
+                self._published.setdefault(target.allocation, WeakSet()).add(connected)
             if target.node is None and not (target.speaks_http2 or target.client):
                 with suppress(OSError):  # already reset; the caller finds out on first use
                     self._addresses[_key(target)] = (connected.family, connected.getpeername())
@@ -202,6 +206,9 @@ class UpstreamPool:
         direct = {_key(target) for target in targets if target.is_direct}
         for key in self._direct.keys() - direct:
             for connected in self._direct.pop(key):
+                _fail_if_silent(connected)
+        for allocation in self._published.keys() - {target.allocation for target in targets}:
+            for connected in self._published.pop(allocation):
                 _fail_if_silent(connected)
         for key in [key for key in self._idle if key not in wanted]:
             for _, wire in self._idle.pop(key):

@@ -1,16 +1,20 @@
 """A service that publishes port 80 or 443 gets what no route claims as it was sent, and nothing else."""
 
+import socket
+
 import pytest
 import trio
+from msgspec.structs import replace
 
 from node.proxy.limits import ProxyLimits
 from node.proxy.serving import tls_listener
+from node.proxy.transport.upstream_pool import SILENCE_MS, UpstreamPool, dial_local
 from orca.model.ingress import RelayedPort
 from orca.model.spec import RouteSpec
 from tests.process.node.proxy.test_held_streams import client_hello, record_clients
 from tests.process.node.proxy.test_output_gate import HOLD, Standby, has_nothing
 from tests.process.node.proxy.test_tcp_passthrough import reach
-from tests.support.node.proxy.proxy_world import Peer, proxy_world, simple, until
+from tests.support.node.proxy.proxy_world import Peer, TrioClock, proxy_world, simple, until
 
 CLAIMED = (RouteSpec(domain="claimed.example"),)
 SHARED = {"shared_http": RelayedPort(listen=80, port=80), "shared_tls": RelayedPort(listen=443, port=80)}
@@ -172,3 +176,16 @@ async def test_slow_tls_client_is_routed_by_its_name(monkeypatch):
         await clients[1].send(unclaimed)
         await until(lambda: passed and world.proxy.stats().handshakes_failed)
         assert ([message.received for message, _ in passed], app.received) == ([unclaimed], b"")
+
+
+async def test_request_stops_waiting_for_a_silent_host_only_once_its_replica_is_gone():
+    async with proxy_world() as world:
+        app = await world.upstream()
+        remote = replace(app.target, node="other")
+        pool = UpstreamPool(TrioClock(), ProxyLimits())
+        pool.dial = lambda _target: dial_local(app.target)
+
+        with (await pool.connect(remote.for_client("192.0.2.1", 80))).socket as link:
+            for targets, timeout_ms in (((remote,), 0), ((), SILENCE_MS)):
+                pool.keep_only(targets)
+                assert link.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == timeout_ms
