@@ -11,6 +11,8 @@ from typing import Final
 _MFD_CLOEXEC: Final = 0x1
 _RWF_APPEND: Final = 0x10
 _PUNCH_HOLE_AND_KEEP_SIZE: Final = 0x2 | 0x1
+_SYS_PIDFD_OPEN: Final = 434
+_SYS_PIDFD_GETFD: Final = 438
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 
 
@@ -47,6 +49,15 @@ def copy_range(source: int, source_offset: int, target: int, target_offset: int,
 def punch_hole(descriptor: int, offset: int, length: int) -> None:
     """Free a range of a file, which then reads as zeros. The file keeps its size. Raises OSError."""
     _checked(_libc.fallocate(descriptor, _PUNCH_HOLE_AND_KEEP_SIZE, ctypes.c_int64(offset), ctypes.c_int64(length)))
+
+
+def copy_descriptor_of(pid: int, descriptor: int) -> int:
+    """Return a duplicate of another process's descriptor. Child processes do not inherit it. Raises OSError."""
+    process = _checked(_libc.syscall(_SYS_PIDFD_OPEN, pid, 0))
+    try:
+        return _checked(_libc.syscall(_SYS_PIDFD_GETFD, process, descriptor, 0))
+    finally:
+        os.close(process)
 
 
 def _checked(result: int) -> int:

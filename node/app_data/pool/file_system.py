@@ -1,6 +1,5 @@
 """Create, mount and resize this node's pool: on the host's own btrfs, on a device, or in a file that grows."""
 
-import fcntl
 import hashlib
 import os
 import shutil
@@ -12,6 +11,7 @@ from typing import Final
 import trio
 
 from node.app_data.pool import btrfs
+from node.app_data.pool.lock_file import lock_pool
 from node.app_data.pool.mount_table import mount_of, read_mounts
 from node.app_data.pool.prerequisites import checksums_are_safe, missing_prerequisite
 from node.app_data.pool.quotas import SimpleQuotas
@@ -109,15 +109,8 @@ class PoolLocation:
         return None, await on_disk(self._given.resolve)
 
     def _claim(self, path: Path) -> None:
-        """Lock the pool for this process. Two nodes in one pool would each take the other's data for leftovers."""
         if self._lock is None:
-            descriptor = os.open(path, os.O_RDONLY | os.O_CREAT, 0o600)
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError as error:
-                os.close(descriptor)
-                raise ConflictError(f"another node uses {path}; give each its own failover.pool") from error
-            self._lock = descriptor
+            self._lock = lock_pool(path)
 
     async def _prepare_file(self, file: Path) -> None:
         """Create the pool's file unless it exists. It gets its name last, so a crash leaves no half-formatted pool."""

@@ -21,6 +21,7 @@ PIPE_BYTES: Final = 2**20
 BLOCKED_PIPES_MAX: Final = 64
 """A pipe stays with a flow whose reader is slow. Beyond this number, flows copy, which needs no descriptor."""
 KEEP_ALIVE_AFTER_S: Final = 300
+_TCP_NOTSENT_LOWAT: Final = 25
 _SIOCATMARK: Final = 0x8905
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _FLUSH_ON_CLOSE: Final = struct.pack("ii", 0, 0)
@@ -39,7 +40,7 @@ class Endpoint:
         self.is_muted = False
 
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 0)  # trio's limit would slow uploads
+        connected.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, 0)  # trio's limit would slow uploads
         # Otherwise the kernel counts the unread bytes only up to an urgent one.
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 1)
         # This host answers the probes of the two sides, so it must find a peer that has vanished for them.

@@ -1,14 +1,16 @@
 """A TCP server that greets each client, and then does what its first line says: `port_server.py HOST PORT`."""
 
 import contextlib
+import fcntl
 import hashlib
+import queue
 import random
 import select
 import socket
 import socketserver
 import struct
 import sys
-import time
+import termios
 from pathlib import Path
 
 GREETING = b"hello\n"
@@ -44,14 +46,15 @@ class Handler(socketserver.StreamRequestHandler):
         self.request.sendall(content(size))
 
     def send_and_reset(self, size):
-        """The pause lets the kernel send the content, which the reset would otherwise discard on any port."""
+        """Wait until the content is acknowledged, because the reset would otherwise discard it on any port."""
         self.send(size)
-        time.sleep(0.2)
+        while any(fcntl.ioctl(self.request, termios.TIOCOUTQ, bytes(4))):
+            select.select([self.request], [], [], 0.01)
         self.request.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     def refuse_upload(self):
-        self.request.recv(1)
-        time.sleep(0.1)
+        self.request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.request.recv(1, socket.MSG_PEEK)
         self.request.sendall(b"too large")
 
     def urgent(self):
@@ -69,12 +72,10 @@ class Handler(socketserver.StreamRequestHandler):
                 size += len(piece)
         except ConnectionResetError:
             ending = "reset"
-        self.server.records[key] = f"{size} {ending}"
+        self.server.records.setdefault(key, queue.Queue()).put(f"{size} {ending}")
 
     def report(self, key):
-        while key not in self.server.records:
-            time.sleep(0.01)
-        self.request.sendall(self.server.records.pop(key).encode())
+        self.request.sendall(self.server.records.setdefault(key, queue.Queue()).get().encode())
 
 
 class Server(socketserver.ThreadingTCPServer):
