@@ -219,13 +219,6 @@ def test_upgrade_of_the_other_nodes_replaces_no_container(commit, cluster, comme
         wait_for(lambda: any(map(has_journal, cluster.hosts)), "a standby confirms from its journal")
 
 
-def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comments, ledger):
-    containers = cluster.container_starts()
-    comments.shell("orca deploy").good()
-    ledger.deploy()
-    assert cluster.container_starts() == containers
-
-
 def test_history_of_the_last_release_is_restored_and_the_restore_is_undone(comments, before_deploy):
     everything = set(comments.visitors.acknowledged)
     assert before_deploy < everything
@@ -240,6 +233,14 @@ def test_history_of_the_last_release_is_restored_and_the_restore_is_undone(comme
     assert everything <= comments.stored()
     assert comments.releases() == {2}
     comments.check_integrity()
+
+
+def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comments, ledger):
+    """It makes a release, which holds clients' calls. So it follows the restore to before the last deploy."""
+    containers = cluster.container_starts()
+    comments.shell("orca deploy").good()
+    ledger.deploy()
+    assert cluster.container_starts() == containers
 
 
 @only_from_last_release

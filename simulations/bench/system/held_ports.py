@@ -21,7 +21,7 @@ PLAIN_PORT = 9001
 HELD_PORT = 9002
 DOWNLOAD_BYTES = 10**9
 EXCHANGES = 300
-ROUNDS = 9
+ROUNDS = 5
 IDLE_OFFSET = 100
 """The port for idle connections is this much above the other."""
 IDLE_CONNECTIONS = 20_000
@@ -104,7 +104,7 @@ def measure_held_ports(cluster):
         (replica,) = cluster.replicas("plain-port/app")
         (network,) = replica.container["NetworkSettings"]["Networks"].values()
         across = connect(network["IPAddress"], 9000, other.network)
-        yield _download("through another node, against the cluster network", across, held["another node"], ROUNDS)
+        yield _download("through another node, against the cluster network", across, held["another node"], 3)
         with limited_rate(owner.network, 1000):
             yield _download("through the owner at 1 Gbit/s", plain, held["the owner"], 1)
 
