@@ -100,7 +100,7 @@ class PortRestrictions:
         self.rpc = Rpc(mesh, Purpose.FIREWALL, self._respond, read_request, read_response, timeout_s=TIMEOUT_S)
 
     def may_open(self, port: int, version: int) -> bool | None:
-        """Return whether this node may listen on a published port; None to leave the listener as it is for now."""
+        """Return whether this node may listen on a published port; None until that is decided."""
         decision = self._answers.get((port, version))
         return None if decision is None else decision.may_open
 

@@ -12,7 +12,7 @@ A connection goes through these steps:
    the daemons if there is no tunnel or the node runs 0.4.0.
 3. The last gate on the way holds the output (`holding`). It counts the bytes that wait in the replica's socket, asks
    its daemon for a confirmation, and then lets the kernel move exactly that many (`flow`, `connection`). Without a
-   daemon, nothing is confirmed, so nothing is released.
+   daemon, nothing is confirmed, so no held output is released.
 
 The daemon derives the table from the cluster's state (`table_builder`), opens the listeners (`driver`), and gives them
 to one gate at a time (`processes`). It starts another gate after an upgrade, or when the present one is short of

@@ -87,7 +87,7 @@ class DaemonRequests:
         return connected
 
     def on_reply(self, reply: Reply, connected: socket.socket | None) -> None:
-        """Pass a reply, with its socket, to whoever still waits for it."""
+        """Pass a reply, with its socket, to its request. Close the socket if that was cancelled."""
         if confirmation := self._confirmations.pop(reply.number, None):
             confirmation.on_outcome(reply.is_done)
         elif waiting := self._dials.pop(reply.number, None):
