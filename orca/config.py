@@ -653,6 +653,9 @@ class NodeConfig(_Section, frozen=True):
     logs: _LogsSection = _LogsSection()
     telemetry: TelemetrySection = TelemetrySection()
 
+    follow_address: bool = False
+    """Whether to adopt the host's new address when it loses `advertise`. A detected address is always followed."""
+
     @property
     def trusts_loopback(self) -> bool:
         """Whether any local clients are admins without a token."""

@@ -28,6 +28,7 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     `stream_timeout_s`: the timeout for a whole exchange.
     `leave_timeout_s`: how long a leave waits for its broadcast to finish.
     `dead_reclaim_s`: when a dead member's name can be reused at another address; 0 is never.
+    `follows_moves`: a higher incarnation also changes a member's address; memberlist calls that a name conflict.
     `extra_push_pulls`: additional push/pulls with random members after a join.
     `coordinate_every`: one in this many acks carries the delegate's payload.
     `members_max`: updates about further members are dropped.
@@ -58,6 +59,7 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     coordinate_every: int = 1
     members_max: int = 16_384
     packet_bytes_max: int = PACKET_BYTES_MAX
+    follows_moves: bool = False
 
     def __post_init__(self) -> None:
         for name in (

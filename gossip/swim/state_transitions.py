@@ -84,8 +84,7 @@ class StateTransitions:
                 return
         moves = member.address != claim.address
         if moves and not self._may_move(member, now):
-            core.counts["name_conflicts"] += 1
-            core.delegate.name_conflict(member.view(), claim, now)
+            self._on_other_address(member, claim, now)
             return
         if not is_self and not moves and claim.incarnation <= member.incarnation:
             return
@@ -93,6 +92,21 @@ class StateTransitions:
             self._on_own_alive(member, claim, now)
             return
         self._accept(member, claim, now)
+
+    def _on_other_address(self, member: Member, claim: Alive, now: Instant) -> None:
+        """Handle a claim to the name of `member` from another address: a move, or a name conflict."""
+        core = self._core
+        if core.config.follows_moves:
+            if claim.incarnation < member.incarnation:
+                return  # a rumor from before the move
+            if member.node == core.node:
+                self._refute(member, claim.incarnation, now)
+            elif claim.incarnation > member.incarnation:
+                self._accept(member, claim, now)
+                return
+
+        core.counts["name_conflicts"] += 1
+        core.delegate.name_conflict(member.view(), claim, now)
 
     def _is_valid(self, claim: Alive) -> bool:
         version = claim.version

@@ -5,12 +5,14 @@ the proxy or the API stops the node; its containers keep running and the next st
 """
 
 import os
+import signal
 from contextlib import AsyncExitStack
 from urllib.parse import urlsplit
 
 import trio
 
 from node.agent.handover.driver import Handover
+from node.agent.host_address import HostAddress
 from node.agent.node_info import announce, api_url, own_facts
 from node.agent.oom_protection import protect_daemon
 from node.agent.shutdown import drain_node, hand_over_if_host_stops, stop_when_left
@@ -65,9 +67,11 @@ class Agent:
     """One node. Setting `stop` shuts it down gracefully."""
 
     def __init__(
-        self, config: NodeConfig, directory: DataDirectory, log: FileLogStore, started: StartupTrust, stop: trio.Event
+        self, address: HostAddress, directory: DataDirectory, log: FileLogStore, started: StartupTrust, stop: trio.Event
     ) -> None:
         self._stop, self._api_url = stop, ""
+        self._address = address
+        config = address.config
         context = self._context = self._build_context(config, directory, log.environment, started.identity)
         clock = context.clock
         self._started_at_ms = clock.wall()
@@ -191,15 +195,21 @@ class Agent:
             view = self._describe()
             announce(view, cluster.addresses.mesh)
             task_status.started(view)
+            if proxy_nursery is not None:  # only a daemon with a process of its own can reload
+                nursery.start_soon(self._address.watch, self._reload)
             await self._stop.wait()
             await hand_over_if_host_stops(Handover(context, cluster, self._ingress))
-            await drain_node(cluster.local_node, self._ingress, self._proxy)
+            await drain_node(cluster.local_node, self._ingress, self._proxy, is_reachable=not self._address.problem())
             if cluster.has_left:
                 await self._decommission.stop_replicas()
             nursery.cancel_scope.cancel()
         if cluster.has_left:
             self._ingress.gate.uninstall()
             await self._network.uninstall()
+
+    def _reload(self) -> None:
+        if not self._stop.is_set():
+            signal.raise_signal(signal.SIGUSR2)
 
     def _build_context(
         self, config: NodeConfig, directory: DataDirectory, environment: Environment, identity: Identity
@@ -288,6 +298,7 @@ class Agent:
             token_guard=gate.limiter,
             trusts_all_local_users=gate.loopback is LoopbackTrust.EVERYONE,
             possible_relays=gate.local_access.doubts,
+            address_problem=self._address.problem,
             counters=self._counters,
         )
 

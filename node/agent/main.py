@@ -13,11 +13,11 @@ import structlog
 import trio
 
 from node.agent.agent import Agent
+from node.agent.host_address import HostAddress
 from node.agent.reload import finish_connections_in_child, reap_predecessors, reexec
 from node.agent.systemd_notify import notifier
 from node.cluster.pki.setup import StartupTrust
 from node.core.clock_and_ids import SystemClock, SystemIds
-from node.core.listen_addresses import with_addresses
 from node.core.logging import configure_logging
 from node.proxy.transport.listening_sockets import close_unused_sockets
 from node.proxy.transport.socket_handoff import socket_handoff
@@ -176,10 +176,10 @@ async def serve_node(
 
             await restore_cluster(config, restore, directory, environment, clock, ids, name)
         check_not_half_restored(environment)
-        config = with_addresses(config)
-        started = StartupTrust(config, environment, clock, ids, name)
+        address = HostAddress(config, environment)
+        started = StartupTrust(address.config, environment, clock, ids, name)
         with FileLogStore.open(environment) as log:
-            agent = Agent(config, directory, log, started, trio.Event() if told is None else told)
+            agent = Agent(address, directory, log, started, trio.Event() if told is None else told)
             await agent.run(task_status, proxy_nursery)
     if proxy_nursery is not None:
         await finish_connections_in_child(agent.proxy, config.proxy.reload_timeout_s)

@@ -40,11 +40,14 @@ async def hand_over_if_host_stops(handover: Handover) -> None:
         await handover.run()
 
 
-async def drain_node(node: LocalNode, ingress: Ingress, proxy: ProxyServer) -> None:
-    """Return once no request depends on this node, or after the proxy's stop timeout."""
+async def drain_node(node: LocalNode, ingress: Ingress, proxy: ProxyServer, *, is_reachable: bool) -> None:
+    """Return once no request depends on this node, or after the proxy's stop timeout.
+
+    A node whose address is gone waits for nothing, because its connections went with that address.
+    """
     await ingress.withdraw(is_reload=socket_handoff().has_successor)
     began_at = trio.current_time()
-    ends_at = began_at + proxy.limits.stop_timeout_s
+    ends_at = began_at + (proxy.limits.stop_timeout_s if is_reachable else 0.0)
     node.update(takes_requests=False)
     replicas = ingress.routes.local_targets()
     if replicas:

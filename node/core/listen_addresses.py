@@ -48,8 +48,8 @@ def api_names(config: NodeConfig) -> tuple[str, ...]:
     return tuple(names)
 
 
-def outgoing_address() -> str:
-    """Return the local address that peers are most likely to reach."""
+def routed_address() -> str:
+    """Return the local address of the default route; empty if there is none."""
     for family, far in ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1")):
         try:
             with socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -57,6 +57,13 @@ def outgoing_address() -> str:
                 return str(probe.getsockname()[0])
         except OSError:
             continue
+    return ""
+
+
+def outgoing_address() -> str:
+    """Return the local address that peers are most likely to reach."""
+    if routed := routed_address():
+        return routed
     # Without a default route. `lo` also has the node's DNS address, and a link that is down may be about to come up.
     up = {name for name, link in psutil.net_if_stats().items() if link.isup}
     addresses = [

@@ -60,6 +60,7 @@ class Monitored:
     token_guard: TokenFailureCounts
     trusts_all_local_users: bool
     possible_relays: Sequence[str]
+    address_problem: Callable[[], str]
     counters: Callable[[], Counters]
 
 
@@ -115,6 +116,7 @@ class Monitoring:
             names_problem=lambda: "" if network.discovery is None else network.discovery.problem,
             trusts_all_local_users=monitored.trusts_all_local_users,
             possible_relays=monitored.possible_relays,
+            address_problem=monitored.address_problem,
         )
         self._doctor = make_doctor(
             cluster.mesh, clock, replica, cluster.membership, report, network.diagnose, network.engine

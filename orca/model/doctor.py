@@ -94,7 +94,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `trusts_all_local_users` is true if every process on its host is an admin through the loopback API.
     `possible_relays` describes local programs that need no API token, and that might be tunnels or proxies.
     `store_problem`, if set, explains why it cannot store changes, and so cannot vote. `dial_problem`, if set,
-    explains why peers cannot connect to it.
+    explains why peers cannot connect to it. `address_problem` is set if its host has lost the address that it
+    advertises.
     """
 
     node: NodeId
@@ -116,6 +117,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     store_problem: str = ""
     dial_problem: str = ""
     possible_relays: tuple[str, ...] = ()
+    address_problem: str = ""
 
 
 class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -51,6 +51,8 @@ class DialBack:
         if address is None:
             raise NodeUnreachableError(f"the address of {peer} is not known yet")
         problem = await dial(address, DIAL_S)
+        if address != self._address_of(peer):  # its request has overtaken the gossip about its new address
+            raise NodeUnreachableError(f"the address of {peer} has just changed")
         shown = join_host_port(address.host, address.port)
         await frames.send((f"{shown} ({problem})".encode() if problem else _CONNECTED,))
 

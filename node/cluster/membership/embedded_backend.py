@@ -4,6 +4,7 @@ import random
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+import msgspec
 import structlog
 import trio
 
@@ -104,8 +105,10 @@ class EmbeddedGossip:
             at=self._address.host,
             commit=commit(),
         )
+        # A node's name is its ID, and clone detection stops a second node with that ID before it gossips.
+        swim = msgspec.structs.replace(PROFILES[self._config.profile.value], follows_moves=True)
         return Gossip(
-            config_of(PROFILES[self._config.profile.value]),
+            config_of(swim),
             str(self._identity.node),
             self._address,
             tags,

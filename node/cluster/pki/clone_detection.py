@@ -103,7 +103,9 @@ class CloneDetector:
     async def check_registration(self, address: str) -> None:
         """Raise ConflictError if a twin runs at the registered address; otherwise remember this node's `address`."""
         self._address = address
-        await self._probe(self._other_registered_address())
+        registered = self._other_registered_address()
+        if registered != self._last_address():  # that one has just been probed, and is silent if the host has moved
+            await self._probe(registered)
         self._raise_if_clone()
         if address != self._last_address():
             with suppress(OrcaError):  # a node must start with a full store

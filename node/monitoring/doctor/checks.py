@@ -32,10 +32,12 @@ def find_problems(nodes: Sequence[NodeExamination]) -> tuple[Finding, ...]:
     """Return all findings for `nodes`, worst first, in a stable order."""
     names = {one.node: one.name for one in nodes}
     reports = [one.report for one in nodes if one.report is not None]
+    # A lost address explains every broken link from or to its node.
+    addressed = [report for report in reports if not report.address_problem]
     found = [
         *_missing(nodes, reports, names),
-        *_links(reports, names),
-        *_paths(reports, names),
+        *_links(addressed, names),
+        *_paths(addressed, names),
         *_clocks(nodes),
         *(finding for report in reports for finding in _node_findings(report)),
         *_versions(reports),
@@ -116,7 +118,10 @@ def _missing(
             for report in reports
             if any(link.is_good for link in report.links if link.peer == one.node)
         )
-        mend = "check it with `orca status` on that host; `orca up` restarts it with the same identity"
+        mend = (
+            "check it with `orca system status` and `orca doctor` on that host; if its data is lost, run "
+            f"`orca nodes rm {one.name}` and join the host again"
+        )
         if reach:
             mend = f"it is running and reachable from {', '.join(reach)}: check the links below"
         yield Finding(
@@ -132,7 +137,7 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
     present = {report.node for report in reports}
     for (node, peer, kind), link in by_way.items():
         if link.is_good:
-            if link.problem:
+            if link.problem and peer in present:
                 yield Finding(
                     severity=Severity.WARNING,
                     subject=names[node],
@@ -250,7 +255,15 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
             message=f"cannot store changes, so it does not count as a voter: {report.store_problem}",
             mend=f"on {report.name}: free disk space or repair the disk; the node then recovers by itself",
         )
-    if report.dial_problem:
+    if report.address_problem:
+        yield Finding(
+            severity=Severity.ERROR,
+            subject=report.name,
+            message=report.address_problem,
+            mend=f"on {report.name}: give the host that address again, or restart the node with its new one in "
+            "`--advertise`; with `follow_address = true`, it adopts a new address by itself",
+        )
+    elif report.dial_problem:
         yield Finding(
             severity=Severity.WARNING,
             subject=report.name,

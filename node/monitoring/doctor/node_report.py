@@ -50,6 +50,7 @@ class ReportBuilder:
         names_problem: Callable[[], str] = str,
         trusts_all_local_users: bool = False,
         possible_relays: Sequence[str] = (),
+        address_problem: Callable[[], str] = str,
     ) -> None:
         self._environment = environment
         self._data_path = data_path
@@ -60,6 +61,7 @@ class ReportBuilder:
         self._names_problem = names_problem
         self._trusts_all_local_users = trusts_all_local_users
         self._possible_relays = possible_relays
+        self._address_problem = address_problem
 
     async def make(self) -> NodeReport:
         """Return the report, without links."""
@@ -84,6 +86,7 @@ class ReportBuilder:
             names_problem=self._names_problem(),
             trusts_all_local_users=self._trusts_all_local_users,
             possible_relays=tuple(self._possible_relays),
+            address_problem=self._address_problem(),
             dial_problem=facts.dial_problem,
             store_problem=facts.store_problem or _space_problem(self._data_path),
         )

@@ -113,6 +113,10 @@ class ClusterSetup:
                 enrollment.prepare, config.backup.directory, config.api.admin_group, host.user * host.needs_password
             )
             if host in self._new:
+                if host.destination.host in advertised.by_host:
+                    self._settings[host].pop("follow_address", None)  # inherited from a host whose address Orca chose
+                else:
+                    self._settings[host].setdefault("follow_address", True)
                 self._start(host, addresses[host.label])
             elif self._is_reconfigured(host):
                 self._console.note(f"{host.label}: reloading with the new settings")

@@ -281,3 +281,18 @@ def test_name_of_a_dead_member_is_reclaimable_only_after_the_delay(reclaim_s: fl
     assert (member.address == other.address) is is_taken
     assert bool(peers[0].upper.conflicts) is not is_taken
     world.tell(other, LeaveRequested())
+
+
+@pytest.mark.parametrize("down_s", [0.0, 3.0, 15.0])
+def test_member_that_restarts_at_another_address_is_followed(down_s: float) -> None:
+    world = World(seed=9, config=msgspec.structs.replace(LAN, follows_moves=True))
+    peers = world.group(3)
+    world.kill(peers[2])
+    world.run(down_s)
+    moved = world.add("m2", port=9999)
+    world.tell(moved, JoinRequested(handle=1, addresses=(peers[0].address,)))
+    world.run(2.0)
+    for peer in peers[:2]:
+        member = peer.swim.member("m2")
+        assert member is not None
+        assert (member.address, member.state) == (moved.address, MemberState.ALIVE)

@@ -228,3 +228,11 @@ def test_voter_with_a_full_disk_is_not_counted():
     nodes = cluster(n3={"store_problem": "the disk is full"})
     assert (only(nodes).severity, only(nodes).subject) == (Severity.ERROR, "node3")
     assert "2 of 3 voters can store changes and all are required" in fault_tolerance(nodes)[1]
+
+
+def test_lost_address_is_named_and_no_firewall_is_blamed() -> None:
+    broken = {"links": tuple(link(IDS[2], kind, "no response") for kind in LinkKind)}
+    moved = {"address_problem": "its host no longer has 10.0.0.9", "dial_problem": "peers cannot connect"}
+    (finding,) = find_problems(cluster(n1=broken, n2=broken, n3=moved))
+    assert (finding.subject, finding.message) == ("node3", moved["address_problem"])
+    assert "--advertise" in finding.mend
