@@ -65,6 +65,7 @@ IN_CHECKOUT: Final = (
     "postgres",
     "restore",
     "rollouts",
+    "size",
     "smuggling",
     "swarm",
     "takeover",
@@ -81,7 +82,9 @@ def main() -> int:
     known = (*BENCHES, *IN_CHECKOUT)
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
-    parser.add_argument("--only", action="append", default=[], help="run only this part of `swarm` or `postgres`")
+    parser.add_argument(
+        "--only", action="append", default=[], help="run only this part of `size`, `swarm` or `postgres`"
+    )
     given = parser.parse_args()
     names = given.names or (["swarm"] if given.only else [name for name in known if name not in PARTS])
     unknown = [name for name in names if name not in known]
@@ -96,7 +99,7 @@ def main() -> int:
             lines += BENCHES[name]()
         else:
             failed |= not _run_in_checkout(
-                name, [f"--only={part}" for part in given.only if name in {"swarm", "postgres"}]
+                name, [f"--only={part}" for part in given.only if name in {"size", "swarm", "postgres"}]
             )
     if not set(names) <= set(IN_CHECKOUT):
         show(lines)

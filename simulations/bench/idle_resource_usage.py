@@ -25,7 +25,7 @@ _BARE: Final = "import trio, h11, msgspec, lmdb; print(flush=True); trio.run(tri
 _HELLO: Final = ROOT / "orca" / "examples" / "hello" / "hello.wat"
 
 
-def _memory_mb(pid: int) -> tuple[float, float]:
+def memory_mb(pid: int) -> tuple[float, float]:
     """Return the resident and proportional set sizes."""
     sizes: dict[str, float] = {}
     for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
@@ -35,7 +35,7 @@ def _memory_mb(pid: int) -> tuple[float, float]:
     return sizes["Rss"], sizes["Pss"]
 
 
-def _cpu_s(pid: int) -> float:
+def cpu_s(pid: int) -> float:
     """Return the CPU time of a process, including threads that have exited."""
     # clock_getcpuclockid(3), which Python exposes only for threads; 2 selects the scheduler's nanosecond clock
     return time.clock_gettime((~pid << 3) | 2)
@@ -54,12 +54,12 @@ class Usage:
     """The resource usage of one process over `WATCH_S` seconds."""
 
     def __init__(self, pid: int) -> None:
-        cpu_s, switches, started = _cpu_s(pid), _switches(pid), time.monotonic()
+        before_s, switches, started = cpu_s(pid), _switches(pid), time.monotonic()
         time.sleep(WATCH_S)
         passed_s = time.monotonic() - started
-        self.cpu_percent = (_cpu_s(pid) - cpu_s) / passed_s * 100
+        self.cpu_percent = (cpu_s(pid) - before_s) / passed_s * 100
         self.wakes_per_s = sum(after - switches.get(task, 0) for task, after in _switches(pid).items()) / passed_s
-        self.rss_mb, self.pss_mb = _memory_mb(pid)
+        self.rss_mb, self.pss_mb = memory_mb(pid)
 
     def lines(self, what: str, limit: "Usage") -> list[Measurement]:
         """Return its rows of the results table."""

@@ -38,7 +38,7 @@ class NodeProcess:
         content = answer.read()
         if answer.status >= 400:
             raise RuntimeError(f"{method} {path}: {answer.status} {content.decode(errors='replace')}")
-        return msgspec.json.decode(content) if content[:1] == b"{" else None
+        return msgspec.json.decode(content) if content[:1] in {b"{", b"["} else None
 
     def fresh(self, timeout_s: float) -> "NodeProcess":
         """Return a client for the same node with a new connection and the given timeout."""

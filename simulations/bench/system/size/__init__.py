@@ -1,0 +1,1 @@
+"""What a cluster costs as it grows: real daemons and real gossip, with a runtime that starts nothing."""
