@@ -8,6 +8,7 @@ from pathlib import Path
 from node.api.route_reader import RouteReader
 from node.api.routing import Route
 from node.core.log_export_queue import LogExportQueue
+from node.core.node_clock import NodeClock
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.open_alerts import OpenAlerts
 from node.core.supervisor import Tasks
@@ -18,7 +19,7 @@ from node.store.event_log import EventLog
 from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
 from node.store.node_identity import Identity
-from orca.clock_rng_ids import Clock, IdSource
+from orca.clock_rng_ids import IdSource
 from orca.config import NodeConfig
 
 Counters = Mapping[str, Mapping[tuple[str, ...], int]]
@@ -31,7 +32,7 @@ class NodeContext:
 
     config: NodeConfig
     identity: Identity
-    clock: Clock
+    clock: NodeClock
     ids: IdSource
     data_path: Path
     environment: Environment

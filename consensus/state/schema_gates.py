@@ -55,6 +55,7 @@ class SchemaGate:
     ARCHITECTURES: Final = 5  # a pin lists the architectures of its image, and a spec may ask for one
     SWITCHOVER_SUBJECTS: Final = 5  # the audit log names the project of a switchover, and not only its node
 
+    FUTURE_TIMES: Final = 6  # a time from a clock that was ahead holds up neither a backup nor a new CA
     SSO_SUBJECTS: Final = 6  # a user of single sign-on is identified by the provider's subject, and not by a name
     PORT_RESTRICTIONS: Final = 6  # every node reports the firewall rules that restrict its published ports
     DATA_SUBJECTS: Final = 6  # the audit log names the source of a preview and the time of a restore

@@ -32,13 +32,14 @@ from node.app_data.restore_setup import Restores
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.session_lookup import session_lookup_feature
 from node.cluster.setup import ClusterServices
-from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.clock_and_ids import SystemIds
 from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.supervisor import start_supervised
 from node.feature import Counters, Feature, NodeContext
 from node.ingress.setup import Ingress
 from node.mesh.stream_purpose import Purpose
+from node.monitoring.clock_watch import load_clock
 from node.monitoring.setup import Monitored, Monitoring
 from node.network.setup import Network
 from node.proxy.ingress_startup import make_proxy, open_ingress
@@ -214,7 +215,7 @@ class Agent:
     def _build_context(
         self, config: NodeConfig, directory: DataDirectory, environment: Environment, identity: Identity
     ) -> NodeContext:
-        clock = SystemClock()
+        clock = load_clock(environment)
         events = EventLog(environment, identity.node, RetainedEvents, keep=config.store.events_kept)
         return NodeContext(
             config=config,

@@ -3,6 +3,7 @@
 from consensus.state.cluster import ApiTokenRecord
 from consensus.state.commands import CreateApiToken, RevokeApiToken
 from consensus.state.handlers.tokens import api_token_problem
+from node.core.node_clock import time_for_token
 from node.core.proposer import Proposer
 from orca.errors import UnauthorizedError
 from orca.model.api_token import SESSION_ID_PREFIX
@@ -20,7 +21,9 @@ class ApiTokens:
 
     def authenticate(self, token: TokenId, secret_hash: bytes) -> TokenGrant:
         """Return the token's grant. Raises UnauthorizedError if it is unknown, wrong or expired."""
-        problem = api_token_problem(self._proposer.state, token, secret_hash, self._proposer.clock.wall())
+        problem = api_token_problem(
+            self._proposer.state, token, secret_hash, time_for_token(self._proposer.clock, token)
+        )
         if problem:
             hint = "sign in again; on the command line, run `orca login`" if token.startswith(SESSION_ID_PREFIX) else ""
             raise UnauthorizedError(problem, hint=hint)
@@ -29,15 +32,14 @@ class ApiTokens:
     def grant(self, token: TokenId) -> TokenGrant | None:
         """Return the current grant of an authenticated token, or None if it was revoked or has expired."""
         record = self._proposer.state.api_tokens.get(token)
-        if record is None or record.is_expired(self._proposer.clock.wall()):
+        if record is None or record.is_expired(time_for_token(self._proposer.clock, token)):
             return None
         return _grant(record)
 
     def views(self) -> tuple[ApiTokenView, ...]:
         """Return all tokens sorted by name, including expired ones that have not been pruned."""
-        now = self._proposer.clock.wall()
         found = sorted(self._proposer.state.api_tokens.values(), key=lambda one: one.name)
-        return tuple(_view(record, now) for record in found)
+        return tuple(_view(record, time_for_token(self._proposer.clock, record.id)) for record in found)
 
     async def create(self, request: CreateApiTokenRequest, *, by: Author) -> ApiTokenView:
         """Create a token; idempotent per request ID. Raises ConflictError if the name is taken."""

@@ -3,6 +3,7 @@
 import base64
 import os
 import time
+from pathlib import Path
 
 from orca.model.units import Instant, WallMs
 
@@ -17,6 +18,14 @@ class SystemClock:
     def wall(self) -> WallMs:
         """Return Unix time in milliseconds."""
         return WallMs(time.time_ns() // 1_000_000)
+
+    def boot_ms(self) -> int:
+        """Return the milliseconds since boot."""
+        return round(boot_clock() * 1000)
+
+    def boot_id(self) -> str:
+        """Return a value that changes with every boot."""
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 class SystemIds:

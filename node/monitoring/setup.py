@@ -12,10 +12,12 @@ from node.api.routing import routes_of
 from node.app_data.drill_findings import drill_findings
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
+from node.core.node_clock import is_in_doubt
 from node.core.public_address.views import address_findings
 from node.core.published_ports import public_port_findings
 from node.feature import Counters, Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
+from node.monitoring.clock_watch import ClockWatch
 from node.monitoring.doctor.ca_checks import ca_findings
 from node.monitoring.doctor.node_report import ReportBuilder, make_doctor
 from node.monitoring.doctor.project_checks import project_findings, volume_findings
@@ -29,7 +31,7 @@ from node.monitoring.prometheus.command_counters import CommandCounters
 from node.monitoring.prometheus.snapshot import MetricsSnapshot, Sources, TokenFailureCounts, take_snapshot
 from node.monitoring.raft_command_events import events_of
 from node.monitoring.timeseries.fault_metrics import FaultMetrics
-from node.monitoring.timeseries.metric_sources import HostMetrics, LocalReplicaSource, Measure, NodeMetrics, PeerClocks
+from node.monitoring.timeseries.metric_sources import HostMetrics, LocalReplicaSource, Measure, NodeMetrics
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.monitoring.timeseries.reader import SeriesReader
 from node.monitoring.timeseries.recorder import MetricsCollector
@@ -79,10 +81,11 @@ class Monitoring:
         )
         local_events = LocalEvents(context.events, replica, cluster.reader, cluster.secrets.credentials.mask_text)
         self.events = EventQueries(local_events, cluster.peers, cluster.reader)
-        store = SeriesStore(context.environment)
+        store = SeriesStore(context.environment, trusts_clock=lambda: not is_in_doubt(clock))
         host = HostMetrics(
             context.data_path, context.environment, credentials, clock, monitored.gpus.metrics, monitored.pool_metrics
         )
+        self._clock_watch = ClockWatch(clock, context.environment, cluster.peers, lambda: replica.state)
         self._recorder = MetricsCollector(
             identity.name,
             clock,
@@ -92,7 +95,7 @@ class Monitoring:
             LocalReplicaSource(identity.node, replica, monitored.measure_replicas),
             monitored.proxy,
             traffic=TrafficContext(cluster.membership.tell_traffic, lambda: replica.state),
-            peer_offset_s=PeerClocks(cluster.peers, clock).offset_s,
+            clock_offset_s=self._clock_watch.offset_s,
             own_rules=lambda: replica.state.own_rules,
             faults=FaultMetrics(cluster, context.observed, monitored.network, clock).sample,
             largest_volumes=monitored.largest_volumes,
@@ -119,7 +122,7 @@ class Monitoring:
             address_problem=monitored.address_problem,
         )
         self._doctor = make_doctor(
-            cluster.mesh, clock, replica, cluster.membership, report, network.diagnose, network.engine
+            cluster.mesh, clock.host, replica, cluster.membership, report, network.diagnose, network.engine
         )
         self._commands = CommandCounters()
         cluster.changes.on_commands.subscribe(self._record_commands)
@@ -134,6 +137,7 @@ class Monitoring:
             ),
             mesh_handlers={Purpose.DOCTOR: self._doctor.serve},
             tasks={
+                "clock": self._clock_watch.run,
                 "time series": self._recorder.run,
                 "telemetry": lambda: self.telemetry.run(self._context.log_export),
             },

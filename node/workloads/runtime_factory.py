@@ -54,7 +54,7 @@ class Runtimes:
             # Spool to the data directory: the temporary directory may be in memory.
             url = context.config.docker_url or None
             self.docker = docker.DockerRuntime(
-                cluster, node, context.clock, base_url=url, spool_dir=path, engine_name=engine_name
+                cluster, node, context.clock.host, base_url=url, spool_dir=path, engine_name=engine_name
             )
             self.by_kind[RuntimeKind.DOCKER] = self.docker
             self.volumes[RuntimeKind.DOCKER] = self.docker.volume_data

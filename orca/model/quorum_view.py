@@ -48,7 +48,8 @@ class QuorumReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     """Status of the Raft group. `epoch` counts forced recoveries.
 
     `wanted` is the target number of voters. `voters_alive` counts those that gossip shows alive and able to store
-    changes, and `has_quorum` is whether they are a majority.
+    changes, and `has_quorum` is whether they are a majority. `host_clock_lead_ms` is how far the clock of the
+    observer's host is ahead of the time in `observation`.
     """
 
     observation: Observation
@@ -62,3 +63,4 @@ class QuorumReply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     has_quorum: bool
     members: tuple[QuorumMember, ...]
     last_change: str = ""
+    host_clock_lead_ms: int = 0

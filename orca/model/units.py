@@ -133,3 +133,8 @@ def format_duration(seconds: float) -> str:
             rest = whole % size // lower_size
             return f"{whole // size}{unit}" + (f"{rest}{lower}" if rest else "")
     return f"{whole}s"
+
+
+def is_in_future(at_ms: float, now_ms: float) -> bool:
+    """Return whether a recorded time is over five minutes ahead. Then a clock was wrong, and nothing should wait."""
+    return at_ms > now_ms + 300_000

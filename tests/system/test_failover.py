@@ -235,8 +235,9 @@ def test_clock_jumps_change_nothing(cluster, web):
         for host, offset_s in ((leader, HOUR_S), (other, -HOUR_S), (leader, -HOUR_S), (leader, 0), (other, 0)):
             (host.directory / "clock").write_text(str(offset_s))
             pause(1.5)  # longer than an election takes to begin
-            reported_s = host.ask("/v1/status")["observation"]["at_ms"] / 1000
-            assert abs(reported_s - time.time() - offset_s) < 60, "the node does not use the clock that jumps"
+            reply = host.ask("/v1/quorum")
+            assert abs(reply.get("host_clock_lead_ms", 0) / 1000 - offset_s) < 60, "the host's clock did not jump"
+            assert abs(reply["observation"]["at_ms"] / 1000 - time.time()) < 60
         assert cluster.leader() is leader
     assert load.failures() == []
     assert web.container_ids() == before

@@ -12,7 +12,7 @@ from consensus.state.cluster import ServiceRecord
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, Phase
 from orca.model.job_derivation import is_healthy_on_completion
 from orca.model.spec import ServiceSpec
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 
 
 def healthy_after_ms(spec: ServiceSpec) -> int:
@@ -29,7 +29,8 @@ def is_healthy(status: AllocationStatus | None, spec: ServiceSpec, now_ms: WallM
         return spec.may_complete
     if is_healthy_on_completion(spec) or not is_ready(status) or status.ready_since_ms is None:
         return False
-    return not status.is_on_probation and now_ms - status.ready_since_ms >= healthy_after_ms(spec)
+    has_lasted = now_ms - status.ready_since_ms >= healthy_after_ms(spec) or is_in_future(status.ready_since_ms, now_ms)
+    return has_lasted and not status.is_on_probation
 
 
 def has_finished(status: AllocationStatus | None, spec: ServiceSpec) -> bool:

@@ -20,7 +20,9 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records import BackupClaim, BackupRecord, BackupsRecord, SavedVolume
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import NodeId, StateRevision
+from orca.model.units import is_in_future
 
 MADE_KEPT: Final = 50
 VOLUMES_KEPT: Final = 5_000
@@ -35,7 +37,7 @@ def apply_backup(state: ClusterState, at: StateRevision, command: BackupCommand)
         case PlanBackups():
             state.backups = _planned(state, command)
         case ClaimBackup():
-            state.backups = _claimed(state.known_backups, command)
+            state.backups = _claimed(state, command)
         case SettleBackup():
             state.backups = _settled(state.known_backups, command)
         case _:
@@ -71,7 +73,12 @@ def _planned(state: ClusterState, command: PlanBackups) -> BackupsRecord:
     )
 
 
-def _claimed(known: BackupsRecord, command: ClaimBackup) -> BackupsRecord:
+def _claimed(state: ClusterState, command: ClaimBackup) -> BackupsRecord:
+    def must_wait(until_ms: int, longest_ms: int) -> bool:
+        is_misdated = state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(until_ms - longest_ms, command.at_ms)
+        return command.at_ms < until_ms and not is_misdated
+
+    known = state.known_backups
     if command.node not in known.plans or known.due_at_ms is None:
         raise CommandRejected("conflict", f"{command.node} is not configured to make backups")
     check_time("began_ms", command.began_ms)
@@ -82,15 +89,17 @@ def _claimed(known: BackupsRecord, command: ClaimBackup) -> BackupsRecord:
         command.began_ms,
         command.volume,
     )
-    if claim is not None and claim.node != command.node and command.at_ms < claim.seen_ms + CLAIM_MS:
+    if claim is not None and claim.node != command.node and must_wait(claim.seen_ms + CLAIM_MS, CLAIM_MS):
         raise CommandRejected("conflict", f"{claim.node} is already making a backup")
     due_at_ms = known.due_at_ms
     if command.volume:
         saved = known.volumes.get(command.volume)
         due_at_ms = 0 if saved is None or saved.made is None else saved.made.at_ms + (known.every_ms or 0)
-    if command.at_ms < due_at_ms and not is_same:
+    if must_wait(due_at_ms, known.every_ms or 0) and not is_same:
         raise CommandRejected("conflict", "no backup is due yet")
     claim = BackupClaim(node=command.node, began_ms=command.began_ms, seen_ms=command.at_ms, volume=command.volume)
+    if state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(known.since_ms, command.at_ms):
+        known = msgspec.structs.replace(known, since_ms=command.at_ms)
     return msgspec.structs.replace(known, claim=claim)
 
 

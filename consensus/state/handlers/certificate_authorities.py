@@ -21,8 +21,10 @@ from consensus.state.handlers.results_and_validation import (
     touch,
 )
 from consensus.state.records import AuthorityRecord
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import StateRevision
 from orca.model.roles_and_ca_states import AuthorityState
+from orca.model.units import WallMs
 
 AUTHORITIES_MAX: Final = 4
 """The current CA, its successor, and those left by an interrupted rotation."""
@@ -115,12 +117,16 @@ def _put(state: ClusterState, command: PutAuthority) -> None:
         changed = _reencrypted(known, command)
     else:
         check_capacity("authorities", len(state.authorities), AUTHORITIES_MAX, "wait until older ones are dropped")
+        created_at_ms = command.at_ms
+        if state.schema >= SchemaGate.FUTURE_TIMES:  # a rotation moves to the CA with the latest date
+            for older in state.authorities.values():
+                created_at_ms = max(created_at_ms, WallMs(older.created_at_ms + 1))
         changed = AuthorityRecord(
             fingerprint=command.authority,
             certificate=command.certificate,
             sealed_key=command.sealed_key,
             key_version=command.key_version,
-            created_at_ms=command.at_ms,
+            created_at_ms=created_at_ms,
             state=AuthorityState.TRUSTED if state.authorities else AuthorityState.SIGNING,
             cross=command.cross,
         )

@@ -14,7 +14,7 @@ from node.app_data.backups.coverage import BackupItem
 from node.app_data.backups.destination_checks import section_findings
 from node.app_data.backups.file_storage import FileStorage, StoredBackup
 from node.app_data.backups.job_catalog import file_jobs
-from node.app_data.backups.schedule import Job, retry_delay_ms
+from node.app_data.backups.schedule import RETRY_MS, Job, retry_delay_ms
 from node.app_data.backups.scheduler import POLL_S, QUICK_POLL_S
 from node.app_data.backups.thread_streams import unwrap_single_exception
 from node.cluster.pki.data_keys import DataKeys
@@ -78,7 +78,7 @@ class FileDestination:
         state, now_ms = self._proposer.state, self._clock.wall()
         if self._needs_plan or not (self._every_ms and self._is_able and state.settings.backup_recipient):
             return []
-        self._retry_at_ms = {key: at_ms for key, at_ms in self._retry_at_ms.items() if at_ms > now_ms}
+        self._retry_at_ms = {key: at_ms for key, at_ms in self._retry_at_ms.items() if 0 < at_ms - now_ms <= RETRY_MS}
         return [job for job in file_jobs(state) if _key(job) not in self._retry_at_ms]
 
     async def maintain(self) -> bool:

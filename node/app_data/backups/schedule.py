@@ -7,6 +7,7 @@ import msgspec
 
 from consensus.state.repository_records import RepositoryRecord
 from node.app_data.backups.coverage import BackupItem
+from orca.model.units import is_in_future
 
 RETRY_MS: Final = 300_000
 _DOUBLINGS_MAX: Final = 10
@@ -68,3 +69,16 @@ def verification_due_ms(record: RepositoryRecord) -> float:
     if status.verified_at_ms is None or (has_failed and status.made_at_ms > status.verified_at_ms):
         return status.made_at_ms
     return status.verified_at_ms + every_ms
+
+
+def is_due(job: Job, now_ms: int) -> bool:
+    """Return whether to attempt a backup now. One that a wrong clock has dated in the future does not postpone it."""
+    at_ms = due_ms(job)
+    last_ms = job.tried_at_ms or job.complete_at_ms or 0
+    return now_ms >= at_ms or (at_ms < math.inf and is_in_future(last_ms, now_ms))
+
+
+def is_verification_due(record: RepositoryRecord, now_ms: int) -> bool:
+    """Return whether to verify the latest backup now."""
+    at_ms = verification_due_ms(record)
+    return now_ms >= at_ms or (at_ms < math.inf and is_in_future(record.status.verified_at_ms or 0, now_ms))

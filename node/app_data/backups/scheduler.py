@@ -7,7 +7,7 @@ from typing import Final, Protocol
 import structlog
 import trio
 
-from node.app_data.backups.schedule import RETRY_MS, Job, due_ms
+from node.app_data.backups.schedule import RETRY_MS, Job, is_due
 from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
@@ -69,7 +69,7 @@ class BackupScheduler:
         has_failed = False
         for job in destination.jobs():
             try:
-                if self.clock.wall() >= due_ms(job):
+                if is_due(job, self.clock.wall()):
                     await destination.back_up(job)
             except OrcaError as error:
                 _log.info("backup postponed", reason=error.message)

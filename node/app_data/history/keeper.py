@@ -25,7 +25,7 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool.member_store import MemberStore
 from node.app_data.volumes.transfer.context import TransferContext
 from node.app_data.volumes.transfer.local_volumes import on_disk
-from node.core.clock_jumps import ClockJumps
+from node.core.node_clock import earliest_time, is_in_doubt
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.failover import SnapshotId
 from orca.model.restore import UNDO_MS
@@ -81,11 +81,9 @@ class HistoryKeeper:
         self._in_use = in_use
         self._dropped = dropped
         self._sizes: dict[tuple[SnapshotId, SnapshotId], int] = {}
-        self._jumps = ClockJumps()
 
     async def run(self) -> None:
         """Run until cancelled."""
-        self._jumps.has_jumped_ahead(self._context.clock.wall(), trio.current_time())  # the first reading
         while True:
             await trio.sleep(CHECK_S)
             with suppress(OrcaError):  # it is tried again
@@ -121,7 +119,7 @@ class HistoryKeeper:
         """Respond as the owner. Raises OrcaError."""
         match query:
             case ListSnapshots():
-                return HistoryReply(history=self._store.record.history)
+                return HistoryReply(history=self._redated(self._store.record.history))
             case PinForRelease():
                 await self._pin_for_release(taker)
                 return HistoryReply()
@@ -141,18 +139,23 @@ class HistoryKeeper:
         """Renew the pins that are still needed, and drop what is too old."""
         record = self._store.record
         now_ms = self._context.clock.wall()
+        earliest_ms = earliest_time(self._context.clock)
         renewed = [Pin(snapshot, WallMs(now_ms + FOUND_PIN_MS)) for snapshot in self._needed_by_restores()]
 
         # Thinning keeps only the last snapshot of a period, which after a removal is one without the removed volumes.
-        deletion = record.group.recent_deletion(now_ms)
+        deletion = record.group.recent_deletion(earliest_ms)
         if deletion is not None:
             before_deletion = record.history.at(deletion.at_ms)
             if before_deletion is not None:
                 renewed.append(Pin(before_deletion.snapshot, deletion.until_ms))
 
-        # A clock that is wrongly set ahead would make the whole history expire at once.
-        if not self._jumps.has_jumped_ahead(now_ms, trio.current_time()):
-            await self._change(lambda history: thinned(history.with_pins(renewed), now_ms, keep_s))
+        # If it is this clock that is behind, the stored dates are right and will be needed again.
+        if not is_in_doubt(self._context.clock):
+            await self._change(self._redated)
+        await self._change(lambda history: thinned(history.with_pins(renewed), now_ms, keep_s, earliest_ms))
+
+    def _redated(self, history: History) -> History:
+        return history.redated(self._context.clock.wall())
 
     async def _pin_for_release(self, taker: SnapshotTaker) -> None:
         entry = await self._pin_present(taker, BRIEF_PIN_MS)
@@ -168,7 +171,7 @@ class HistoryKeeper:
             present = await self._pin_present(taker, FOUND_PIN_MS)
             query = replace(query, snapshot=present.snapshot, at_ms=self._context.clock.wall())
         await self._store.update(taker.with_current)
-        entry = await self._pin(lambda history: _choose(history, query), FOUND_PIN_MS)
+        entry = await self._pin(lambda history: _choose(self._redated(history), query), FOUND_PIN_MS)
         if entry is None:
             return None
 
@@ -213,7 +216,7 @@ class HistoryKeeper:
         return expendable(self._store.record.history, needed)
 
     def _needed_by_restores(self) -> list[SnapshotId]:
-        sources = needed_sources(self._context.state, self._context.clock.wall())
+        sources = needed_sources(self._context.state, earliest_time(self._context.clock))
         group = self._store.record.group
         return [source.snapshot for source in sources if source.snapshot and source.group == group.id]
 

@@ -25,9 +25,14 @@ _PERIODS: Final = (
 RELEASE_PIN_MS: Final = 7 * _DAY_MS
 
 
-def thinned(history: History, now_ms: WallMs, keep_s: float) -> History:
-    """Return the history without what has become too old. The newest snapshot always stays."""
-    pins = tuple(pin for pin in history.pins if now_ms < pin.until_ms)
+def thinned(history: History, now_ms: WallMs, keep_s: float, earliest_ms: WallMs | None = None) -> History:
+    """Return the history without what has become too old. The newest snapshot always stays.
+
+    `earliest_ms` is the time without a recent jump ahead. Pins, and snapshots from before the jump, age by that.
+    """
+    if earliest_ms is None:
+        earliest_ms = now_ms
+    pins = tuple(pin for pin in history.pins if earliest_ms < pin.until_ms)
     kept = {pin.snapshot for pin in pins}
     kept.update(history.snapshots[-1:])
 
@@ -35,9 +40,10 @@ def thinned(history: History, now_ms: WallMs, keep_s: float) -> History:
         for entry, following in pairwise(history.entries):
             # A snapshot has the data of all times until the next one, so it ages from then on. Otherwise data that was
             # idle for long would expire the moment that a mistake overwrites it.
-            age_ms = now_ms - following.at_ms
+            since_ms = following.at_ms if following.at_ms <= now_ms else following.taken_ms
+            age_ms = (earliest_ms if since_ms <= earliest_ms else now_ms) - since_ms
             period_ms = _period_ms(age_ms)
-            ends_period = entry.at_ms // period_ms != following.at_ms // period_ms
+            ends_period = entry.taken_ms // period_ms != following.taken_ms // period_ms
             is_first = entry is history.entries[0]
             if (ends_period or is_first) and age_ms < keep_s * 1000:
                 kept.add(entry.snapshot)

@@ -12,14 +12,25 @@ from orca.model.units import WallMs
 
 RELEASE_PINS_MAX: Final = 10
 PINS_MAX: Final = 150
+SKEW_MS: Final = 10_000
+"""An entry may be this far in the future only because the clocks of the members differ."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
-    """A kept `snapshot`. It has nothing from after `at_ms`, and nothing else was written until `current_until_ms`."""
+    """A kept `snapshot`. It has nothing from after `at_ms`, and nothing else was written until `current_until_ms`.
+
+    Entries are dated in order. If that made `at_ms` differ from what the clock said, that is in `clock_ms`.
+    """
 
     snapshot: SnapshotId
     at_ms: WallMs
     current_until_ms: WallMs
+    clock_ms: WallMs | None = None
+
+    @property
+    def taken_ms(self) -> WallMs:
+        """What the owner's clock said when it took the snapshot."""
+        return self.at_ms if self.clock_ms is None else self.clock_ms
 
     def instant(self, wanted_ms: WallMs) -> WallMs:
         """Return the latest time up to `wanted_ms` at which the data is known to have been just this."""
@@ -59,9 +70,28 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def with_entry(self, snapshot: SnapshotId, at_ms: WallMs) -> "History":
         """Add a later snapshot. If the clock was set back, it counts as no earlier than the one before it."""
-        if self.entries:
-            at_ms = max(at_ms, self.entries[-1].current_until_ms)
-        return replace(self, entries=(*self.entries, Entry(snapshot, at_ms, at_ms)))
+        ordered_ms = max(at_ms, self.entries[-1].current_until_ms) if self.entries else at_ms
+        entry = Entry(snapshot, ordered_ms, ordered_ms, None if ordered_ms == at_ms else at_ms)
+        return replace(self, entries=(*self.entries, entry))
+
+    def redated(self, now_ms: WallMs) -> "History":
+        """Bring back the entries that are dated in the future, where no restore would find them.
+
+        Those from after the clock was corrected get their own times. One from a clock that was ahead gets the time of
+        the next, which is the latest at which it can have been taken.
+        """
+        limit_ms = now_ms + SKEW_MS
+        past = [entry for entry in self.entries if entry.at_ms <= limit_ms]
+        if past and past[-1].current_until_ms > limit_ms:
+            past[-1] = replace(past[-1], current_until_ms=past[-1].at_ms)
+        earliest_ms = past[-1].current_until_ms if past else WallMs(0)
+
+        moved = []
+        at_ms = now_ms
+        for entry in reversed(self.entries[len(past) :]):
+            at_ms = max(earliest_ms, min(at_ms, entry.taken_ms))
+            moved.append(Entry(entry.snapshot, at_ms, at_ms, entry.taken_ms))
+        return replace(self, entries=(*past, *reversed(moved)))
 
     def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "History":
         """Record that the data was still that of `snapshot`, the newest, at `until_ms`."""

@@ -36,4 +36,4 @@ async def gather_volumes(context: TransferContext, operations: VolumeOperations)
 
 def _has_failed_lately(state: ClusterState, volume: str, now_ms: int) -> bool:
     failed = (move for move in state.volume_moves.values() if move.phase is MovePhase.FAILED)
-    return any(volume in move.volume_ids and now_ms - move.changed_at_ms < MOVE_RETRY_MS for move in failed)
+    return any(volume in move.volume_ids and abs(now_ms - move.changed_at_ms) < MOVE_RETRY_MS for move in failed)

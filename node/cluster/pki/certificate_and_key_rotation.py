@@ -25,18 +25,20 @@ from node.cluster.pki.certificate_issuer import Issuer
 from node.cluster.pki.cluster_ca import load_certificate, make_request, names_in
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.gossip_key_distribution import GossipKeyController
+from node.cluster.pki.late_renewal import renew_expired
 from node.cluster.pki.local_key_store import KeyStore
 from node.cluster.pki.peer_rpc import PkiRpc
 from node.cluster.pki.renewal_policy import CLOCK_CHECK_S, due_at_ms, retry_s
 from node.cluster.pki.rotation_policy import ca_rotation_of, is_wrapper, signing_authority, wrappings_due
 from node.cluster.pki.tls_credentials import NodeCredentials
+from node.core.node_clock import is_in_doubt
 from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from orca.clock_rng_ids import Clock, IdSource
-from orca.errors import OrcaError
+from orca.errors import ConflictError, OrcaError
 from orca.model.ids import NodeId, RequestId
-from orca.model.units import Instant, WallMs
+from orca.model.units import Instant, WallMs, is_in_future
 
 _log = structlog.get_logger("orca.trust")
 POLL_S: Final = 1.0
@@ -189,19 +191,28 @@ class PkiController:
         signing = signing_authority(self._replica.state)
         fingerprint = "" if signing is None else signing.fingerprint
         signs_from_ms = 0.0 if signing is None else signing.created_at_ms + FOLLOW_AFTER_S * 1000
-        due_at = due_at_ms(self._credentials.lifetime(), self._jitter, fingerprint, signs_from_ms)
-        return (due_at - self._clock.wall()) / 1000
+        life = self._credentials.lifetime()
+        now_ms = self._clock.wall()
+
+        if is_in_future(signs_from_ms, now_ms):
+            signs_from_ms = 0.0
+        elif now_ms < life.not_before_ms and not is_in_doubt(self._clock):
+            return 0.0  # a clock that was ahead has dated it, and clients of the API reject it
+        return (due_at_ms(life, self._jitter, fingerprint, signs_from_ms) - now_ms) / 1000
 
     async def _renew(self) -> None:
         keys = self._credentials.keys
         names = self._permitted_names()
         request = make_request(self._credentials.cluster, keys.node, keys.tls_key, names)
         listed: CertificateRecord | None = None
+        has_expired = self._credentials.lifetime().not_after_ms <= self._clock.wall()
         if self._data_keys.can_sign:
             certificate, listed = self._issuer.sign(keys.node, request)
-            if self._credentials.lifetime().not_after_ms > self._clock.wall():
+            if not has_expired:
                 await self._issuer.record(keys.node, listed)
                 listed = None
+        elif has_expired:
+            certificate = await renew_expired(self._credentials, self._replica.state, request)
         else:
             certificate = await self._service.renew(request)
         await self._install_certificate(certificate)
@@ -209,6 +220,8 @@ class PkiController:
         if listed is not None:
             # The old certificate had expired, so no peer was reachable to record the new one first.
             await self._issuer.record(keys.node, listed)
+        if self._certificate_due_s() <= 0:  # back off, or this would write to the Raft log every second
+            raise ConflictError("the new certificate is already due for renewal; compare `date -u` on all hosts")
         _log.info("node certificate renewed", good_until_ms=self._credentials.lifetime().not_after_ms)
 
     async def _install_certificate(self, certificate: bytes) -> None:
@@ -260,7 +273,7 @@ class PkiController:
             _log.info("dropped old CA", fingerprint=authority)
 
     def _is_known_for(self, state: ClusterState, authority: str) -> bool:
-        return self._clock.wall() >= state.authorities[authority].created_at_ms + FOLLOW_AFTER_S * 1000
+        return abs(self._clock.wall() - state.authorities[authority].created_at_ms) >= FOLLOW_AFTER_S * 1000
 
     async def _check_gossip_keys(self) -> float:
         await self._try("gossip keys", self.gossip.sync)

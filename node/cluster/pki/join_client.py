@@ -65,7 +65,7 @@ async def join_cluster(
     keys = kept.load_or_create_keys(ids, None if identity is None else identity.node)
     if identity is not None and own is not None and not own.has_left:
         credentials = NodeCredentials(
-            identity.cluster, keys, own, state=ClusterState, wall=clock.wall, is_current=lambda: False
+            identity.cluster, keys, own, state=ClusterState, clock=clock, is_current=lambda: False
         )
         await check_before_rejoining(environment, clock, credentials)
     order = JoinParameters(

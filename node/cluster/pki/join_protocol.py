@@ -27,8 +27,11 @@ from node.cluster.pki.messages import (
     GossipKeys,
     JoinRequest,
     JoinResponse,
+    Message,
     Offer,
     PeerAddress,
+    Renewed,
+    RenewRequest,
     decode_message,
     encode_message,
     error_of,
@@ -36,6 +39,7 @@ from node.cluster.pki.messages import (
 )
 from node.cluster.pki.peer_verification import verify_join_request, verify_offer, verify_token
 from node.cluster.pki.tls_credentials import NodeCredentials
+from node.core.node_clock import time_for_token
 from node.mesh.length_prefixed_stream import FrameStream
 from orca.clock_rng_ids import Clock
 from orca.errors import (
@@ -94,9 +98,7 @@ class JoinServer:
                 request = decode_message(await frames.receive())
             if scope.cancelled_caught:
                 return
-            if not isinstance(request, JoinRequest):
-                raise PeerProtocolError("expected a join request")
-            answer: JoinResponse | ErrorResponse = await self._handle(request, address)
+            answer = await self._respond(request, address)
         except NodeUnreachableError as error:
             _log.debug("joining node disconnected", address=address, reason=error.message)
             return
@@ -113,15 +115,30 @@ class JoinServer:
             wall_ms=self._clock.wall(),
         )
 
-    async def _handle(self, request: JoinRequest, address: str) -> JoinResponse:
+    async def _respond(self, request: Message, address: str) -> Message:
+        if isinstance(request, JoinRequest):
+            return await self._handle(request, address)
+        if not isinstance(request, RenewRequest) or request.node is None:
+            raise PeerProtocolError("expected a join request")
+
+        self._check_throttle(address)
+        self.attempts.failed(address, self._clock.now())  # a node needs only one, so every attempt counts
+        if request.node not in self._replica.state.nodes:
+            raise ForbiddenError("only a node of this cluster can renew its certificate; join with a token")
+        return Renewed(certificate=await self._issuer.renew(request.node, request.csr))
+
+    def _check_throttle(self, address: str) -> None:
         wait_s = self.attempts.wait_s(address, self._clock.now())
         if wait_s > 0:
             raise NotAvailableError(
                 f"too many invalid join tokens; try again in {wait_s:.0f} s",
                 hint="check the token; `orca token ls` on a cluster node lists the valid ones",
             )
+
+    async def _handle(self, request: JoinRequest, address: str) -> JoinResponse:
+        self._check_throttle(address)
         try:
-            verify_token(request, self._replica.state, self._clock.wall())
+            verify_token(request, self._replica.state, time_for_token(self._clock, request.token))
         except ForbiddenError as error:
             self.attempts.failed(address, self._clock.now())
             _log.warning("join rejected", address=address, token=request.token[:16], reason=error.message)

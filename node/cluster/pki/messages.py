@@ -91,6 +91,8 @@ class RenewRequest(_Message, frozen=True, kw_only=True, tag="renew"):
     """Requests a new certificate for the sender."""
 
     csr: bytes
+    node: NodeId | None = None
+    """Set for a join listener, which does not know its peer."""
 
 
 class Renewed(_Message, frozen=True, kw_only=True, tag="renewed"):

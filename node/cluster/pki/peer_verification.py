@@ -4,8 +4,9 @@ A certificate is valid if a cluster CA signed it, it is within its validity peri
 has just started or was partitioned has a stale state, which lacks recent certificates. So while `is_current` is False
 it also accepts a CA-signed certificate issued after the last change it knows of; otherwise a node whose peers all
 renewed while it was offline could never catch up. Removed nodes are always rejected, and once the node has caught up
-only the list counts. There is one exception: a node whose listed certificates have all expired may present a newer one
-that it issued for its registered key, or it could not reach any peer to get that certificate listed.
+only the list counts. There is one exception: a node that found its listed certificate expired may present a newer one
+that it issued for its registered key, or it could not reach any peer to get that certificate listed. That holds even if
+its clock was ahead then.
 """
 
 from collections.abc import Sequence
@@ -49,11 +50,19 @@ def verify_certificate(
     cluster: ClusterId,
     now_ms: WallMs,
     is_current: bool,
+    earliest_ms: WallMs | None = None,
 ) -> NodeId:
     """Return the node that owns the certificate. Raises ForbiddenError with the reason if it is not valid.
 
-    `anchors` are the trusted CA certificates (DER).
+    `anchors` are the trusted CA certificates (DER). Expiry goes by `earliest_ms`, the time without a doubtful jump
+    ahead. Otherwise a node that boots with a wrong clock would reject the peers that can correct it.
     """
+    if earliest_ms is None:
+        earliest_ms = now_ms
+    anchors = [anchor for anchor in anchors if earliest_ms <= lifetime_of(load_certificate(anchor))[1]]
+    if not anchors:
+        raise ForbiddenError(f"the cluster's CA has expired, as it is {show_time(now_ms)} here; check `date -u`")
+
     parsed = _parsed(certificate)
     named = identity_in(parsed)
     if named is None:
@@ -64,8 +73,12 @@ def verify_certificate(
     record = state.nodes.get(node)
     fingerprint = fingerprint_of(certificate)
     is_listed = record is not None and any(one.fingerprint == fingerprint for one in record.certificates)
-    # A listed certificate has been issued, whatever this clock says: one that is set back must not close connections.
-    _check_time(parsed, str(node), max(now_ms, lifetime_of(parsed)[0]) if is_listed else now_ms)
+    is_renewed_late = not is_listed and record is not None and _is_renewed_late(parsed, record, anchors, now_ms)
+
+    # A known node's certificate has been issued, whatever the clocks say, so only its end matters.
+    begins_ms = lifetime_of(parsed)[0]
+    has_begun = is_listed or is_renewed_late or begins_ms <= now_ms
+    _check_time(parsed, str(node), max(earliest_ms, begins_ms) if has_begun else now_ms)
     revoked = state.revoked.get(node)
     if revoked is not None:
         raise RemovedError(f"{revoked.name} ({node}) was removed from this cluster by {revoked.actor}")
@@ -73,9 +86,9 @@ def verify_certificate(
         if not any(is_signed_by(parsed, load_certificate(anchor)) for anchor in anchors):
             raise ForbiddenError(f"the certificate of {node} was signed by a CA that this cluster no longer trusts")
         return node
-    if record is not None and _is_renewed_late(parsed, record, anchors, now_ms):
+    if is_renewed_late:
         return node
-    if not is_current and lifetime_of(parsed)[0] + BACKDATED_MS >= newest_known_ms(state):
+    if not is_current and begins_ms + BACKDATED_MS >= newest_known_ms(state):
         return node  # the TLS handshake verified its chain
     why = "is not a node of this cluster" if record is None else "presented a certificate that is no longer valid"
     raise ForbiddenError(f"{node} {why}; to rejoin it, {_NEW_TOKEN}")
@@ -84,11 +97,14 @@ def verify_certificate(
 def _is_renewed_late(
     certificate: x509.Certificate, record: NodeRecord, anchors: Sequence[bytes], now_ms: WallMs
 ) -> bool:
-    """Return whether all listed certificates of the node have expired and this one is for its registered key."""
+    """Return whether this certificate is for the node's registered key, and succeeds one that had expired."""
+    issued_ms = lifetime_of(certificate)[0] + BACKDATED_MS
+    have_all_expired = all(listed.not_after_ms < now_ms for listed in record.certificates)
+    had_one_expired = any(listed.not_after_ms <= issued_ms for listed in record.certificates)
     return (
         bool(record.key)
         and certified_key(certificate) == record.key
-        and all(one.not_after_ms < now_ms for one in record.certificates)
+        and (have_all_expired or had_one_expired)
         and any(is_signed_by(certificate, load_certificate(anchor)) for anchor in anchors)
     )
 
@@ -115,7 +131,7 @@ def _check_time(certificate: x509.Certificate, whose: str, now_ms: WallMs) -> No
     if now_ms > ends:
         raise ForbiddenError(
             f"the certificate of {whose} expired at {show_time(ends)} and it is {show_time(now_ms)} here; if the "
-            "clock is correct (`date -u`), rejoin that node with a token"
+            "clock is correct (`date -u`), that node renews it, or else must rejoin with a token"
         )
 
 

@@ -96,7 +96,7 @@ class LocalTrust:
         cluster = started.identity.cluster
         self.data_keys = DataKeys(cluster, started.keys, state)
         self.credentials = NodeCredentials(
-            cluster, started.keys, started.own, state=state, wall=clock.wall, is_current=is_current
+            cluster, started.keys, started.own, state=state, clock=clock, is_current=is_current
         )
 
     def belongs(self, node: NodeId) -> bool:

@@ -2,6 +2,7 @@
 
 import ssl
 from collections.abc import Callable
+from typing import Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
@@ -11,12 +12,16 @@ from node.cluster.pki.cluster_ca import fingerprint_of, is_signed_by, lifetime_o
 from node.cluster.pki.local_key_store import NodeKeys, OwnTrust
 from node.cluster.pki.peer_verification import verify_certificate
 from node.cluster.pki.renewal_policy import Lifetime
+from node.core.node_clock import earliest_time
 from node.core.tls_key_loading import chain_file
 from node.mesh import credentials_interface as mesh
+from orca.clock_rng_ids import Clock
 from orca.errors import StoreCorruptError
 from orca.model.ids import ClusterId, NodeId
 from orca.model.session_view import RELAY_ALPN
-from orca.model.units import WallMs
+
+_NO_CHECK_TIME: Final = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. It would use the host's clock, so `authorize` checks the dates instead."""
 
 
 class NodeCredentials:
@@ -33,14 +38,14 @@ class NodeCredentials:
         own: OwnTrust,
         *,
         state: Callable[[], ClusterState],
-        wall: Callable[[], WallMs],
+        clock: Clock,
         is_current: Callable[[], bool],
     ) -> None:
         self.cluster = cluster
         self.keys = keys
         self.own = own
         self._state = state
-        self._wall = wall
+        self._clock = clock
         self._is_current = is_current
         self._made_for: tuple[object, ...] = ()
         self._lifetime: tuple[object, Lifetime] | None = None
@@ -76,6 +81,13 @@ class NodeCredentials:
             context.load_cert_chain(path)
         return context
 
+    def renewal_context(self) -> ssl.SSLContext:
+        """Return a context that presents no certificate to a join listener. The caller authorizes the peer's."""
+        context = mesh.client_context(mesh.JOIN_ALPN)
+        context.load_verify_locations(cadata=b"".join(self.anchors()))
+        context.verify_flags |= _NO_CHECK_TIME
+        return context
+
     def authorize(self, certificate: bytes) -> NodeId:
         """Return the node that owns the certificate. Raises ForbiddenError."""
         return verify_certificate(
@@ -83,7 +95,8 @@ class NodeCredentials:
             self._state(),
             self.anchors(),
             cluster=self.cluster,
-            now_ms=self._wall(),
+            now_ms=self._clock.wall(),
+            earliest_ms=earliest_time(self._clock),
             is_current=self._is_current(),
         )
 
@@ -108,6 +121,7 @@ class NodeCredentials:
                 for context in contexts:
                     context.load_cert_chain(path)
                     context.load_verify_locations(cadata=authorities)
+                    context.verify_flags |= _NO_CHECK_TIME
             self._contexts, self._made_for = contexts, wanted
         return self._contexts
 

@@ -14,6 +14,7 @@ from node.cluster.membership.gossip_node_types import GossipNode
 from node.cluster.replication.voter_candidates import loads_of, may_vote, seat_of
 from node.cluster.replication.voter_policy import VoterPolicy, membership_change_of
 from node.core.event_identity import Record
+from node.core.node_clock import host_lead_ms
 from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
@@ -185,6 +186,7 @@ class VoterController:
             has_quorum=bool(raft.membership.voters) and alive * 2 > len(raft.membership.voters),
             members=members,
             last_change=self._last_change,
+            host_clock_lead_ms=host_lead_ms(self._clock),
         )
 
     def _member(

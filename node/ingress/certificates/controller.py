@@ -198,7 +198,7 @@ class CertificateController:
 
 
 def _is_due(held: Leaf | None, authority: str, now_ms: WallMs) -> bool:
-    return held is None or held.life.authority != authority or held.renew_at_ms <= now_ms
+    return held is None or held.life.authority != authority or not held.life.not_before_ms <= now_ms < held.renew_at_ms
 
 
 def _make_leaves(

@@ -5,6 +5,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers.acme_orders import ORDERS_MAX, is_claimed
+from consensus.state.records import OrderRecord
 from node.proxy.routing.route_table import normalize_host
 from orca.backoff import Backoff
 from orca.model.domains import DASHBOARD_SERVICE
@@ -14,6 +15,8 @@ from orca.model.units import WallMs
 
 RETRY: Final = Backoff(first_s=120.0, max_s=12 * 3600.0, growth=3.0, jitter=(0.8, 1.2))
 """Backoff is 2, 6, 18, 54 minutes, up to 12 hours: Let's Encrypt allows five failures per name and hour."""
+_RETRY_MS_MAX: Final = 8 * 86_400_000
+"""Rate limits last a week at most. A later retry was set by a clock that was ahead."""
 _ADVICE: Final = {
     "dns": "point the domain at a node of this cluster",
     "connection": "open port 80 on every node that the domain resolves to, and point it at no other hosts",
@@ -46,8 +49,13 @@ def due_domains(state: ClusterState, now_ms: WallMs, busy: Collection[str]) -> I
     wanted = [domain for domain in public_domains(state) if domain not in busy]
     for domain in sorted(wanted, key=lambda one: orders[one].next_at_ms if one in orders else 0):
         order = orders.get(domain)
-        if order is None or (order.next_at_ms <= now_ms and not is_claimed(order, now_ms)):
+        if order is None or (_is_due(order, now_ms) and not is_claimed(order, now_ms)):
             yield domain
+
+
+def _is_due(order: OrderRecord, now_ms: WallMs) -> bool:
+    is_misdated = order.failures > 0 and order.next_at_ms > now_ms + _RETRY_MS_MAX
+    return order.next_at_ms <= now_ms or is_misdated
 
 
 def surplus_domains(state: ClusterState, now_ms: WallMs, orders_max: int = ORDERS_MAX) -> tuple[str, ...]:

@@ -217,10 +217,10 @@ RULES: Final = (
                 error=60.0,
                 hold_s=0.0,
                 calm_s=0.0,
-                text="{duration} clock offset from other nodes",
+                text="{duration} clock offset from the cluster's time",
             ),
         ),
-        headline="The clock on {name} is out of sync with other nodes.",
+        headline="The clock on {name} is out of sync.",
         causes=(("its clock is not synchronized by NTP", "the clocks differ", "orca doctor"),),
     ),
     RuleSpec(

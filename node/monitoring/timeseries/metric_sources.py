@@ -8,11 +8,8 @@ from itertools import count
 from pathlib import Path
 
 import psutil
-import trio
 
 from consensus.driver import ReplicaDriver
-from node.api.caller import Caller
-from node.api.peer_client import PeerClients
 from node.cluster.membership.suspicion_reporting import SuspicionFilter
 from node.cluster.pki.tls_credentials import NodeCredentials
 from node.cluster.setup import ClusterServices
@@ -20,12 +17,10 @@ from node.core.public_address.views import Nodes, address_failures
 from node.store.event_recorder import EventRecorder
 from node.store.lmdb_environment import Environment
 from orca.clock_rng_ids import Clock
-from orca.errors import OrcaError
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import StatsView
 from orca.model.ids import NodeId
 from orca.model.member_view import GossipReply
-from orca.model.roles_and_ca_states import ApiRole
 
 PEER_TIMEOUT_S = 5.0
 CLUSTER_REFRESH_TURNS = 5
@@ -148,29 +143,3 @@ class LocalReplicaSource:
     async def measure(self, replicas: Sequence[Allocation]) -> tuple[StatsView, ...]:
         """Return the current resource usage of `replicas`."""
         return await self._measure(replicas)
-
-
-class PeerClocks:
-    """Compares this node's clock with each peer's in turn."""
-
-    def __init__(self, peers: PeerClients, clock: Clock) -> None:
-        self._peers = peers
-        self._clock = clock
-        self._turns = count()
-        self._caller = Caller(actor="figures", origin="local", role=ApiRole.VIEWER)
-
-    async def offset_s(self) -> tuple[NodeId, float] | None:
-        """Return how far the next peer's clock is ahead, accurate to half the round-trip time."""
-        others = self._peers.others()
-        if not others:
-            return None
-        node = others[next(self._turns) % len(others)]
-        try:
-            with trio.fail_after(PEER_TIMEOUT_S):
-                async with self._peers.client(node, self._caller) as client:
-                    began_ms = self._clock.wall()
-                    reply = await client.quorum()
-                    ended_ms = self._clock.wall()
-        except (OrcaError, trio.TooSlowError):
-            return None
-        return node, (reply.observation.at_ms - (began_ms + ended_ms) / 2) / 1000

@@ -1,6 +1,6 @@
 """Sample metrics every second, store them every minute, and record threshold events."""
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
@@ -42,8 +42,6 @@ SPACE_LOW: Final = 0.1
 """Below this free share, an alert may be raised, and so the volumes are measured."""
 VOLUMES_S: Final = 60.0
 VOLUMES_TIMEOUT_S: Final = 20.0
-PEER_S: Final = 60.0
-PEERS_KEPT: Final = 10
 _log = structlog.get_logger("orca.figures")
 
 
@@ -88,7 +86,7 @@ class NodeSource(Protocol):
 
 
 class MetricsCollector:
-    """Collects one node's metrics. `peer_offset_s` returns how far a peer's clock is ahead, or None if unknown.
+    """Collects one node's metrics. `clock_offset_s` returns by how much the host's clock is wrong.
 
     `largest_volumes` describes what uses the node's space, or with True only that of its pool.
     """
@@ -104,7 +102,7 @@ class MetricsCollector:
         proxy: Proxy,
         *,
         traffic: TrafficContext,
-        peer_offset_s: Callable[[], Awaitable[tuple[NodeId, float] | None]],
+        clock_offset_s: Callable[[], float],
         own_rules: Callable[[], Mapping[str, OwnRule]] = dict,
         faults: Callable[[], dict[str, dict[str, float]]] = dict,
         largest_volumes: Callable[[bool], Awaitable[str]] | None = None,
@@ -116,7 +114,7 @@ class MetricsCollector:
         self._source = source
         self._replica_source = replica_source
         self._proxy = proxy
-        self._peer_offset_s = peer_offset_s
+        self._clock_offset_s = clock_offset_s
         self.recorder = Recorder()
         self._watch = ThresholdMonitor(is_dismissed=traffic.is_dismissed)
         self._custom_rules = own_rules
@@ -136,7 +134,6 @@ class MetricsCollector:
         self._ticks = 0
         self._slow: Mapping[str, float] = {}
         self._used: dict[AllocationId, StatsView] = {}
-        self._offsets: dict[NodeId, float] = {}
         self._has_room = True
 
     async def run(self) -> None:
@@ -147,7 +144,6 @@ class MetricsCollector:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._poll_replicas)
             nursery.start_soon(self._poll_disks)
-            nursery.start_soon(self._poll_peers)
             await self._sample_loop(nursery)
 
     def update_peer(self, node: NodeId, report: TrafficReport) -> None:
@@ -187,9 +183,7 @@ class MetricsCollector:
     def _values(
         self, traffic: Mapping[ServiceId, ServiceTraffic]
     ) -> tuple[dict[str, float], dict[str, dict[str, float]]]:
-        own = {**self._source.quick(), **self._slow}
-        if self._offsets:
-            own["clock_offset_s"] = abs(_median(self._offsets.values()))
+        own = {**self._source.quick(), **self._slow, "clock_offset_s": self._clock_offset_s()}
         values = {f"{figure} {NODE}": value for figure, value in own.items()}
         watched = {figure: {NODE: value} for figure, value in own.items()}
         memory = watched["memory_share"] = {}
@@ -298,23 +292,6 @@ class MetricsCollector:
                 text = await self._largest_volumes(figure == "pool_free_share")
             self._space_users[figure] = (text, trio.current_time() + VOLUMES_S)
 
-    async def _poll_peers(self) -> None:
-        while True:
-            await trio.sleep(PEER_S)
-            found = await self._peer_offset_s()
-            if found is not None:
-                self._offsets.pop(found[0], None)
-                self._offsets[found[0]] = found[1]
-                while len(self._offsets) > PEERS_KEPT:
-                    del self._offsets[next(iter(self._offsets))]
-
 
 def _by_subject(values: Mapping[ServiceId, float]) -> dict[str, float]:
     return {service_subject(service): value for service, value in values.items()}
-
-
-def _median(values: Iterable[float]) -> float:
-    """Return the median, without importing `statistics`, which costs a megabyte."""
-    known = sorted(values)
-    half = len(known) // 2
-    return known[half] if len(known) % 2 else (known[half - 1] + known[half]) / 2

@@ -34,7 +34,14 @@ _cases = msgspec.msgpack.Decoder(tuple[OpenCase, ...])
 class SeriesStore:
     """Time series in the node's store. Its methods block, so call them in a thread."""
 
-    def __init__(self, environment: Environment, *, bytes_max: int = SERIES_BYTES_MAX) -> None:
+    def __init__(
+        self,
+        environment: Environment,
+        *,
+        bytes_max: int = SERIES_BYTES_MAX,
+        trusts_clock: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._trusts_clock = trusts_clock
         self._environment = environment
         self._bytes_max = bytes_max
 
@@ -52,7 +59,8 @@ class SeriesStore:
             view.put(Database.SERIES_SECONDS, key, seconds)
             view.put(Database.SERIES_MEANS, key, means)
             view.delete_range(Database.SERIES_SECONDS, stop=_key(minute.start_s + MINUTE_S - SECONDS_KEPT_S))
-            view.delete_range(Database.SERIES_MEANS, stop=_key(minute.start_s + MINUTE_S - MEANS_KEPT_S))
+            if self._trusts_clock():
+                view.delete_range(Database.SERIES_MEANS, stop=_key(minute.start_s + MINUTE_S - MEANS_KEPT_S))
             view.delete_range(
                 Database.SERIES_SECONDS, start=_key(minute.start_s + MINUTE_S)
             )  # written while the clock was ahead

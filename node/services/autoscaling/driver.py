@@ -109,7 +109,7 @@ class Autoscaler:
         if scale is None or not scale.may_sleep or not record.replicas:
             return record.sleeps
         is_quiet = record.rollout.state is RolloutState.COMPLETED and record.maintenance is None
-        if not is_quiet or now_ms - record.updated_at_ms < scale.idle_s * 1000:
+        if not is_quiet or abs(now_ms - record.updated_at_ms) < scale.idle_s * 1000:
             return False
         for since_s in dict.fromkeys((min(FINE_S, scale.idle_s), scale.idle_s)):
             reply = await self._measure(SeriesOf.SERVICES, IN_USE, since_s)

@@ -15,7 +15,7 @@ from orca.model.event import NodeEvent
 from orca.model.ids import ServiceId, split_service_id
 from orca.model.job_derivation import EVENT_VARIABLE, EVENTS_DROPPED_VARIABLE, SCHEDULED, job_of
 from orca.model.spec import OverlapPolicy, ServiceSpec
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 from orca.specs.cron_schedule import event_of_run, event_run_name, is_event_run
 from orca.specs.event_trigger import kinds_of
 
@@ -58,7 +58,8 @@ class EventQueue:
         """Queue the new `events` that trigger the service."""
         schedule = record.spec.schedule
         kinds = frozenset() if schedule is None else kinds_of(schedule.events)
-        after_ms = max(record.current.at_ms, now_ms - GRACE_MS)
+        deployed_ms = 0 if is_in_future(record.current.at_ms, now_ms) else record.current.at_ms
+        after_ms = max(deployed_ms, now_ms - GRACE_MS)
         for event in events:
             if event.kind not in kinds or event.at_ms <= after_ms or not _is_for(record.spec, event):
                 continue

@@ -13,7 +13,7 @@ from orca.model.ids import AllocationId, RequestId, ServiceId, ServiceName, serv
 from orca.model.job_derivation import SCHEDULED, job_of
 from orca.model.preview import Allowance
 from orca.model.spec import MissedRun, OverlapPolicy, ServiceSpec
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 from orca.specs.cron_schedule import event_of_run, instant_of, latest_until, next_after, run_name
 
 GRACE_MS: Final = 60_000
@@ -113,13 +113,19 @@ def decide(state: ClusterState, statuses: Statuses, record: ServiceRecord, now_m
     schedule = record.spec.schedule
     assert schedule is not None, f"{record.id} has no schedule"
     runs = runs_of(state, statuses, record)
+    # Runs from a clock that was ahead go first, or they would push out each new one.
+    runs.sort(key=lambda run: not is_in_future(run.instant_ms, now_ms))
     over = [run.service for run in runs if run.is_over]
     old = tuple(over[: max(0, len(over) - RUNS_KEPT)])
     nothing = Decision(service=record.id, removes=old)
     if record.is_stopped or not schedule.cron or record.runnable is None:
         return nothing
     # Times up to the newest run, or up to the current revision, have already been handled.
-    after_ms = max([record.current.at_ms, *(run.instant_ms for run in runs)])
+    handled = [record.current.at_ms, *(run.instant_ms for run in runs)]
+    past = [at_ms for at_ms in handled if not is_in_future(at_ms, now_ms)]
+    if len(past) < len(handled):  # a clock was ahead, so it is not known which times were missed
+        past.append(WallMs(now_ms - GRACE_MS))
+    after_ms = max(past)
     due_ms = latest_until(schedule, after_ms, now_ms)
     if due_ms is None:
         return nothing

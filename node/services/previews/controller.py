@@ -11,7 +11,7 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.handlers.previews import has_replicas
-from node.core.clock_jumps import ClockJumps
+from node.core.node_clock import earliest_time
 from node.core.proposer import Proposer
 from node.services.previews.status import pool_obstacle
 from orca.clock_rng_ids import IdSource
@@ -41,7 +41,6 @@ class PreviewController:
         self._is_leader = is_leader
         self._blocked_since: dict[str, float] = {}  # by the ID of the restore
         self._retry_at: dict[ProjectName, float] = {}
-        self._jumps = ClockJumps()
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -55,14 +54,12 @@ class PreviewController:
         running = {restore.id for restore in state.restores.values() if not restore.phase.has_ended}
         self._blocked_since = {restore: at for restore, at in self._blocked_since.items() if restore in running}
         self._retry_at = {project: at for project, at in self._retry_at.items() if now < at}
-        has_jumped = self._jumps.has_jumped_ahead(self._proposer.clock.wall(), now)
         if not self._is_leader():
             return
 
         for project in sorted(state.project_copies.keys() - self._retry_at.keys()):
             try:
-                if not has_jumped:  # one wrong time would delete every preview
-                    await self._expire(project)
+                await self._expire(project)
                 await self._fail_if_blocked(project)
             except OrcaError as error:
                 _log.info("cannot end a preview yet", project=project, reason=error.message)
@@ -75,6 +72,9 @@ class PreviewController:
         preview = state.project_copies.get(project)
         if preview is None or preview.expires_at_ms is None or now_ms < preview.expires_at_ms:
             return
+        copied_ms = max(preview.data.values(), default=0)
+        if copied_ms <= earliest_time(self._proposer.clock) < preview.expires_at_ms:
+            return  # only a jump of the clock has made it due
         if preview.is_expired and has_replicas(state, project):
             return
 

@@ -11,11 +11,12 @@ from typing import Final, TypeVar
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
-from node.core.clock_jumps import ClockJumps
 from node.core.credential_masking import masked
 from node.core.log_export_queue import ExportBatch, LogExportQueue
+from node.core.node_clock import host_clock, host_lead_ms, is_in_doubt
 from node.core.redaction import Redact
 from node.core.wakeup import Wakeup
 from node.runtime.docker.runtime import DockerRuntime
@@ -154,10 +155,8 @@ class LogRecorder:
                 await self._wakeup.wait(heard, POLL_S if self._instances else math.inf)
 
     async def _sweep(self) -> None:
-        jumps = ClockJumps()
         while True:
-            has_jumped = jumps.has_jumped_ahead(self.clock.wall(), trio.current_time())
-            await trio.to_thread.run_sync(partial(self.store.sweep, trusts_clock=not has_jumped))
+            await trio.to_thread.run_sync(partial(self.store.sweep, trusts_clock=not is_in_doubt(self.clock)))
             await trio.sleep(SWEEP_MS / 1000)
 
     async def _discover(self) -> None:
@@ -233,7 +232,8 @@ class LogRecorder:
         if one.tail is None:
             return
         await self._refresh_redactor(one, one.origin)
-        service, began_ms = one.origin.owner, self.clock.wall()
+        host = host_clock(self.clock)
+        service, began_ms = one.origin.owner, host.wall()
         while True:
             allowance, cursor = self._flood.allowance(service, trio.current_time()), one.cursor or Cursor()
             if isinstance(one.tail, ApiTail):
@@ -248,7 +248,7 @@ class LogRecorder:
                     opened = msgspec.structs.replace(batch.cursor, is_closed=False)
                     if opened != one.cursor and (batch.lines or not cursor.is_closed or _is_wasm(one)):
                         await self._store(one, msgspec.structs.replace(batch, cursor=opened))
-            if not batches[-1].has_more or batches[-1].cursor.at_ms in range(began_ms + 1, self.clock.wall() + 1):
+            if not batches[-1].has_more or batches[-1].cursor.at_ms in range(began_ms + 1, host.wall() + 1):
                 return
 
     async def _close(self, one: _Instance) -> None:
@@ -272,7 +272,10 @@ class LogRecorder:
 
         def write() -> dict[int, str]:
             redacted = _redacted(lines.texts, redact)
-            self.store.append(origin, pack(batch, redacted, self.clock.wall()))
+            block = pack(batch, redacted, self.clock.wall())
+            if host_lead_ms(self.clock) < 0:  # Docker has dated these lines in the past, so they would expire early
+                block = replace(block, last_ms=max(block.last_ms, self.clock.wall()))
+            self.store.append(origin, block)
             return redacted
 
         redacted = await self._in_thread(write)

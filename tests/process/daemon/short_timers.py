@@ -28,6 +28,8 @@ def skip_to_next_minute(*_):
     wall = SystemClock.wall
     offset_ms = max(0, 59_000 - wall(None) % 60_000)
     SystemClock.wall = lambda self: wall(self) + offset_ms
+    boot_ms = SystemClock.boot_ms  # as in a suspend, because a node ignores a jump of the wall clock alone
+    SystemClock.boot_ms = lambda self: boot_ms(self) + offset_ms
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from node.app_data.backups.job_catalog import is_outdated, repository_job
 from node.app_data.backups.repository.restore_plan import may_begin
 from node.app_data.backups.repository.restorer import continue_restore
 from node.app_data.backups.repository.runner import RepositoryRunner
-from node.app_data.backups.schedule import Job, due_ms, verification_due_ms
+from node.app_data.backups.schedule import Job, is_due, is_verification_due
 from node.app_data.backups.scheduler import POLL_S, QUICK_POLL_S
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.backup_repository import VerifyRequest
@@ -54,7 +54,7 @@ class RepositoryDestination:
     async def back_up(self, _: Job) -> None:
         """Make a backup, unless one was made while this node waited for its turn or caught up."""
         async with self.runner.session() as session:
-            if any(session.now_ms() >= due_ms(job) for job in self.jobs()):
+            if any(is_due(job, session.now_ms()) for job in self.jobs()):
                 await self.runner.back_up(session)
 
     async def maintain(self) -> bool:
@@ -64,7 +64,7 @@ class RepositoryDestination:
         async with self.runner.session() as session:
             if is_restoring := session.record.restore is not None:
                 await continue_restore(session)
-            elif session.now_ms() >= verification_due_ms(session.record):
+            elif is_verification_due(session.record, session.now_ms()):
                 await self.runner.verify(session, VerifyRequest())
         if self.runner.record.restore is not None:
             raise NotAvailableError("some volumes or images are not restored yet")
@@ -76,7 +76,7 @@ class RepositoryDestination:
             return True
         if record.restore is not None:
             return may_begin(runner.proposer.state, record.restore, runner.live_nodes(), now_ms)
-        return now_ms >= verification_due_ms(record)
+        return is_verification_due(record, now_ms)
 
     async def check(self) -> list[Finding]:
         """Open the repository if this node would write to it."""

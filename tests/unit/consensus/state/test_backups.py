@@ -3,7 +3,10 @@
 from consensus.state.commands import AdmitNode, ClaimBackup, PlanBackups, RemoveNode, SettleBackup
 from consensus.state.handlers.backups import CLAIM_MS, MADE_KEPT
 from consensus.state.records import BackupsRecord
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
+from node.app_data.backups.job_catalog import file_jobs
+from node.app_data.backups.schedule import is_due
 from orca.model.ids import NodeId, RequestId
 from orca.model.units import WallMs
 from tests.support.consensus.desired_state import Cluster
@@ -18,7 +21,7 @@ class Saving(Cluster):
     def __init__(self) -> None:
         super().__init__()
         for node in (N1, N2):
-            self.apply(AdmitNode(node=node, name=node, at_ms=WallMs(1)))
+            self.apply(AdmitNode(node=node, name=node, at_ms=WallMs(1), schema=SchemaGate.FUTURE_TIMES))
             assert self.plan(24, node) == ""
 
     @property
@@ -121,3 +124,13 @@ def test_only_recent_backups_are_recorded() -> None:
         cluster.at_ms += 24 * HOUR_MS
     assert len(cluster.backups.made) == MADE_KEPT
     assert cluster.backups.made[0].place == "/backups/2"
+
+
+def test_backup_from_a_clock_that_was_ahead_does_not_postpone_the_next() -> None:
+    cluster = Saving()
+    cluster.state.schema = SchemaGate.FUTURE_TIMES
+    for jump_ms in (1000 * HOUR_MS, -999 * HOUR_MS):
+        cluster.at_ms += jump_ms
+        assert is_due(file_jobs(cluster.state)[0], cluster.at_ms)
+        assert (cluster.claim(), cluster.settle(), cluster.claim()) == ("", "", "conflict")
+        assert not is_due(file_jobs(cluster.state)[0], cluster.at_ms)

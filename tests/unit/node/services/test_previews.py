@@ -1,5 +1,7 @@
 """A copy of a project gets its data and nothing else of it, keeps its restrictions, and deletes only its own."""
 
+from types import SimpleNamespace
+
 import pytest
 import trio
 from msgspec.structs import replace
@@ -14,7 +16,6 @@ from consensus.state.preview_records import PreviewRecord
 from consensus.state.preview_specs import confined, own_domain
 from consensus.state.schema_gates import SchemaGate
 from node.app_data.backups.coverage import coverage
-from node.core.clock_jumps import DISTRUST_S
 from node.services.cron.schedule_policy import scheduled
 from node.services.previews.controller import PATIENCE_S, PreviewController
 from node.services.previews.data import with_data
@@ -34,6 +35,7 @@ from orca.model.spec import MountKind, MountSpec, RouteSpec, ScheduleSpec, WasmM
 from orca.specs.project_validation import check_services
 from orca.specs.text_loader import load_text
 from tests.support.consensus.scheduler.failover_world import app
+from tests.support.host_clock import HOUR, YEAR, Host
 from tests.support.node.restores import RestoreWorld
 
 HISTORY = FailoverSpec(standbys=0)
@@ -327,15 +329,16 @@ async def test_expiry_deletes_only_what_the_copy_created(autojump_clock):
     assert list(world.state.expired_copies) == ["pr"]
 
 
-async def test_clock_that_jumps_ahead_expires_nothing_for_an_hour(autojump_clock):
+@pytest.mark.parametrize("hours", [23, 25])
+async def test_clock_that_jumps_ahead_expires_nothing_for_a_day(autojump_clock, hours):
     world = await with_copy()
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(run_keeper, world, DISTRUST_S + 20)
-        await trio.sleep(5)
-        world.at_ms += 365 * 86_400_000
-        await trio.sleep(DISTRUST_S - 10)
-        assert not world.state.project_copies["pr"].is_expired
-    assert world.state.project_copies["pr"].is_expired
+    await world.deploy(expires_s=3 * 86_400)
+    host = Host(world.at_ms)
+    host.run(hours * HOUR, YEAR)
+    proposer = SimpleNamespace(state=world.state, commit=world.proposer.commit, clock=host.clock)
+    with trio.move_on_after(5):
+        await PreviewController(proposer, world, world.situation, lambda: True).run()
+    assert world.state.project_copies["pr"].is_expired == (hours > 24)
 
 
 async def test_redeploy_extends_the_copy():

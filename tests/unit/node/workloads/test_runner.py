@@ -19,6 +19,7 @@ from node.cluster.pki.setup import StartupTrust
 from node.cluster.setup import ClusterServices
 from node.core.callback_hooks import Hook
 from node.core.clock_and_ids import SystemClock, SystemIds
+from node.core.node_clock import NodeClock
 from node.core.observed_state_watch import WatchedObservedTable
 from node.feature import NodeContext
 from node.store.data_directory import DataDirectory
@@ -65,7 +66,7 @@ class Inbox:
 
 class Parts:
     def __init__(self, environment, path, started, log):
-        clock, identity = SystemClock(), started.identity
+        clock, identity = NodeClock(SystemClock()), started.identity
         self.inbox, self.planned = Inbox(), 0
         self.observed, self.restores, self.facts = WatchedObservedTable(), RestoreLocks(), make_node("a")
         self.events = EventLog(environment, identity.node, RetainedEvents)

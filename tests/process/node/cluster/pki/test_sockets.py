@@ -14,10 +14,14 @@ import msgspec
 import pytest
 import trio
 
+from consensus.state.commands import RemoveNode
+from node.cluster.pki.cluster_ca import CERTIFICATE_MS, make_request
 from node.cluster.pki.join_client import join_cluster
 from node.cluster.pki.join_throttle import ADDRESS_BURST
-from node.cluster.pki.local_key_store import KeyStore
+from node.cluster.pki.late_renewal import renew_expired
+from node.cluster.pki.local_key_store import KeyStore, make_keys
 from node.cluster.pki.messages import ErrorResponse, Message, Offer, decode_message, encode_message
+from node.cluster.pki.tls_credentials import NodeCredentials
 from node.mesh.driver import Mesh, MeshAddress
 from node.mesh.length_prefixed_stream import FrameStream
 from node.store.data_directory import DataDirectory
@@ -27,9 +31,11 @@ from orca.config import GossipSection, NodeConfig
 from orca.errors import ForbiddenError, OrcaError, ProposalLostError
 from orca.model.ids import ClusterId, NodeId
 from orca.model.join_token import JoinOptions, JoinToken
+from orca.model.node import NodeAddresses
+from orca.model.roles_and_ca_states import NodeRole
 from tests.support.consensus.desired_state import CountingIds
-from tests.support.node.cluster.pki.cluster import Member
-from tests.unit.node.cluster.pki.test_join_protocol import joining_context
+from tests.support.node.cluster.pki.cluster import CLUSTER, Member, certify, order
+from tests.unit.node.cluster.pki.test_join_protocol import join, joining_context
 
 TOKENS = int(os.environ.get("ORCA_WRONG_TOKENS", "200"))
 AT_ONCE = 8
@@ -179,3 +185,29 @@ async def test_join_whose_response_was_lost_is_retried_as_the_same_node(tmp_path
             await enter(member, tmp_path, address, token)
     assert member.state.join_tokens[token.id].uses_left == 0
     assert sorted(one.name for one in member.state.nodes.values()) == ["founder", "newcomer"]
+
+
+async def test_expired_worker_renews_with_its_own_key_unless_it_was_removed() -> None:
+    member = Member()
+    joiner = order(member.make_token(role=NodeRole.WORKER))
+    await join(member, joiner)
+    node = joiner.keys.node
+    member.clock.wall_ms += 2 * CERTIFICATE_MS
+    renewed = certify(member.authority, member.keys, member.clock.wall_ms)
+    own = member.credentials.own = msgspec.structs.replace(member.credentials.own, certificate=renewed)
+    worker = NodeCredentials(CLUSTER, joiner.keys, own, state=lambda: member.state, clock=member.clock, is_current=bool)
+
+    async def renew(keys):
+        return await renew_expired(worker, member.state, make_request(CLUSTER, node, keys.tls_key))
+
+    async with listening(member) as address:
+        nodes = member.state.nodes
+        addresses = NodeAddresses(mesh=f"127.0.0.1:{address.port}")
+        nodes[member.keys.node] = msgspec.structs.replace(nodes[member.keys.node], addresses=addresses)
+        with pytest.raises(OrcaError, match="not its own"):
+            await renew(make_keys(node))
+        assert member.credentials.authorize(await renew(joiner.keys)) == node
+
+        member.state_machine.apply(RemoveNode(request_id="r", at_ms=member.clock.wall(), actor="ann", node=node))
+        with pytest.raises(OrcaError, match="only a node of this cluster"):
+            await renew(joiner.keys)

@@ -41,7 +41,7 @@ class World:
         self.traffic = RequestMetrics()
         self.waiting: dict[ServiceId, float] = {}
         self.asked: list[int] = []
-        self.offset_s: float | None = None
+        self.offset_s = 0.0
         self.rules: dict[str, OwnRule] = {}
 
     def now(self) -> Instant:
@@ -85,9 +85,6 @@ class World:
             for one in replicas
         )
 
-    async def peer(self) -> tuple[NodeId, float] | None:
-        return None if self.offset_s is None else (NodeId("n-2"), self.offset_s)
-
 
 class Noted(EventLog):
     """Events as they come; nobody writes them."""
@@ -119,7 +116,7 @@ def make(world: World, environment: Environment, **sources) -> tuple[MetricsColl
         world,
         world,
         traffic=TrafficContext(lambda _report: None, lambda: SimpleNamespace(services={})),
-        peer_offset_s=world.peer,
+        clock_offset_s=lambda: world.offset_s,
         own_rules=lambda: world.rules,
         **sources,
     )
@@ -203,7 +200,7 @@ async def test_minutes_and_open_alerts_persist_and_replicas_are_polled_in_turns(
             return WallMs(NOON_MS + round((trio.current_time() - began) * 1000))
 
     timed = Timed()
-    timed.memory, timed.own_figures, timed.offset_s = world.memory, world.own_figures, -30.0
+    timed.memory, timed.own_figures, timed.offset_s = world.memory, world.own_figures, 30.0
     figures, events = make(timed, environment)
     nursery.start_soon(figures.run)
     await until(lambda: "node_memory_share" in {one.figure for one in store.load_open()})

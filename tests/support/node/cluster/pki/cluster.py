@@ -104,7 +104,7 @@ class Member:
             self.keys,
             own,
             state=lambda: self.state,
-            wall=self.clock.wall,
+            clock=self.clock,
             is_current=lambda: self.is_current,
         )
         self._found(at_ms)

@@ -119,3 +119,33 @@ def test_after_a_restore_its_source_is_the_parent_only_until_the_standby_has_a_l
     record = MemberRecord(node="a", group=GROUP, snapshots=held, restored=Restored(snapshot(1), snapshot(5)))
     parents = [parent_for(record, holdings) for holdings in (held[:2], held[1:2], held)]
     assert parents == [snapshot(1), snapshot(5), snapshot(6)]
+
+
+def taken_at(*times):
+    history = History()
+    for number, at_ms in enumerate(times):
+        history = thinned(history.with_entry(snapshot(number), at_ms), 0, 86_400)
+    return history
+
+
+def test_snapshots_after_a_corrected_clock_are_found_by_their_own_times():
+    history = taken_at(MINUTE, DAY, 3 * MINUTE, 4 * MINUTE, 5 * MINUTE).redated(6 * MINUTE)
+    assert [history.at(minute * MINUTE).snapshot.number for minute in range(1, 7)] == [0, 0, 2, 3, 4, 4]
+    assert history.with_entry(snapshot(5), 7 * MINUTE).entries[-1].at_ms == 7 * MINUTE
+
+
+def test_history_that_was_idle_while_the_clock_was_ahead_goes_on():
+    history = taken_at(MINUTE).with_current(snapshot(0), DAY).with_entry(snapshot(1), 2 * MINUTE)
+    assert history.redated(HOUR).at(3 * MINUTE).snapshot == snapshot(1)
+
+
+@pytest.mark.parametrize("now_ms", [HOUR, 9 * DAY + HOUR])
+def test_clock_that_was_behind_drops_no_snapshot(now_ms):
+    history = taken_at(9 * DAY, 9 * DAY + 20 * MINUTE, MINUTE, 9 * DAY + 40 * MINUTE)
+    assert thinned(history.redated(now_ms), now_ms, 86_400).snapshots == history.snapshots
+
+
+def test_doubtful_jump_thins_only_the_snapshots_after_it():
+    history = taken_at(MINUTE, 2 * MINUTE, 3 * MINUTE, 9 * DAY, 9 * DAY + MINUTE, 9 * DAY + 2 * MINUTE)
+    kept = thinned(history, 9 * DAY + HOUR, 86_400, earliest_ms=4 * MINUTE)
+    assert [entry.snapshot.number for entry in kept.entries] == [0, 1, 2, 5]

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from node.cluster.pki.certificate_and_key_rotation import PkiController
@@ -75,3 +76,25 @@ def test_peers_take_a_late_renewal_before_it_is_listed_for_the_nodes_own_key_onl
     for certificate in (stolen, forged, unknown):
         with pytest.raises(ForbiddenError):
             member.credentials.authorize(certificate)
+
+
+async def test_certificate_from_the_future_is_accepted_until_its_node_has_replaced_it(tmp_path: Path) -> None:
+    member = Member()
+    member.clock.wall_ms += 60_000
+    future = certify(member.authority, member.keys, LATER_MS)
+    member.credentials.own = replace(member.credentials.own, certificate=future)
+    assert member.credentials.authorize(future) == member.keys.node
+    with pytest.raises(ForbiddenError):
+        member.credentials.authorize(certify(member.authority, make_keys(member.keys.node), LATER_MS))
+
+    with DataDirectory.open(tmp_path / "data") as directory, Environment.open(directory) as environment:
+        await keeper_of(member, environment)._check_certificate()
+    assert member.credentials.lifetime().not_before_ms < NOW_MS
+    assert member.credentials.authorize(member.credentials.own.certificate) == member.keys.node
+
+
+def test_certificate_of_an_expired_ca_is_rejected() -> None:
+    member = Member()
+    member.clock.wall_ms += 50 * CERTIFICATE_MS
+    with pytest.raises(ForbiddenError, match="CA has expired"):
+        member.credentials.authorize(certify(member.authority, member.keys, member.clock.wall_ms))

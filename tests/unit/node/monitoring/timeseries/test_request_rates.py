@@ -43,7 +43,7 @@ class Node:
             None,
             self,
             traffic=TrafficContext(self.publish, lambda: site.state),
-            peer_offset_s=None,
+            clock_offset_s=float,
             own_rules=lambda: site.rules,
         )
         self.facts.on_traffic.subscribe(self.collector.update_peer)

@@ -124,3 +124,10 @@ def test_runs_of_a_removed_service_are_removed() -> None:
     assert orphans(world.state) == ()
     world.remove(JOB)
     assert orphans(world.state) == (ServiceId("default/job-202603010100"),)
+
+
+def test_runs_from_a_clock_that_was_ahead_neither_stop_nor_displace_later_ones() -> None:
+    world = Scheduled()
+    for hour in range(RUNS_KEPT):
+        assert world.carry_out(1000 + hour)
+    assert [world.carry_out(2) for _ in range(3)] == ["job-202603010200", "", ""]
