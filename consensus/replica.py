@@ -109,6 +109,7 @@ class Replica:
         self._duty_in_flight: ProposalId | None = None
         self._plan_wake_at_ms: WallMs | None = None
         self._leads_since_ms: WallMs | None = None
+        self._planned_at_ms = WallMs(0)
         self._is_dirty = True
 
     @property
@@ -210,7 +211,7 @@ class Replica:
         if not self.is_leader:
             self._leads_since_ms, self.blocked = None, {}
             return None
-        if self._leads_since_ms is None:
+        if self._leads_since_ms is None or now_ms < self._leads_since_ms:
             self._leads_since_ms = now_ms
         if self._plan_in_flight is not None or not self.is_plan_due(now_ms):
             return None
@@ -223,6 +224,7 @@ class Replica:
             changes_max=self._changes_max,
         )
         self._is_dirty = False
+        self._planned_at_ms = now_ms
         self._plan_wake_at_ms = plan.wake_at_ms
         self.blocked = plan.blocked
         if plan.command is None:
@@ -257,6 +259,8 @@ class Replica:
 
     def is_plan_due(self, now_ms: WallMs) -> bool:
         """Return whether anything changed since the last plan, or its wake-up time has passed."""
+        if now_ms < self._planned_at_ms:  # the clock was set back, so the time to wake is too far off
+            return True
         return self._is_dirty or (self._plan_wake_at_ms is not None and now_ms >= self._plan_wake_at_ms)
 
     def plan_ended(self, proposal: ProposalId) -> bool:

@@ -8,6 +8,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
+from msgspec.structs import replace
+
 from node.alerts.finding_type import Finding
 from node.alerts.possible_causes import possible_causes
 from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end, with_similar
@@ -21,7 +23,7 @@ from orca.model.alert import AlertRule, AlertState, AlertView, EarlierRun
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.ids import AllocationId, NodeId, ServiceId, display_name
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 
 QUOTES_MAX: Final = 5
 EVENTS_KEPT_MAX: Final = 100
@@ -280,6 +282,21 @@ def evaluate(
     return evaluate_with_deadline(events, now_ms, names, members, resolved)[0]
 
 
+def _redated(events: Iterable[NodeEvent], now_ms: WallMs) -> Iterator[NodeEvent]:
+    """Yield the events, with those from a clock that was ahead moved before the later ones of their node.
+
+    Otherwise a recovery would precede its failure, and the alert would never end.
+    """
+    next_at_ms: dict[tuple[NodeId, str], WallMs] = {}
+    for event in sorted(events, key=lambda event: (event.sequence, event.at_ms), reverse=True):
+        source = (event.node, event.figure)
+        at_ms = event.at_ms
+        if event.figure or is_in_future(at_ms, now_ms):  # other events may be dated by another node's command
+            at_ms = min(at_ms, next_at_ms.get(source, at_ms))
+        next_at_ms[source] = at_ms
+        yield event if at_ms == event.at_ms else replace(event, at_ms=at_ms)
+
+
 def evaluate_with_deadline(
     events: Iterable[NodeEvent],
     now_ms: WallMs,
@@ -289,7 +306,7 @@ def evaluate_with_deadline(
 ) -> tuple[tuple[AlertView, ...], int | None]:
     """Like `evaluate`, and also return when the result changes without a new event, or None if it never does."""
     book = _Evaluation(resolved)
-    for event in sorted(events, key=lambda one: (one.at_ms, one.node, one.sequence)):
+    for event in sorted(_redated(events, now_ms), key=lambda one: (one.at_ms, one.node, one.sequence)):
         book.take(event)
     while book.ends:
         book.end_next()  # including future times from a clock that runs ahead

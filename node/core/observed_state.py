@@ -27,7 +27,8 @@ class ObservedTable:
     """
 
     def __init__(self, wall: Callable[[], WallMs] = lambda: WallMs(0)) -> None:
-        self._wall = wall
+        self._read_clock = wall
+        self._last_read_ms = WallMs(0)
         self._departed: dict[NodeId, WallMs] = {}
         self._last_facts: dict[NodeId, NodeFacts] = {}
         self._host_responses: dict[NodeId, WallMs] = {}
@@ -56,6 +57,7 @@ class ObservedTable:
 
     def view(self) -> ObservedState:
         """Return the scheduler's view of the observed state."""
+        self._wall()  # notices a clock that was set back
         return ObservedState(
             nodes=self._nodes,
             statuses=self._statuses,
@@ -123,6 +125,16 @@ class ObservedTable:
     def host_responded(self, node: NodeId) -> None:
         """Record that the host of a departed node is still running."""
         self._host_responses[node] = self._wall()
+
+    def _wall(self) -> WallMs:
+        """Return the time. If it went back, so do the recorded times, or a takeover would wait for it to catch up."""
+        now_ms = self._read_clock()
+        if now_ms < self._last_read_ms:
+            for times in (self._departed, self._host_responses, self._stable_since):
+                times.update({node: min(at_ms, now_ms) for node, at_ms in times.items()})
+            self._runtime_outages |= {key: min(at_ms, now_ms) for key, at_ms in self._runtime_outages.items()}
+        self._last_read_ms = now_ms
+        return now_ms
 
     def _restart_absences(self, lost_at_ms: WallMs) -> None:
         """Count the absence of the nodes that were lost at about `lost_at_ms` from now.

@@ -44,7 +44,7 @@ def second_choices(
     known = situation.observed.last_facts | situation.observed.nodes
     model_id: NodeId | None = group.owner
     last = group.takeover
-    if last is not None and not (last.is_planned or last.is_forced) and situation.now_ms < last.at_ms + SETTLE_MS:
+    if last is not None and not (last.is_planned or last.is_forced) and abs(situation.now_ms - last.at_ms) < SETTLE_MS:
         model_id = next((node.id for node in situation.state.nodes.values() if node.name == last.source_name), None)
 
     candidates = [known[node] for node in suitable if node != model_id]

@@ -321,7 +321,7 @@ class Sender:
         while True:
             every_s = self.shipping.group.settings.verify_every_s
             await trio.sleep(min(every_s / 2, COMPARISON_RETRY_S))
-            is_due = lane.verified_at_ms is not None and self._clock.wall() - lane.verified_at_ms >= every_s * 1000
+            is_due = lane.verified_at_ms is not None and abs(self._clock.wall() - lane.verified_at_ms) >= every_s * 1000
             if not is_due or lane.stored is None or lane.failures:
                 continue
 

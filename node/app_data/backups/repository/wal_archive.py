@@ -44,6 +44,8 @@ class WalArchive:
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
         self._bases: dict[str, list[Base]] = {}
+        self._begins_ms: dict[str, WallMs] = {}
+        """When each bundle begins. Those that a clock dated in the future are left out."""
         first_lsn: dict[str, int] = {}
         for bundle in sorted(catalog.bundles.values(), key=lambda one: one.start):
             parent = self._parent(bundle)
@@ -51,6 +53,21 @@ class WalArchive:
             inherited = [] if parent is None else [base for base in self._bases[parent.id] if base.end <= bundle.start]
             own = [base for base in bundle.parts if base.id in catalog.snapshots and base.start >= first_lsn[bundle.id]]
             self._bases[bundle.id] = sorted((*inherited, *own), key=lambda base: base.until_ms)
+            self._date(bundle)
+
+    def _date(self, bundle: Bundle) -> None:
+        """Record when a bundle begins. If the clock returned from a jump ahead in it, it covers all since the jump."""
+        self._begins_ms[bundle.id] = bundle.at_ms
+        chain = [bundle]
+        while chain[-1].at_ms > bundle.mark.until_ms and (parent := self._parent(chain[-1])) is not None:
+            chain.append(parent)
+
+        first = chain[-1]
+        went_back_ms = bundle.at_ms - bundle.mark.until_ms
+        if 0 < went_back_ms <= first.mark.until_ms - first.at_ms and first.at_ms <= bundle.mark.until_ms:
+            self._begins_ms[bundle.id] = self._begins_ms.get(first.id, first.at_ms)
+            for misdated in chain[1:]:
+                self._begins_ms.pop(misdated.id, None)
 
     def _parent(self, bundle: Bundle) -> Bundle | None:
         parent = self._catalog.bundles.get(bundle.parent)
@@ -62,7 +79,11 @@ class WalArchive:
 
     def bundles(self, writers: Lineage, volume: str = "", item: str = "") -> list[Bundle]:
         """Return the bundles of `writers`, by default of all volumes and copies."""
-        found = (bundle for bundle in self._catalog.bundles.values() if bundle.writer in writers)
+        found = (
+            bundle
+            for bundle in self._catalog.bundles.values()
+            if bundle.writer in writers and bundle.id in self._begins_ms
+        )
         return [bundle for bundle in found if volume in {"", bundle.volume} and item in {"", bundle.copy}]
 
     def with_successors(self, writer: tuple[str, int]) -> Lineage:
@@ -76,12 +97,17 @@ class WalArchive:
         """Return the latest point of `bundle` that is not after `at_ms`."""
         reached_ms = WallMs(int(min(at_ms, bundle.mark.until_ms)))
         bases = [base for base in self.bases(bundle) if base.until_ms <= reached_ms]
-        return RecoveryPoint(bases[-1], bundle, reached_ms) if bases and bundle.at_ms <= reached_ms else None
+        begins_ms = self._begins_ms.get(bundle.id, bundle.at_ms)
+        return RecoveryPoint(bases[-1], bundle, reached_ms) if bases and begins_ms <= reached_ms else None
 
     def find(self, writers: Lineage, volume: str, item: str, at_ms: float) -> RecoveryPoint | None:
         """Return the latest point that is not after `at_ms`, in the history that was live then."""
         points = (self.point(one, min(at_ms, writers[one.writer])) for one in self.bundles(writers, volume, item))
-        return max(filter(None, points), key=lambda one: (one.at_ms, one.bundle.at_ms, one.bundle.id), default=None)
+        return max(
+            filter(None, points),
+            key=lambda one: (one.at_ms, self._begins_ms[one.bundle.id], one.bundle.id),
+            default=None,
+        )
 
     def ranges(self, base: Base, bundle: Bundle) -> Iterator[tuple[Bundle, int]]:
         """Yield the bundles from `bundle` back to `base`, each with the LSN up to which it is in that history."""
@@ -96,7 +122,12 @@ class WalArchive:
         """Return the periods in which every instant can be restored, by volume and then oldest first."""
         found: list[tuple[str, str, int, int]] = []
         covered = (
-            (one.volume, one.copy, max(one.at_ms, bases[0].until_ms), int(min(one.mark.until_ms, writers[one.writer])))
+            (
+                one.volume,
+                one.copy,
+                max(self._begins_ms[one.id], bases[0].until_ms),
+                int(min(one.mark.until_ms, writers[one.writer])),
+            )
             for one in self.bundles(writers)
             if (bases := self.bases(one))
         )
@@ -122,7 +153,9 @@ class WalArchive:
         }
         walked = set[tuple[str, str]]()
         wanted = [(bundle, horizon_ms) for bundle in (*recent, *last.values())]
-        wanted += [(one, at_ms) for at_ms in others_ms for one in own if one.at_ms <= at_ms <= one.mark.until_ms]
+        wanted += [
+            (one, at_ms) for at_ms in others_ms for one in own if self._begins_ms[one.id] <= at_ms <= one.mark.until_ms
+        ]
         for bundle, at_ms in wanted:
             if bases := self.bases(bundle):
                 base = next((base for base in reversed(bases) if base.until_ms <= at_ms), bases[0])

@@ -13,6 +13,8 @@ from node.app_data.backups.repository.wal_positions import Replay
 from node.runtime.volume_tar_validation import FILES
 from orca.errors import NotAvailableError
 
+_MARK_MS_MAX: Final = 60_000
+"""The longest time from the instant of a mark to its commit."""
 _OWN: Final = """
 owner=$(stat -c %u:%g "$1/PG_VERSION") && chown "$owner" "$1" && chmod 700 "$1" && echo "$owner"
 """
@@ -21,7 +23,8 @@ owner=$(stat -c %u:%g "$1/PG_VERSION") && chown "$owner" "$1" && chmod 700 "$1" 
 #
 # This reads pg_waldump's output and prints the LSN of the last commit up to `time`, or of the end of the base backup
 # that began at `base`. It prints nothing if the output does not prove which that is. Postgres then finds the time
-# itself, or fails.
+# itself, or fails. A commit that is dated after `latest`, the end of this WAL, is from a clock that was ahead. It does
+# not end the search, or everything after it would be lost.
 _LAST_COMMIT: Final = r"""
 function after(line, label, pattern) {
   if (!match(line, label pattern)) return ""
@@ -44,8 +47,9 @@ $2 != "Transaction" { has_written[key] = 1; next }
 
 { kind = after($0, "desc: ", "[A-Z_]+") }
 kind ~ /^(COMMIT|ABORT|PREPARE)/ {
-  is_later = after($0, " ", "[0-9]+-[0-9]+-[0-9]+ [0-9:]+[.][0-9]+") > time
-  if (is_later && kind != "PREPARE") {
+  at = after($0, " ", "[0-9]+-[0-9]+-[0-9]+ [0-9:]+[.][0-9]+")
+  is_later = at > time
+  if (is_later && at <= latest && kind != "PREPARE") {
     if (is_consistent) print last
     exit
   }
@@ -61,13 +65,13 @@ kind ~ /^(COMMIT|ABORT|PREPARE)/ {
 # that Postgres finds its checkpoint in the archive or not at all.
 _RECOVER: Final = r"""
 export PGDATA="$1" LC_ALL=C TZ=UTC
-wal=$2 time=$3 timeline=$4 last_commit=$5
-shift 5
+wal=$2 time=$3 timeline=$4 last_commit=$5 latest=$6
+shift 6
 work=$(mktemp -d) && cd "$PGDATA" || exit
 control() { pg_controldata | sed -n "s/^$1 setting: *//p"; }
 dump() { for range; do echo 'next timeline'; pg_waldump -p "$wal" "${range%-*}" "${range#*-}" 2>/dev/null; done; }
 base=$(sed -n 's/^START WAL LOCATION: \([^ ]*\).*/\1/p' backup_label) || exit
-lsn=$(dump "$@" | awk -v time="$time" -v base="$base" "$last_commit") || exit
+lsn=$(dump "$@" | awk -v time="$time" -v latest="$latest" -v base="$base" "$last_commit") || exit
 target="recovery_target_time = '$time+00'"
 [ -z "$lsn" ] || target="recovery_target_lsn = '$lsn'"
 echo 'local all all reject' >"$work/hba" && : >"$work/ident" && cat >"$work/conf" <<END || exit
@@ -135,13 +139,17 @@ async def recover(open_exec: OpenExec, replay: Replay, volume: str, wal: str) ->
     """Leave a cleanly stopped database in the directory `volume`. Raises ConflictError unless it reached the time."""
     mark, data = replay.mark, f"{volume}/{replay.mark.path}"
     owner = (await run_script(open_exec, "preparing the base backup", _OWN, data)).strip()
-    time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=replay.at_ms)
+    latest = _timestamp(mark.until_ms + _MARK_MS_MAX)
     names = (span.name for span in mark.spans(replay.start, mark.end))
     timelines = [list(segments) for _, segments in groupby(names, lambda name: name[:8])]
     await run_script(
         lambda request: open_exec(replace(request, user=owner)),
         f"replaying the WAL of {replay.volume}",
         _RECOVER,
-        *(data, wal, f"{time:%Y-%m-%d %H:%M:%S.%f}", str(mark.timeline), _LAST_COMMIT),
+        *(data, wal, _timestamp(replay.at_ms), str(mark.timeline), _LAST_COMMIT, latest),
         *(f"{segments[0]}-{segments[-1]}" for segments in timelines),
     )
+
+
+def _timestamp(at_ms: int) -> str:
+    return f"{datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=at_ms):%Y-%m-%d %H:%M:%S.%f}"

@@ -167,3 +167,10 @@ def test_cluster_problem_is_one_alert_whichever_node_reports_it(figure: str, rul
     for node in (N1, N2):
         history.figure(20, figure, node=node, is_of_service=False, severity=None)
     assert history.at(21)[rule].state is AlertState.RESOLVED
+
+
+def test_alert_that_was_raised_by_a_clock_ahead_resolves_after_the_correction() -> None:
+    history = Measured()
+    history.figure(90, "clock_offset_s", is_of_service=False)
+    history.figure(10, "clock_offset_s", is_of_service=False, severity=None)
+    assert history.at(100)[AlertRule.CLOCK_SKEW].state is AlertState.RESOLVED

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from node.core.node_clock import NodeClock, earliest_time, host_lead_ms, is_in_doubt, time_for_token
+from node.core.observed_state import ObservedTable
 from node.monitoring.clock_watch import ClockWatch
 from orca.model.roles_and_ca_states import NodeRole
 from tests.support.host_clock import DAY, HOUR, MINUTE, YEAR, Host
@@ -68,6 +69,14 @@ def test_only_a_token_that_truly_expired_stays_expired():
 def test_damaged_record_is_ignored(stored):
     host = Host()
     assert NodeClock(host, stored).wall() == host.true_ms
+
+
+def test_observed_times_go_back_with_the_clock():
+    host = Host(error_ms=YEAR)
+    observed = ObservedTable(host.wall)
+    observed.host_responded("n")
+    host.error_ms = 0
+    assert observed.view().host_responses == {"n": host.true_ms}
 
 
 class Cluster:

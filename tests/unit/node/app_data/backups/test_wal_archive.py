@@ -1,6 +1,7 @@
 """Which history a time means, what retention keeps of the WAL, and when the runner acts."""
 
 import math
+import subprocess
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -35,6 +36,7 @@ from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.wal_archive import WalArchive, lineage
 from node.app_data.backups.repository.wal_capture import ServerReport, keep_size_mb
 from node.app_data.backups.repository.wal_positions import Mark, Span, parse_history
+from node.app_data.backups.repository.wal_replay import _LAST_COMMIT
 from node.app_data.backups.repository.wal_servers import archives_wal
 from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError
@@ -49,14 +51,15 @@ RECORD = RepositoryRecord(
 )
 
 
-def bundle(name, start, end, parent="", bases=(), since=0):
+def bundle(name, start, end, parent="", bases=(), since=0, times=None):
     """Return its snapshots. The LSN is the time, and each base begins at the given one and takes a millisecond."""
     fields = {"kind": "volume", "name": VOLUME, "copy": "1", "method": "postgres"}
     parts = tuple(Base(id=f"p{at}", at_ms=at, until_ms=at + 1, start=at, end=at + 2, **fields) for at in bases)
     origin = {"cluster": "c", "since_ms": since}
-    mark = replace(MARK, end=end, until_ms=end)
+    at_ms, until_ms = times or (start, end)
+    mark = replace(MARK, end=end, until_ms=until_ms)
     made = Bundle(
-        id=name, at_ms=start, volume=VOLUME, copy="1", start=start, parent=parent, mark=mark, parts=parts, **origin
+        id=name, at_ms=at_ms, volume=VOLUME, copy="1", start=start, parent=parent, mark=mark, parts=parts, **origin
     )
     uploads = [
         ResticSnapshot(one.id, EPOCH, tuple(part_tags(Origin(id=one.id, at_ms=one.at_ms, **origin), "")))
@@ -260,3 +263,27 @@ async def test_rounds_go_on_during_a_backup_and_an_outage_shows_until_it_is_over
         await trio.sleep(5)
         assert (site.requests, site.tracks) == ([ReleaseWal(volume=VOLUME)], {})
         nursery.cancel_scope.cancel()
+
+
+def test_bundles_from_a_clock_that_was_ahead_do_not_hide_later_ones():
+    snapshots = [
+        *bundle("a", 0, 10, bases=[1], times=(0, 9010)),
+        *bundle("b", 10, 20, "a", times=(9010, 9020)),
+        *bundle("c", 20, 30, "b", times=(9020, 30)),
+        *bundle("d", 30, 40, "c"),
+    ]
+    assert [found(snapshots, at_ms)[1:] for at_ms in (5, 25, math.inf)] == [("c", 5), ("c", 25), ("d", 40)]
+    assert WalArchive(Catalog(snapshots)).needed(("c", 0), 35) == {"p1", "a", "b", "c", "d"}
+
+
+def test_bundle_from_a_clock_that_is_behind_hides_no_earlier_one():
+    snapshots = [*bundle("a", 0, 10, bases=[1]), *bundle("b", 10, 50, "a"), *bundle("c", 50, 60, "b", times=(50, 5))]
+    assert found(snapshots, 30) == ("p1", "b", 30)
+
+
+def test_replay_goes_on_after_a_commit_from_a_clock_that_was_ahead():
+    lines = ["rmgr: XLOG tx: 0, lsn: 0/1, desc: BACKUP_END 0/0"]
+    for lsn, day in enumerate(("01", "28", "02", "04"), 2):
+        lines.append(f"rmgr: Transaction tx: {lsn}, lsn: 0/{lsn}, desc: COMMIT 2026-01-{day} 00:00:00.000000 UTC")
+    command = ["awk", "-v", "time=2026-01-03", "-v", "latest=2026-01-05", "-v", "base=0/0", _LAST_COMMIT]
+    assert subprocess.check_output(command, input="\n".join(lines), text=True) == "0/4\n"
