@@ -93,7 +93,9 @@ from consensus.state.handlers.volume_cleanup import apply_cleanup
 from consensus.state.handlers.volume_moves import apply_move
 from consensus.state.handlers.volume_standbys import apply_standby
 from consensus.state.handlers.volumes import apply_volume
+from consensus.state.request_ids import REUSED, is_reused, record_digest
 from consensus.state.schema import explain_lag, schema_of
+from consensus.state.schema_gates import SchemaGate
 from orca import compat
 from orca.model.ids import LogIndex, RequestId, StateRevision
 
@@ -182,6 +184,8 @@ def _check_stamps(state: ClusterState, command: Command, request_id: RequestId |
     check_time("at_ms", command.at_ms)
     if request_id is not None:
         check_text("request_id", request_id)
+        if is_reused(state.request_digests, request_id):
+            raise CommandRejected("conflict", REUSED)
     if isinstance(command, _REQUEST_TYPES):
         check_text("the actor", command.actor, may_be_empty=True)
         check_text("the origin", command.origin, may_be_empty=True)
@@ -204,6 +208,9 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
 
 
 def _remember(state: ClusterState, request_id: RequestId, outcome: Outcome) -> None:
+    if state.schema >= SchemaGate.BOUND_REQUESTS and not is_reused(state.request_digests, request_id):
+        record_digest(state.request_digests, request_id)
+
     state.requests[request_id] = outcome
     state.request_changes += len(outcome.changes)
     surplus = len(state.requests) - REQUESTS_KEPT

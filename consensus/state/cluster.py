@@ -151,6 +151,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     refusals: dict[LogIndex, AuditRecord] = {}
     requests: dict[RequestId, Outcome] = {}
     request_changes: int = 0
+    request_digests: dict[str, str] = {}
 
     def __post_init__(self) -> None:
         if not isinstance(self.allocations, AllocationTable) and type(self) is ClusterState:

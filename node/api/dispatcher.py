@@ -16,6 +16,7 @@ from node.api.older_clients import for_client
 from node.api.peer_client import PeerClients
 from node.api.permissions import Permission, authorize, narrowed_caller, subject_of
 from node.api.query_param_types import Consistency, ReadQuery
+from node.api.request_binding import RequestBinder
 from node.api.routing import (
     JSON,
     BodyKind,
@@ -64,6 +65,7 @@ class Dispatcher:
         """`check_member` raises RemovedError on a node that was removed from its cluster."""
         self.routes = MetaEndpoints(routes).routes
         self.reader = reader
+        self._binder = RequestBinder(reader)
         self._trail = trail
         self._peers = peers
         self._check_member = check_member
@@ -149,7 +151,13 @@ class Dispatcher:
         if route.permission.action not in _ALLOWED_AFTER_REMOVAL:
             self._check_member()
         call.subject = subject_of(call.path, call.query)
-        call.body = await _read_body(call.request, route)
+
+        if route.permission.action and not call.caller.is_relayed:  # the first node has bound a relayed request
+            call.binder = self._binder
+        body, content = await _read_body(call.request, route)
+        call.body = await call.with_bound_id(body, content)
+        call.query = await call.with_bound_id(call.query, content)
+
         if isinstance(call.query, ReadQuery) and call.query.consistency is Consistency.LINEARIZABLE:
             await self.reader.catch_up()
         return _as_reply(await route.handler(call), route, call.request)
@@ -188,18 +196,19 @@ def _as_reply(result: Result, route: Route, request: Request) -> Reply:
     return json_response(for_client(request, result), route.status)
 
 
-async def _read_body(request: Request, route: Route) -> msgspec.Struct:
+async def _read_body(request: Request, route: Route) -> tuple[msgspec.Struct, bytes]:
+    """Return the decoded body and its JSON."""
     if route.body is BodyKind.NONE and request.has_body:
         # An unread body would also stop a stream from detecting that its client disconnected.
         raise InvalidRequestError(f"{route.method} {route.path} does not accept a request body")
     if route.body in {BodyKind.NONE, BodyKind.RAW}:
-        return NoBody()
+        return NoBody(), b""
     assert route.request is not None, f"{route.path} accepts JSON but declares no request type"
     content = await request.read(route.body_bytes_max)
     if not content and route.body is BodyKind.JSON_OR_EMPTY:
-        return route.request()
+        return route.request(), b""
     check_content_type(request, (JSON,))
-    return await decode_json(content, route.request)
+    return await decode_json(content, route.request), content
 
 
 def _not_allowed(request: Request, fitting: Sequence[Route]) -> Response:

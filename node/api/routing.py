@@ -12,6 +12,7 @@ import trio
 from node.api.caller import Caller, RevocationWatcher
 from node.api.peer_client import PeerClients
 from node.api.permissions import Permission
+from node.api.request_binding import RequestBinder, S
 from orca.errors import (
     ConflictError,
     InstanceNotFoundError,
@@ -95,6 +96,11 @@ class Call(Generic[Q, B]):
         self.far = far
         self.standing = standing
         self.subject = subject
+        self.binder: RequestBinder | None = None
+
+    async def with_bound_id(self, values: S, content: bytes) -> S:
+        """Bind the `request_id` of a change. A handler calls this only if it decodes the body `content` itself."""
+        return values if self.binder is None else await self.binder.bind(self.actor, self.request, values, content)
 
     @property
     def author(self) -> Author:

@@ -309,8 +309,8 @@ LIMITS: Final = (
     Limit(
         Reach.SHARED,
         "Uploads and request IDs",
-        "A module or shipped file is open to whoever knows its SHA-256, and a request ID to whoever uses it first. "
-        "Keep passwords in secrets, and request IDs random",
+        "A module or shipped file is open to whoever knows its SHA-256, so keep passwords in secrets. A request ID "
+        "belongs to its token, but nodes before 0.5.0 share it among all",
         fields={DeployRequest: "request_id", WasmModule: "module", FileSpec: "content", MountSpec: "content"},
     ),
     Limit(

@@ -16,7 +16,7 @@ from orca.model.ids import (
 from orca.model.roles_and_ca_states import Author
 from orca.model.units import WallMs
 
-_RESERVED: Final = ("cron/", "drain/")
+RESERVED_PREFIXES: Final = ("cron/", "drain/")
 """Prefixes of the cluster's own, predictable request IDs. A caller that used one first would suppress that command."""
 
 
@@ -55,9 +55,9 @@ class Proposer:
 
     def request_id(self, given: RequestId | None = None) -> RequestId:
         """Return the caller's request ID, or a new one. Raises InvalidRequestError for a reserved one."""
-        if given is not None and given.startswith(_RESERVED):
+        if given is not None and given.startswith(RESERVED_PREFIXES):
             raise InvalidRequestError(
-                f"invalid request ID {given[:80]!r}: it must not start with {' or '.join(_RESERVED)}"
+                f"invalid request ID {given[:80]!r}: it must not start with {' or '.join(RESERVED_PREFIXES)}"
             )
         return RequestId(self._ids.fresh()) if given is None else given
 

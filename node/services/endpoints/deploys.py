@@ -256,7 +256,9 @@ async def _read_specs(call: Call[SpecsQuery, NoBody]) -> tuple[DeployRequest, di
             raise InvalidRequestError(
                 "query parameter 'project' applies only to TOML and YAML; in JSON each spec names its project"
             )
-        return _with_options(await decode_json(content, DeployRequest), call.query), {}
+        request = await decode_json(content, DeployRequest)
+        request = await call.with_bound_id(request, content)
+        return _with_options(request, call.query), {}
     filename = "service.toml" if media == TOML else "compose.yaml"
     loaded = await trio.to_thread.run_sync(partial(_load, content, filename, call.query.project))
     if loaded.builds:

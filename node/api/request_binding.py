@@ -1,0 +1,69 @@
+"""Bind the `request_id` of a change to its caller and its content; see `consensus.state.request_ids`.
+
+Nodes of earlier releases look for the ID as it was given. While the cluster has one, an ID therefore stays unbound for
+the first caller that uses it, so that a retry works on any node.
+"""
+
+from contextlib import suppress
+from typing import TypeVar
+
+import msgspec
+
+from consensus.state.handlers.results_and_validation import NAME_MAX
+from consensus.state.request_ids import REUSED, bound_id, first_actor, is_reused, owner_of, record_digest
+from consensus.state.schema_gates import SchemaGate
+from node.core.proposer import RESERVED_PREFIXES
+from node.core.state_freshness import StateReader
+from orca.errors import UNREADABLE, ConflictError, OrcaError
+from orca.http import Request
+from orca.model.ids import RequestId
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+
+class RequestBinder:
+    """Chooses the ID under which a request is applied."""
+
+    def __init__(self, reader: StateReader) -> None:
+        self._reader = reader
+        self._served: dict[str, str] = {}
+        """The digests of this node's requests, while the state cannot store them."""
+
+    async def bind(self, actor: str, request: Request, values: S, content: bytes) -> S:
+        """Return the query or body `values` with that ID. `content` is the JSON body. Raises ConflictError."""
+        given: RequestId | None = getattr(values, "request_id", None)
+        if not given or len(given) > NAME_MAX or given.startswith(RESERVED_PREFIXES):
+            return values  # an invalid ID is rejected when it is proposed
+
+        if self._reader.current_state().schema < SchemaGate.BOUND_REQUESTS:
+            with suppress(OrcaError):  # without a quorum, the change fails too
+                await self._reader.catch_up()
+        bound = bound_id(actor, given, _canonical(request, content))
+        return msgspec.structs.replace(values, request_id=self._choose(actor, given, bound))
+
+    def _choose(self, actor: str, given: RequestId, bound: RequestId) -> RequestId:
+        state = self._reader.current_state()
+        is_taken = given in state.requests
+        if is_reused(state.request_digests, bound) or (is_taken and is_reused(self._served, bound)):
+            raise ConflictError(REUSED)
+
+        has_older_nodes = state.schema < SchemaGate.BOUND_REQUESTS
+        if has_older_nodes:
+            record_digest(self._served, bound)
+
+        if bound in state.requests:
+            return bound
+        if is_taken:
+            is_own = owner_of(first_actor(state, given) or actor) == owner_of(actor)
+            return given if is_own else bound
+        return given if has_older_nodes else bound
+
+
+def _canonical(request: Request, content: bytes) -> bytes:
+    """Return the request without the order of its keys and its spacing, which a retry may change.
+
+    The decoded body would not do: it has the defaults of this release.
+    """
+    with suppress(*UNREADABLE):
+        content = msgspec.json.encode(msgspec.json.decode(content), order="sorted")
+    return msgspec.json.encode((request.method, request.segments, sorted(request.query))) + content
