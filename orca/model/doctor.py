@@ -137,12 +137,16 @@ class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A current or upcoming problem. `mend` is the command or setting that fixes it."""
+    """A current or upcoming problem. `mend` is the command or setting that fixes it.
+
+    Findings with the same `cause` are shown together.
+    """
 
     severity: Severity
     subject: str
     message: str
     mend: str = ""
+    cause: str = ""
 
 
 class DoctorReply(msgspec.Struct, frozen=True, kw_only=True):

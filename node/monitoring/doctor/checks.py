@@ -129,6 +129,7 @@ def _missing(
             subject=one.name,
             message=f"did not send a report ({one.problem or 'no response'}); {heard}",
             mend=mend,
+            cause="unreachable" if reach else "down",
         )
 
 
@@ -146,6 +147,7 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
                         f"link: they use the connection that the peer opened; {link.problem})"
                     ),
                     mend=_firewall(names.get(peer, peer), link),
+                    cause=_link_cause(link),
                 )
             if link.rtt_ms is not None and link.rtt_ms > RTT_WARNING_MS:
                 yield Finding(
@@ -153,6 +155,7 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
                     subject=names[node],
                     message=(f"has a {link.rtt_ms:.0f} ms round trip to {names.get(peer, peer)} over {kind.value}"),
                     mend='set `[gossip] profile = "wan"` on all nodes if this latency is expected',
+                    cause="latency",
                 )
             continue
         if peer not in present:
@@ -165,6 +168,7 @@ def _links(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
             subject=names[node],
             message=f"cannot reach {where} ({way}; {link.problem})",
             mend=_firewall(names.get(peer, peer), link),
+            cause=_link_cause(link),
         )
 
 
@@ -172,10 +176,15 @@ def _link_name(kind: LinkKind) -> str:
     return {LinkKind.UDP: "gossip (UDP)", LinkKind.TCP: "gossip (TCP)", LinkKind.MESH: "the mesh (TCP)"}[kind]
 
 
+def _link_cause(link: LinkView) -> str:
+    is_rejected = "certificate" in link.problem or "revoked" in link.problem
+    return "link-certificate" if is_rejected else f"link-{link.kind.value}"
+
+
 def _firewall(peer: str, link: LinkView) -> str:
     port = link.address.rpartition(":")[2]
     protocol = "udp" if link.kind is LinkKind.UDP else "tcp"
-    if "certificate" in link.problem or "revoked" in link.problem:
+    if _link_cause(link) == "link-certificate":
         return f"on {peer}: run `orca ca show`; if the certificate is invalid, rejoin with a new token"
     return f"on {peer}: `iptables -I INPUT -p {protocol} --dport {port} -j ACCEPT`; also check other firewalls"
 
@@ -205,6 +214,7 @@ def _paths(reports: Sequence[NodeReport], names: dict[NodeId, str]) -> Iterator[
                 subject=names[node],
                 message=f"reaches {names.get(path.peer, path.peer)} over {way}: {path.problem}",
                 mend=path.fix,
+                cause=f"path-{path.kind.value}" if path.address else "",
             )
 
 
@@ -227,6 +237,7 @@ def _clocks(nodes: Sequence[NodeExamination]) -> Iterator[Finding]:
             message=f"its clock is {_span(int(abs(offset)))} {'ahead of' if offset > 0 else 'behind'} "
             + ("the other nodes" if len(seen) > 2 else "the other node; either clock may be wrong"),
             mend=f"on {one.name}: `timedatectl set-ntp true`, or set the time with `date -s`",
+            cause="clock",
         )
 
 
@@ -238,6 +249,7 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
                 subject=report.name,
                 message=f"{runtime.kind.value} is unavailable: {runtime.reason or 'no reason given'}",
                 mend=f"on {report.name}: {_START[runtime.kind]}",
+                cause=f"runtime-{runtime.kind.value}",
             )
     for disk in report.disks:
         share = disk.free_bytes / disk.total_bytes if disk.total_bytes else 1.0
@@ -247,6 +259,7 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
                 subject=report.name,
                 message=f"only {share:.0%} of the disk that holds {disk.path} is free ({disk.free_bytes // 2**20} MiB)",
                 mend=f"on {report.name}: run `docker builder prune` and `docker image prune`, or enlarge the disk",
+                cause="disk",
             )
     if report.store_problem:
         yield Finding(
@@ -254,6 +267,7 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
             subject=report.name,
             message=f"cannot store changes, so it does not count as a voter: {report.store_problem}",
             mend=f"on {report.name}: free disk space or repair the disk; the node then recovers by itself",
+            cause="store",
         )
     if report.address_problem:
         yield Finding(
@@ -269,6 +283,7 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
             subject=report.name,
             message=f"gets no new replicas and is not made a voter: {report.dial_problem}",
             mend=f"on {report.name}: {DIAL_FIX}",
+            cause="dial",
         )
     if report.store_bytes_max and report.store_bytes / report.store_bytes_max > STORE_WARNING:
         yield Finding(
@@ -276,6 +291,7 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
             subject=report.name,
             message=f"its store is {report.store_bytes / report.store_bytes_max:.0%} full",
             mend=f"on {report.name}: increase `[store] map_bytes_max` and restart the node",
+            cause="store-size",
         )
     yield from _certificate(report)
     if not report.is_gossip_sealed:
@@ -329,6 +345,7 @@ def _local_access_findings(reports: Sequence[NodeReport]) -> Iterator[Finding]:
                 + "; ".join(report.possible_relays),
                 mend="if one passes on the requests of others, stop it, check `orca audit`, and use "
                 "`orca domain dashboard`; `[api] trust_loopback = false` makes the API's port require a token",
+                cause="local-relays",
             )
 
     # These nodes share one finding, because every node of an upgraded cluster has it.
@@ -356,7 +373,11 @@ def _certificate(report: NodeReport) -> Iterator[Finding]:
         message = f"its certificate expires in {_span(WallMs(ends - report.at_ms))} and has not been renewed"
         mend = f"check with `orca quorum` that the cluster has a quorum, then restart {report.name}"
     yield Finding(
-        severity=Severity.ERROR if left <= 0 else Severity.WARNING, subject=report.name, message=message, mend=mend
+        severity=Severity.ERROR if left <= 0 else Severity.WARNING,
+        subject=report.name,
+        message=message,
+        mend=mend,
+        cause="certificate",
     )
 
 

@@ -9,11 +9,14 @@ from orca.cli.parser_and_dispatch import Session, argument, option, subcommand
 if TYPE_CHECKING:
     from orca.cli.output.console import Console
     from orca.cli.output.text_layout import Cell
-    from orca.model.doctor import DoctorReply, NodeExamination
+    from orca.model.doctor import DoctorReply, Finding, NodeExamination
     from orca.model.ids import NodeId
 
 LINKS_MAX: Final = 60
 """With more links than this, only broken ones are shown."""
+BROKEN_LINKS_MAX: Final = 20
+EXAMPLES_MAX: Final = 3
+"""The findings that are spelled out for each cause."""
 EXIT_FOUND: Final = 1
 
 
@@ -21,7 +24,7 @@ EXIT_FOUND: Final = 1
     "doctor",
     argument("lost", metavar="[NODE]", required=False),
     option("--if-lost", "predicts_loss", is_flag=True, help="Predict what losing NODE, or each node, would cause."),
-    option("--links", "shows_links", is_flag=True, help="Show all links, even in large clusters."),
+    option("--links", "shows_links", is_flag=True, help="Show all links and findings, even in large clusters."),
     more=(
         "Checks every node's connectivity on each port and protocol, and its clock, runtimes, disk and certificate. "
         "Exits with code 1 if it finds an error. With --if-lost, it reports instead what would be down and for how "
@@ -72,6 +75,9 @@ def show(reply: "DoctorReply", console: "Console", *, shows_links: bool = False)
     if len(rows) > LINKS_MAX and not shows_links:
         console.line(f"{len(rows)} node pairs; showing only broken links:", "dim")
         rows = [row for row in rows if any(isinstance(cell, Cell) and cell.style == "red" for cell in row)]
+        if len(rows) > BROKEN_LINKS_MAX:
+            console.line(f"the first {BROKEN_LINKS_MAX} of {len(rows)}; --links shows all", "dim")
+            rows = rows[:BROKEN_LINKS_MAX]
     if rows:
         columns = (
             Column("FROM", shrinks_to=8),
@@ -82,17 +88,41 @@ def show(reply: "DoctorReply", console: "Console", *, shows_links: bool = False)
         console.line("")
         console.table(columns, rows)
     console.line("")
-    styles = {Severity.ERROR: "red bold", Severity.WARNING: "yellow", Severity.INFO: ""}
-    for one in reply.findings:
-        console.line(f"{one.severity.value}: {clean(one.subject)} {clean(one.message)}", styles[one.severity])
-        if one.mend:
-            console.line(f"  fix: {clean(one.mend)}")
+    by_cause: dict[tuple[Severity, str], list[Finding]] = {}
+    for finding in reply.findings:
+        by_cause.setdefault((finding.severity, finding.cause or finding.message), []).append(finding)
+    for findings in by_cause.values():
+        _show_cause(findings, console, shows_all=shows_links)
     if not reply.findings:
         console.line("no problems found", "green")
     console.line("")
     for line in reply.outlook:
         console.line(clean(line), "dim")
     console.line("`orca doctor --if-lost` shows which services and data depend on each node.", "dim")
+
+
+def _show_cause(findings: "list[Finding]", console: "Console", *, shows_all: bool) -> None:
+    """Print the findings of one cause and their fixes. Subjects with the same message share a line."""
+    from orca.cli.output.text_layout import clean
+
+    severity = findings[0].severity.value
+    style = {"error": "red bold", "warning": "yellow"}.get(severity, "")
+    subjects: dict[str, list[str]] = {}
+    for finding in findings:
+        subjects.setdefault(finding.message, []).append(finding.subject)
+
+    shown = list(subjects) if shows_all else list(subjects)[:EXAMPLES_MAX]
+    for message in shown:
+        console.line(clean(f"{severity}: {', '.join(subjects[message])} {message}"), style)
+    if others := [finding.subject for finding in findings if finding.message not in shown]:
+        names = ", ".join(dict.fromkeys(others))
+        console.line(clean(f"  and {len(others)} more with this cause, on {names}; --links shows all"), style)
+
+    fixes = list(dict.fromkeys(finding.mend for finding in findings if finding.mend))
+    if len(fixes) > EXAMPLES_MAX and not shows_all:
+        fixes = [f"{fixes[0]} (likewise for the others)"]
+    for fix in fixes:
+        console.line(f"  fix: {clean(fix)}")
 
 
 def _show_nodes(reply: "DoctorReply", console: "Console") -> None:

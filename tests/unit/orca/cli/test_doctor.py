@@ -12,7 +12,7 @@ from orca.model.core_api_view import Observation
 from orca.model.doctor import DoctorReply, LinkKind, NodeExamination
 from orca.model.ids import StateRevision
 from orca.model.units import WallMs
-from tests.unit.node.monitoring.doctor.test_checks import IDS, cluster, without
+from tests.unit.node.monitoring.doctor.test_checks import IDS, cluster, link, report, without
 
 
 def shown(nodes: list[NodeExamination], **settings: bool) -> str:
@@ -56,3 +56,19 @@ def test_only_broken_links_are_shown_in_a_large_cluster_unless_all_are_requested
     assert "closed" in shown(many)
     assert shown(many).count(" ms") < 10
     assert shown(many, shows_links=True).count("0.5 ms") > 100
+
+
+def test_findings_of_ten_nodes_are_grouped_by_cause() -> None:
+    ids = [f"n-{number}" for number in range(10)]
+    nodes = []
+    for node in ids:
+        links = tuple(link(peer, LinkKind.UDP, "no response") for peer in ids if peer != node)
+        own = report(node, links=links, is_gossip_sealed=False)
+        nodes.append(NodeExamination(node=node, name=own.name, report=own))
+
+    text = shown(nodes)
+    assert len(find_problems(nodes)) == 100
+    assert text.count("fix:") == 2
+    assert "node8, node9 gossip is not encrypted" in text
+    assert len(text.splitlines()) < 50
+    assert shown(nodes, shows_links=True).count("fix:") == 11
