@@ -194,7 +194,7 @@ def rejection_error(rejected: ProposalRejected) -> OrcaError:
     detail = rejected.detail or rejected.reason.value
     match rejected.reason:
         case RejectReason.NOT_LEADER:
-            detail = rejected.detail or "retry after the election, or check `orca quorum`"
+            detail = rejected.detail or "no quorum has elected one yet; `orca quorum` shows which voters respond"
             return NotLeaderError(f"this node is not the leader: {detail}")
         case RejectReason.SAVE_FAILED:
             return StoreFullError(f"failed to write the change: {detail}")

@@ -1,18 +1,19 @@
 """The callers' API of a running replica: proposals and reads, each with exactly one response."""
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import trio
 
 from consensus.pending_requests import PendingRequests, Promise, proposal_error
 from consensus.raft import MembershipChange, MembershipProposed
 from consensus.replica import Event, Proposed, ReadRequested, Replica
+from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import Command
 from consensus.state.handlers.image_pins import check_keeps_homes
 from consensus.state.schema import check_proposable
-from orca.errors import NotAvailableError, NotLeaderError, OrcaError
+from orca.errors import NotAvailableError, NotLeaderError, OrcaError, ProposalLostError
 from orca.model.ids import AllocationId, LogIndex
 
 PROPOSALS_MAX = 1024
@@ -30,6 +31,8 @@ def _too_busy() -> NotAvailableError:
 
 class RequestDriver:
     """The caller-facing half of the driver. `ReplicaDriver.run` serves its requests."""
+
+    _observed_state: Callable[[], ObservedState]
 
     def __init__(self, replica: Replica, answers: PendingRequests) -> None:
         self._replica = replica
@@ -131,8 +134,26 @@ class RequestDriver:
     def _outage_error(self) -> NotAvailableError:
         return NotAvailableError(f"this node is temporarily unavailable: {self._outage}", hint="try another node")
 
+    def _with_lost_quorum(self, error: OrcaError) -> OrcaError:
+        """Return `error`, or one of its kind that names the lost voters if too few are left to elect a leader."""
+        voters = self._replica.raft.membership.voters
+        alive = self._observed_state().nodes
+        lost = [voter for voter in voters if voter != self._replica.node and voter not in alive]
+        if not lost or len(voters) - len(lost) > len(voters) // 2:
+            return error
+
+        nodes = self._replica.state.nodes
+        names = ", ".join(sorted(nodes[voter].name if voter in nodes else voter for voter in lost))
+        message = f"no quorum: this node cannot reach {len(lost)} of the {len(voters)} voters ({names})"
+        return type(error)(
+            message if error.is_definite else f"{message}; {error.message}",
+            hint="bring a voter back; only if they are gone for good, see `orca quorum recover --help`",
+        )
+
     def _result_of(self, promise: Promise, deadline_s: float) -> Outcome | OrcaError:
         failure = proposal_error(promise, deadline_s, is_stopped=self._is_stopped)
+        if isinstance(failure, NotLeaderError | ProposalLostError):
+            return self._with_lost_quorum(failure)
         if failure is not None:
             return failure
         assert promise.outcome is not None, "applied command has no outcome"
@@ -181,5 +202,7 @@ class RequestDriver:
         finally:
             self._pending.close_read(read_id)
         if promise.is_rejected:
-            raise NotLeaderError("no leader is available to confirm the read; try again shortly")
+            raise self._with_lost_quorum(
+                NotLeaderError("no leader is available to confirm the read; see `orca quorum`")
+            )
         raise NotAvailableError(f"no quorum confirmed the read within {deadline_s:g} s")

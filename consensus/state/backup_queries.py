@@ -3,7 +3,7 @@
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.replicated_data.lookup import group_of_volumes
+from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
 from consensus.state.repository_records import Verification
 from consensus.state.restore_records import ProjectRestore
 from consensus.state.volume_records import VolumeRecord
@@ -70,6 +70,14 @@ def is_in_repository(state: ClusterState, volume: str) -> bool:
     repository = state.known_backups.repository
     copies = () if repository is None else repository.status.copies
     return any(one.volume == volume and one.at_ms is not None for one in copies)
+
+
+def history_command(state: ClusterState, volume: str) -> str:
+    """Return the command that restores `volume` from its project's history; empty if no node has one."""
+    group = failover_group_of(state, (volume,))
+    if group is None or not group.keeps_history or volume not in group.volume_ids or group.owner not in state.nodes:
+        return ""
+    return f"orca restore {group.project} --at TIME"
 
 
 def lost_volume_command(state: ClusterState, volume: str) -> str:

@@ -58,6 +58,7 @@ class SchemaGate:
     FUTURE_TIMES: Final = 6  # a time from a clock that was ahead holds up neither a backup nor a new CA
     SSO_SUBJECTS: Final = 6  # a user of single sign-on is identified by the provider's subject, and not by a name
     BOUND_REQUESTS: Final = 6  # a request ID belongs to its caller, and to one request
+    FINISHED_REPLICAS: Final = 6  # a replica that has finished does not keep its node from being removed
     PORT_RESTRICTIONS: Final = 6  # every node reports the firewall rules that restrict its published ports
     DATA_SUBJECTS: Final = 6  # the audit log names the source of a preview and the time of a restore
     TEAM_PREVIEWS: Final = 6  # a project's limit and quota cover its previews, and limits are validated

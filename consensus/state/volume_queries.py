@@ -2,7 +2,7 @@
 
 import msgspec
 
-from consensus.state.backup_queries import is_being_restored, lost_volume_command, restore_hold
+from consensus.state.backup_queries import history_command, is_being_restored, lost_volume_command, restore_hold
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import EMPTIED
 from consensus.state.replicated_data.lookup import group_of_service, groups_failing_over, member_groups, replicated_data
@@ -91,9 +91,17 @@ def describe_losses(state: ClusterState, spec: ServiceSpec) -> str:
         return f"{lost}, and no standby is known to have the latest commits. Go on without them: {force}"
     accept = f"`orca start {display_name(spec.id)} --accept-empty`"
     is_present = all(one.location.node in state.nodes for one in losses)
+    restore = history_command(state, losses[0].volume.id)
     if any(one.location.fingerprint == EMPTIED for one in losses):
+        history = restore and f". Or bring it back from the project's history: `{restore}`"
         return (
-            f"{lost}, because it was emptied. `orca volume ls` shows where its files are; copy them back, then {accept}"
+            f"{lost}, because it was emptied. `orca volume ls` shows where its files are; copy them back, "
+            f"then {accept}{history}"
+        )
+    if restore:
+        return (
+            f"{lost}. Bring it back from the project's history with `{restore}` (--list shows the times), or start "
+            f"with whatever is there now: {accept}"
         )
     for loss in losses:
         for replicated in replicated_data(state, (loss.volume.id,), loss.location.node):
@@ -119,6 +127,8 @@ def describe_replacement(state: ClusterState, volume: str, node: NodeId) -> str:
     has_standby = any(one.data_at_ms for one in standbys_of(state, (volume,), node))
     label = volume_label(volume, state.volumes[volume].path if volume in state.volumes else "")
     way = f"run `orca volume promote {volume}`" if has_standby else "restore a backup"
+    if restore := history_command(state, volume):
+        way = f"run `{restore}`"
     return (
         f"volume {label} is missing or emptied, or another one has taken its place; {way}, or start its service to see "
         "how to keep the files that are there"

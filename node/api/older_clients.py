@@ -100,6 +100,10 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         EventKind: "failover.slow failover.caught_up",
         RemedyAction: "start",
     },
+    (0, 5): {
+        AlertRule: "changes-discarded",
+        EventKind: "group.discarded",
+    },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {
     AlertRule: AlertRule.OWN,

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 
 from consensus.scheduler.placement.feasible import check_static_fit
 from consensus.scheduler.placement.node_snapshot import snapshot_nodes
-from consensus.state.backup_queries import restore_hold, volume_backups
+from consensus.state.backup_queries import history_command, restore_hold, volume_backups
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import failover_group_of, group_of_service, replicated_data
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
@@ -67,6 +67,8 @@ def _advice(
         opening = f"The data of {labels} is on {name}, and bringing that node back loses nothing. Otherwise"
     elif node in state.nodes:
         opening = f"The data of {labels} is missing on {name}; if its disk is not mounted, mount it. Otherwise"
+        if restore := history_command(state, volumes[0].id):
+            return f"{opening} run `{restore}`, which brings it back from the project's history."
     else:
         opening = f"The data of {labels} was on the removed node {name}. To go on,"
     copied = replicated_data(state, [volume.id for volume in volumes], node)

@@ -75,7 +75,10 @@ def decode_error(status: int, body: bytes, what: str) -> OrcaError:
 
 def unreachable(address: NodeAddress, why: str) -> NodeUnreachableError:
     """Build the error for an unreachable node."""
-    hint = "start one with `orca up`, or select another with --node or ORCA_NODE"
+    hint = (
+        "select another with --node or ORCA_NODE, or start one: a new or wiped host joins its cluster with "
+        "`orca join`, whereas `orca up` without a node's data creates a new cluster"
+    )
     if address.ssh is not None:
         hint = f"check that `ssh {address.ssh.url}` logs in, and run `sudo orca system status` there"
     elif "certificate_verify_failed" in why:

@@ -37,6 +37,7 @@ class AlertRule(OpenEnum):
     NODE_FAILED = "node-failed"
     NODE_FLAPPING = "node-flapping"
     NODE_CLONED = "node-cloned"
+    CHANGES_DISCARDED = "changes-discarded"
     MEMORY_PRESSURE = "memory-pressure"
     ERROR_SURGE = "error-surge"
     SLOW_ANSWERS = "slow-answers"

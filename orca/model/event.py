@@ -55,6 +55,7 @@ class EventKind(OpenEnum):
     GROUP_CHANGED = "group.changed"
     GROUP_RECOVERED = "group.recovered"
     GROUP_OUTRANKED = "group.outranked"
+    GROUP_DISCARDED = "group.discarded"
     MEMBER_JOINED = "member.joined"
     MEMBER_SUSPECTED = "member.suspected"
     MEMBER_REFUTED = "member.refuted"

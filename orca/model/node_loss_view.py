@@ -46,7 +46,8 @@ class NodeLoss(msgspec.Struct, frozen=True, kw_only=True):
     """The consequences of losing one node and its disk, the worst first.
 
     `has_room` is whether the other nodes can take the replicas that are free to move. `down_s` is the longest outage
-    that ends by itself.
+    that ends by itself. `stopped_writes` has the replicated services that accept no writes even if the node leaves in
+    good order.
     """
 
     node: NodeId
@@ -58,6 +59,7 @@ class NodeLoss(msgspec.Struct, frozen=True, kw_only=True):
     has_room: bool
     down_s: int
     impacts: tuple[LossImpact, ...]
+    stopped_writes: tuple[LossImpact, ...] = ()
 
 
 class NodeLossReply(msgspec.Struct, frozen=True, kw_only=True):

@@ -52,6 +52,7 @@ _RULES_BY_SECTION: Final = {
         AlertRule.RUNTIME_DOWN,
         AlertRule.CLOCK_SKEW,
         AlertRule.NODE_CLONED,
+        AlertRule.CHANGES_DISCARDED,
         AlertRule.PART_FAILED,
         AlertRule.GPU_FAULT,
         AlertRule.GPU_HEAT,

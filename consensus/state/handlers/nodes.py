@@ -35,6 +35,7 @@ from consensus.state.handlers.tokens import spend_join_token
 from consensus.state.handlers.volume_moves import end_transfers
 from consensus.state.handlers.volumes import lose_volumes
 from consensus.state.records import CertificateRecord, DrainRecord, NodeRecord, RevokedNode
+from consensus.state.schema_gates import SchemaGate
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, StateRevision
 from orca.model.node import NodeAvailability
@@ -249,12 +250,23 @@ def _set_availability(
     return NOTHING
 
 
+def unfinished_replicas(state: ClusterState, node: NodeId) -> int:
+    """Return the number of replicas because of which the removal of `node` must be forced."""
+    count = 0
+    for replica in state.allocation_table.of_node(node).values():
+        if replica.desired is DesiredStatus.RUNNING:
+            has_finished = any(result.allocation == replica.id for result in state.services[replica.service].results)
+            if not has_finished or state.schema < SchemaGate.FINISHED_REPLICAS:
+                count += 1
+    return count
+
+
 def _remove(state: ClusterState, at: StateRevision, command: LeaveNode | RemoveNode) -> HandlerResult:
     record = _existing(state, command.node)
     if isinstance(command, RemoveNode):
         check_text("the reason", command.reason, length_max=TEXT_MAX, may_be_empty=True)
     replicas = list(state.allocation_table.of_node(record.id).values())
-    wanted = sum(one.desired is DesiredStatus.RUNNING for one in replicas)
+    wanted = unfinished_replicas(state, record.id)
     if wanted and not command.is_forced:
         raise CommandRejected(
             "conflict",

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, CreateJoinToken, RemoveNode, RevokeJoinToken, StopService
+from consensus.state.handlers.nodes import unfinished_replicas
 from consensus.state.records import NodeRecord
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.volume_queries import volumes_on
@@ -37,7 +38,6 @@ from orca.errors import (
     NotFoundError,
     OrcaError,
 )
-from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import Observation
 from orca.model.ids import NodeId, RequestId, TokenId, display_name
 from orca.model.join_token import JoinToken, encode_random, short_fingerprint
@@ -220,9 +220,7 @@ class PkiService:
         state = self._state
         volumes = volumes_on(state, node)
         notes = [f"volume {label} is lost with the node" for label in volumes]
-        if not is_forced and any(
-            one.desired is DesiredStatus.RUNNING for one in state.allocation_table.of_node(node).values()
-        ):
+        if not is_forced and unfinished_replicas(state, node):
             return notes  # the removal will be rejected
         users = {one for found in volumes.values() for one in found if not state.services[one].spec.is_global}
         for service in sorted(users):
@@ -258,8 +256,7 @@ class PkiService:
                 "cannot leave: this is the only node of the cluster",
                 hint="stop it instead; its data directory has the only copy of the cluster's state and secrets",
             )
-        own = state.allocation_table.of_node(self._node).values()
-        running = sum(one.desired is DesiredStatus.RUNNING for one in own)
+        running = unfinished_replicas(state, self._node)
         if running and not is_forced:
             raise ConflictError(
                 f"{running} replicas are assigned to this node; move them and their data first with `orca drain "

@@ -15,6 +15,7 @@ from typing import Final
 from cryptography import x509
 
 from consensus.state.cluster import ClusterState
+from consensus.state.handlers.nodes import unfinished_replicas
 from consensus.state.handlers.tokens import join_token_problem
 from consensus.state.records import NodeRecord
 from node.cluster.pki.cluster_ca import (
@@ -241,8 +242,10 @@ def verify_join_request(request: JoinRequest, state: ClusterState, cluster: Clus
         raise ForbiddenError(f"the join token {token.id} is used up (by {by})", hint=_NEW_TOKEN)
     other = next((one for one in state.nodes.values() if one.name == request.name and one.id != request.node), None)
     if other is not None:
+        force = " --force" if unfinished_replicas(state, other.id) else ""
         raise ConflictError(
-            f"another node is already named {request.name} ({other.id}); choose another name with --name, or "
-            "join with that node's data directory if this is the same host"
+            f"another node is already named {request.name} ({other.id}). If its data is lost and this host replaces "
+            f"it, run `orca nodes rm {other.name}{force}` on a node of the cluster, and join again. Otherwise choose "
+            "another name with --name, or join with that node's data directory"
         )
     return key

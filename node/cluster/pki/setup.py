@@ -79,7 +79,7 @@ def _not_a_member_error(data_path: Path, identity: Identity, *, has_left: bool) 
     return ForbiddenError(
         f"the node in {data_path.parent.parent} ({identity.node}) belonged to cluster {identity.cluster} but {why}",
         hint=(
-            "to rejoin, run `orca token create` on a cluster node and `orca join PEER` here; or start with an empty "
+            "to rejoin, run `orca token create` on a cluster node and `orca join PEER` here; or join with an empty "
             "directory (--data-dir)"
         ),
     )

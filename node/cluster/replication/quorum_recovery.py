@@ -1,7 +1,7 @@
 """Force a new quorum manually, and discard a log that a newer epoch has superseded."""
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -11,6 +11,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.raft import EntriesLearned, epoch_number, next_epoch
 from consensus.state.commands import BeginEpoch
+from consensus.state.records import AuditRecord
 from consensus.subgroup import RecoveryStatus, objections, recovery_status
 from node.core.event_identity import Record
 from node.core.wakeup import Wakeup
@@ -22,13 +23,14 @@ from node.mesh.stream_purpose import Purpose
 from orca.clock_rng_ids import Clock, IdSource, Rng
 from orca.errors import ConflictError, NotAvailableError, OrcaError, PeerProtocolError, StoreFullError
 from orca.model.event import EventKind, Severity
-from orca.model.ids import NodeId, RequestId
+from orca.model.ids import LogIndex, NodeId, RequestId
 
 _log = structlog.get_logger("orca.group")
 STATUS_TIMEOUT_S: Final = 3.0
 LEAD_DEADLINE_S: Final = 15.0
 RETRY_S: Final = 5.0
 COMPARE_INTERVAL_S: Final = 1.0
+CHANGES_SHOWN: Final = 5
 QUERIES_MAX: Final = 16
 """Concurrent status queries."""
 
@@ -207,6 +209,7 @@ class QuorumRecovery:
             if not kept:  # a retry after the store was cleared has nothing to archive
                 kept.append(self._set_aside())
 
+        audit = dict(self._replica.state.audit)
         is_done = False
         while not is_done:
             try:
@@ -222,6 +225,30 @@ class QuorumRecovery:
             f"{cause}; its old log is archived in {kept[0]}, and it now follows the new Raft group",
             Severity.ERROR,
         )
+        if audit:
+            await self._report_discarded(audit, kept[0])
+
+    async def _report_discarded(self, audit: Mapping[LogIndex, AuditRecord], archive: str) -> None:
+        """Wait for the state of the new group, and report the changes in the old `audit` log that it lacks."""
+        while self._outranked_by is None:
+            try:
+                await self._replica.read_barrier()
+                break
+            except OrcaError:
+                await trio.sleep(COMPARE_INTERVAL_S)
+
+        if lost := discarded_changes(audit, self._replica.state.audit):
+            shown = "; ".join(f"{change.action} {change.subject} by {change.actor}" for change in lost[-CHANGES_SHOWN:])
+            message = f"acknowledged changes were discarded ({len(lost)} in all, archived in {archive}): {shown}"
+            self._record(EventKind.GROUP_DISCARDED, message, Severity.ERROR)
+
+
+def discarded_changes(old: Mapping[LogIndex, AuditRecord], new: Mapping[LogIndex, AuditRecord]) -> list[AuditRecord]:
+    """Return the successful changes that only the `old` audit log has, apart from those that `new` has trimmed."""
+    first = min(new, default=0)
+    return [
+        change for index, change in old.items() if index >= first and change.result == "ok" and new.get(index) != change
+    ]
 
 
 def read_log_status(payload: bytes, node: NodeId) -> RecoveryStatus:

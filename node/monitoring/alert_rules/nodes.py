@@ -65,6 +65,16 @@ RULES: Final = (
         causes=(("its host or data directory was copied", "its identity is in use", "orca events"),),
     ),
     RuleSpec(
+        rule=AlertRule.CHANGES_DISCARDED,
+        subject=SubjectKind.NODE,
+        severity=Severity.ERROR,
+        raised_by=frozenset({_K.GROUP_DISCARDED}),
+        window_s=60 * MINUTE,
+        calm_s=60 * MINUTE,
+        headline="The cluster went on without acknowledged changes that {name} had.",
+        causes=(("the quorum was recovered from an older log", "its log was set aside", "orca events"),),
+    ),
+    RuleSpec(
         rule=AlertRule.FIREWALL_BROKEN,
         subject=SubjectKind.NODE,
         thresholds=_while_set(FIREWALL_BROKEN, "firewall rules for containers are missing", Severity.ERROR),

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.scheduler.data_controller import NodeLoss
+from consensus.scheduler.data_controller import NodeLoss, WriteOutage
 from consensus.scheduler.data_controllers import controller_of
 from consensus.scheduler.placement.feasible import misplacement
 from consensus.state.cluster import ClusterState
@@ -82,6 +82,30 @@ def service_impacts(scenario: Scenario, dependents: Dependents) -> Iterator[Loss
                 yield _lack_of_room(scenario, spec, replicas)
     _spread_outages(found, dependents)
     yield from found.values()
+
+
+def stopped_writes(scenario: Scenario) -> Iterator[LossImpact]:
+    """Yield the services with replicated data whose writes would not resume by themselves."""
+    for record in scenario.state.services.values():
+        spec = record.spec
+        if not record.replicas or spec.is_job:
+            continue
+
+        group = group_of_service(scenario.state, record.id)
+        controller = controller_of(scenario.state, record)
+        if group is not None and controller is not None and scenario.node in group.members:
+            outage: WriteOutage | None = controller.write_outage(_node_loss(scenario), spec)
+            setting = "postgres.prefer"
+        else:
+            outage = pool_outage(scenario, spec)
+            setting = "failover.prefer"
+
+        if outage is not None and math.isinf(outage.seconds):
+            fix = (
+                "first add or repair a node, and wait until `orca status` shows its standby as current; to run on one "
+                f"node, first deploy with `{setting}` set to `availability`"
+            )
+            yield _impact(spec, Severity.ERROR, f"would accept no writes ({outage.reason})", fix)
 
 
 def _pool_impact(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> LossImpact | None:

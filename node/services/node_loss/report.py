@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
 from node.services.node_loss.data_loss import data_impacts
-from node.services.node_loss.outages import find_dependents, service_impacts
+from node.services.node_loss.outages import find_dependents, service_impacts, stopped_writes
 from node.services.node_loss.public_address import address_impacts
 from node.services.node_loss.scenario import ClusterFacts, Scenario
 from orca.model.event import Severity
@@ -28,6 +28,7 @@ def predict_losses(facts: ClusterFacts, nodes: Iterable[NodeId], projects: Colle
             key=lambda one: (_SEVERITIES.index(one.severity), _TOPICS.index(one.topic), not one.fix, one.subject)
         )
         has_room = all(one.topic is not LossTopic.CAPACITY for one in impacts)
+        stopped = stopped_writes(scenario.as_departure())
         yield NodeLoss(
             node=node,
             name=scenario.name,
@@ -38,6 +39,7 @@ def predict_losses(facts: ClusterFacts, nodes: Iterable[NodeId], projects: Colle
             has_room=has_room,
             down_s=max((one.down_s for one in impacts), default=0),
             impacts=tuple(impacts),
+            stopped_writes=tuple(impact for impact in stopped if not projects or impact.project in projects),
         )
 
 

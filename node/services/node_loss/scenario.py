@@ -1,5 +1,6 @@
 """The cluster now, and after the scheduler has dealt with the loss of one node. No I/O."""
 
+import copy
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -64,6 +65,13 @@ class Scenario:
         self.call_gaps = CallGaps(facts.state, facts.observed.nodes)
         self.forecast = Forecast(facts.state, facts.observed, facts.now_ms)
         self.forecast.lose(node)
+
+    def as_departure(self) -> "Scenario":
+        """Return the scenario in which the node leaves or is removed, so that the quorum no longer counts its vote."""
+        departure = copy.copy(self)
+        voters = self.facts.voters - {self.node}
+        departure.keeps_quorum = not voters or self.voters_left > len(voters) // 2  # a sole voter hands its vote over
+        return departure
 
     def name_of(self, node: NodeId) -> str:
         """Return a node's name, or its ID if it has been removed."""

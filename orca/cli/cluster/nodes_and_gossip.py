@@ -100,6 +100,7 @@ async def _rm(session: Session, name: str, is_forced: bool, is_confirmed: bool) 
 
     async with session.client() as client:
         await list_volumes_at_stake(client, name, session.console)
+        await warn_of_stopped_writes(client, name, session.console)
         if not is_confirmed:
             await confirm_in_thread(session.console, f"Remove node {name} permanently?")
         _show(await client.remove_node(name, force=is_forced), session.console, _removal)
@@ -120,6 +121,22 @@ async def list_volumes_at_stake(client: "NodeClient", node: str, console: "Conso
         )
     for line in found.volumes:
         console.note(f"  {clean(line)}")
+
+
+async def warn_of_stopped_writes(client: "NodeClient", node: str, console: "Console") -> None:
+    """Print the services that would accept no writes without `node`, and how to avoid that."""
+    from orca.cli.output.text_layout import clean
+    from orca.errors import OrcaError
+
+    try:
+        reply = await client.node_loss(node)
+    except OrcaError:
+        return  # the command itself reports an unknown node or a lost quorum
+    for loss in reply.nodes:
+        for impact in loss.stopped_writes:
+            console.warning(
+                clean(f"without {loss.name}, {impact.subject} {impact.message}. To avoid that, {impact.fix}")
+            )
 
 
 def _removal(removal: "NodeRemoval", console: "Console") -> None:

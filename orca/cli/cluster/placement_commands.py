@@ -223,10 +223,12 @@ async def drain_command(
     import msgspec
     import trio
 
+    from orca.cli.cluster.nodes_and_gossip import warn_of_stopped_writes
     from orca.model.placement_and_drain_view import DrainRequest
 
     async with session.client() as client:
         await _warn_of_unreplicated_data(client, name, session.console)
+        await warn_of_stopped_writes(client, name, session.console)
         request = DrainRequest(reason=reason, deadline_s=deadline_s, with_volumes=with_volumes or msgspec.UNSET)
         reply = await client.care_for(name, "drain", request)
         if not is_detached:

@@ -208,7 +208,7 @@ def _tokens(reply: "TokensReply", console: "Console") -> None:
 )
 async def leave_command(session: Session, is_forced: bool, is_confirmed: bool) -> None:
     """Leave the cluster."""
-    from orca.cli.cluster.nodes_and_gossip import list_volumes_at_stake
+    from orca.cli.cluster.nodes_and_gossip import list_volumes_at_stake, warn_of_stopped_writes
     from orca.cli.confirmation import confirm_in_thread
     from orca.cli.output.progress import ProgressView
     from orca.commands.switch_project import switch_away
@@ -216,6 +216,7 @@ async def leave_command(session: Session, is_forced: bool, is_confirmed: bool) -
     async with session.client(is_about_node=True) as client:
         node = (await client.node()).facts
         await list_volumes_at_stake(client, node.id, session.console)
+        await warn_of_stopped_writes(client, node.id, session.console)
         if not is_confirmed:
             await confirm_in_thread(session.console, f"Take node {node.name} out of the cluster?")
         await switch_away(client, node.id, ProgressView(session.console), is_forced=is_forced)

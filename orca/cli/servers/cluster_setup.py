@@ -10,7 +10,7 @@ from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_a
 from orca.cli.servers.cluster_restore import ClusterRestore
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, install_packages, on_each, read_state, take_over
-from orca.cli.servers.join_plan import check_not_removed, node_names
+from orca.cli.servers.join_plan import check_not_removed, host_name, node_names
 from orca.cli.servers.node_settings import Settings, config_of, inherited, merged, parse_settings, render_settings
 from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports
 from orca.cli.servers.prerequisites import btrfs_warning, buildkit_hint, packages_to_install
@@ -93,6 +93,8 @@ class ClusterSetup:
                 steps.append(f"start orca.service and {action} as the node {self._names[host.label]}")
             if self._is_reconfigured(host):
                 steps.append(f"change {state.config_file} and reload the node")
+            if host in self._new and not state.name and (taken := host_name(host.survey)) in self._members:
+                steps.append(f"keep the node {taken}; if this host replaces it, first run `orca nodes rm {taken}`")
             if host.needs_password:
                 group = self._configs[host].api.admin_group
                 steps.append(f"add {host.user} to the group {group}, which controls the cluster without a password")

@@ -55,6 +55,11 @@ def check_not_removed(states: Mapping[str, NodeState], members: Collection[str])
             )
 
 
+def host_name(survey: Survey) -> str:
+    """Return the hostname in the form of a node's name."""
+    return re.sub(r"[^a-z0-9]+", "-", survey.hostname.partition(".")[0].lower())[:56].strip("-") or "node"
+
+
 def node_names(
     states: Mapping[str, NodeState], surveys: Mapping[str, Survey], taken: Collection[str]
 ) -> dict[str, str]:
@@ -62,9 +67,7 @@ def node_names(
     names = {host: state.name for host, state in states.items() if state.name}
     for host in states:
         if host not in names:
-            base = (
-                re.sub(r"[^a-z0-9]+", "-", surveys[host].hostname.partition(".")[0].lower())[:56].strip("-") or "node"
-            )
+            base = host_name(surveys[host])
             numbered = (base if number == 1 else f"{base}-{number}" for number in itertools.count(1))
             names[host] = next(name for name in numbered if name not in taken and name not in names.values())
     return names

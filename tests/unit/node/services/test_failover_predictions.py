@@ -126,3 +126,14 @@ def test_limited_reader_sees_only_its_own_copies_in_a_pool():
     node = NodeView(facts=FailoverWorld.running().nodes[0], is_leader=False, allocations=0)
     seen = [list(with_pool_reports_of(node, projects).facts.pool.copies) for projects in ((), ("shop",), ("blog",))]
     assert seen == [["shop"], ["shop"], []]
+
+
+@pytest.mark.parametrize("node", ["n-a", "n-b"])
+@pytest.mark.parametrize(
+    ("nodes", "prefer", "stopped"),
+    [("ab", Priority.DURABILITY, ["shop/web"]), ("ab", Priority.AVAILABILITY, []), ("abc", Priority.DURABILITY, [])],
+)
+def test_departure_stops_writes_only_if_a_needed_standby_cannot_be_replaced(node, nodes, prefer, stopped):
+    world = FailoverWorld.running(app(failover=FailoverSpec(standbys=1, prefer=prefer)), nodes=nodes)
+    loss = predict(world, node, voters=frozenset({"n-a"}))
+    assert [impact.subject for impact in loss.stopped_writes] == stopped

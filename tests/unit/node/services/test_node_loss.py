@@ -243,3 +243,14 @@ def test_volume_that_cannot_fail_over_is_sent_to_backups_unless_they_leave_it_ou
 
     (impact,) = about(predict(cluster, cluster.hosts("web")[0]), "data").values()
     assert command in impact.fix
+
+
+@pytest.mark.parametrize("prefer", Priority)
+def test_departure_of_the_last_standby_stops_a_durable_database(prefer):
+    cluster, (primary, standby) = replicated(standbys=1, prefer=prefer)
+    assert not predict(cluster, standby).stopped_writes
+
+    (spare,) = set(NODES) - {primary, standby}
+    cluster.depart(spare)
+    stopped = predict(cluster, standby, voters=frozenset({primary})).stopped_writes
+    assert any("postgres.prefer" in impact.fix for impact in stopped) is (prefer is Priority.DURABILITY)
