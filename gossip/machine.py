@@ -80,7 +80,7 @@ from orca.model.units import Instant
 
 ORCA_TAG: Final = "orca"
 """Members with this tag exchange facts. Its value is their release."""
-_IO_EVENTS: Final = (StreamReceived, StreamReplied, StreamFailed, StallDetected)
+_SWIM_EVENTS: Final = (MetaChanged, StreamReceived, StreamReplied, StreamFailed, StallDetected)
 SIDECAR_TAG: Final = "id"
 """Marks a Serf agent that runs alongside a node, and holds that node's ID.
 
@@ -187,7 +187,7 @@ class Gossip:
             case JoinRequested():
                 self._serf(JoinStarted(), now, out)
                 self._swim(event, now, out)
-            case _ if isinstance(event, _IO_EVENTS):
+            case _ if isinstance(event, _SWIM_EVENTS):
                 self._swim(event, now, out)
             case _ if isinstance(event, _FACTS_EVENTS):
                 self._facts(event, now, out)

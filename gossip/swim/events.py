@@ -27,7 +27,9 @@ class LeaveRequested(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MetaChanged(msgspec.Struct, frozen=True, kw_only=True):
-    """The delegate's `meta` changed and must be broadcast."""
+    """The delegate's `meta` changed and must be broadcast, or this member has moved to `address`."""
+
+    address: Address | None = None
 
 
 class UserSent(msgspec.Struct, frozen=True, kw_only=True):

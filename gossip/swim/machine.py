@@ -134,7 +134,8 @@ class Swim:
         match event:
             case LeaveRequested():
                 self._leave(now)
-            case MetaChanged():
+            case MetaChanged(address=address):
+                self._core.address = address or self._core.address
                 self._transitions.announce(now)
             case UserSent(to=to, payload=payload):
                 self._send_user(to, payload)

@@ -52,12 +52,13 @@ class StateTransitions:
         core.delegate.member_joined(member.view(), now)
 
     def announce(self, now: Instant) -> None:
-        """Broadcast changed local tags with the next incarnation."""
+        """Broadcast changed local tags, or a new address, with the next incarnation."""
         core = self._core
         own = self._own()
         core.incarnation = own.incarnation = own.incarnation + 1
         claim = core.own_alive()
         own.meta = claim.meta
+        own.address = claim.address
         core.broadcast(claim)
         core.changed(ChangeKind.UPDATED, own)
         core.delegate.member_updated(own.view(), now)

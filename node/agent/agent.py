@@ -197,7 +197,7 @@ class Agent:
             announce(view, cluster.addresses.mesh)
             task_status.started(view)
             if proxy_nursery is not None:  # only a daemon with a process of its own can reload
-                nursery.start_soon(self._address.watch, self._reload)
+                nursery.start_soon(self._address.watch, cluster.membership.announce_move, self._reload)
             await self._stop.wait()
             await hand_over_if_host_stops(Handover(context, cluster, self._ingress))
             await drain_node(cluster.local_node, self._ingress, self._proxy, is_reachable=not self._address.problem())

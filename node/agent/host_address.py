@@ -24,7 +24,9 @@ from orca.config import NodeConfig
 from orca.errors import UNREADABLE, OrcaError
 
 _log = structlog.get_logger("orca.node")
-CHECK_S: Final = 2.0
+CHECK_S: Final = 1.0
+ANNOUNCE_S: Final = 0.6
+"""Time for gossip to send the new address."""
 _KEY: Final = b"mesh/host-address"
 
 
@@ -94,13 +96,17 @@ class HostAddress:
             return ""
         return f"its host no longer has the advertised address {self._held.host}" + (host and f", but has {host}")
 
-    async def watch(self, reload: Callable[[], None]) -> None:
-        """Call `reload` once the host has replaced an address that was chosen automatically."""
+    async def watch(self, announce: Callable[[str], None], reload: Callable[[], None]) -> None:
+        """Call `announce` and `reload` once the host has replaced an address that was chosen automatically."""
         while self._held is not None and self._is_automatic:
             await trio.sleep(CHECK_S)
             host = current_address(self._held, _host_addresses())
             if host and host != self._held.host:
                 _log.warning("the host's address has changed; adopting it", old=self._held.host, new=host)
+                # Peers wait for a restarting daemon only while its host responds. At the old address it would look
+                # dead, and they would replace its containers.
+                announce(host)
+                await trio.sleep(ANNOUNCE_S)
                 reload()
                 return
 

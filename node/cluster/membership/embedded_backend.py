@@ -21,7 +21,7 @@ from gossip.serf import (
     RotationProgressed,
     RotationRequested,
 )
-from gossip.swim import PROFILES
+from gossip.swim import PROFILES, MetaChanged
 from gossip.swim_and_serf_messages import Address
 from node.cluster.membership.backend_interface import GossipStatus, Sinks
 from node.cluster.membership.gossip_state_store import GossipStore
@@ -230,6 +230,10 @@ class EmbeddedGossip:
     def tell(self, event: FactsEvent) -> None:
         """Submit a facts event without blocking."""
         self._running.submit(event)
+
+    def announce_move(self, host: str) -> None:
+        """Tell the members to reach this one at `host`. Does not block."""
+        self._running.submit(MetaChanged(address=Address(host, self._address.port)))
 
     def leave(self) -> None:
         """Announce that this node is leaving. Does not block."""

@@ -389,6 +389,11 @@ class Membership:
         """Return a codec with the current keys, for pings outside the protocol."""
         return PacketCodec(self.ring.codec_ring)
 
+    def announce_move(self, host: str) -> None:
+        """Tell the other nodes this host's new address. A sidecar agent speaks for itself. Does not block."""
+        if isinstance(self._backend, EmbeddedGossip):
+            self._backend.announce_move(host)
+
     def leave(self) -> None:
         """Announce that this node is leaving. Does not block."""
         self._backend.leave()

@@ -41,8 +41,8 @@ def lease(monkeypatch):
 async def reloads(address):
     calls = []
     with trio.move_on_after(60):
-        await address.watch(lambda: calls.append("reload"))
-    return bool(calls)
+        await address.watch(calls.append, lambda: calls.append("reload"))
+    return calls
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ async def test_automatic_address_is_followed_also_after_a_boot_without_a_lease(c
     running = HostAddress(config, store)
     assert not await reloads(running)
     lease("10.0.0.103")
-    assert await reloads(running)
+    assert await reloads(running) == ["10.0.0.103", "reload"]
     assert HostAddress(config, store).config.gossip.advertise == "10.0.0.103"
 
     lease("")
