@@ -106,7 +106,7 @@ class SpecsQuery(_Params, frozen=True):
     ticket: Annotated[int, Meta(ge=0, le=2**53, description="From `POST /v1/deploy-tickets`")] = 0
 
 
-class SecretsQuery(_Params, frozen=True):
+class SecretsQuery(ReadQuery, frozen=True):
     """Parameters of `GET /v1/secrets`."""
 
     project: _Project | None = None

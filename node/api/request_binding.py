@@ -35,7 +35,9 @@ class RequestBinder:
         if not given or len(given) > NAME_MAX or given.startswith(RESERVED_PREFIXES):
             return values  # an invalid ID is rejected when it is proposed
 
-        if self._reader.current_state().schema < SchemaGate.BOUND_REQUESTS:
+        state = self._reader.current_state()
+        if state.schema < SchemaGate.BOUND_REQUESTS and len(state.nodes) > 1:
+            # Another caller may just have used the ID on another node.
             with suppress(OrcaError):  # without a quorum, the change fails too
                 await self._reader.catch_up()
         bound = bound_id(actor, given, _canonical(request, content))

@@ -64,6 +64,7 @@ def test_permanently_lost_quorum_is_recovered_from_a_survivor() -> None:
         shown = survivors[0].cli("quorum").out
         assert "0 of 3 voters alive, 3 wanted" in shown
         assert "no quorum: workloads keep running, but no changes can be made" in shown
+        assert "no quorum: this node cannot reach 3 of the 3 voters" in survivors[0].cli("cordon", leader.name).err
         epoch = re.search(r"epoch (\d+)", shown)
         until(lambda: "quorum-at-risk:cluster" in survivors[0].cli("alerts").out, "the alert fires", SETTLE_S)
 
@@ -85,6 +86,7 @@ def test_permanently_lost_quorum_is_recovered_from_a_survivor() -> None:
         assert len(epochs) == 1, "the returning nodes adopt the new epoch"
         cluster.write("kept", "together")
         cluster.wait_values("kept", ["before", "recovered", "together"])
+        assert "changes-discarded" not in survivors[0].cli("alerts").out
 
 
 def test_nonvoter_of_two_nodes_can_recover_alone_and_the_other_follows_on_return() -> None:
@@ -93,9 +95,13 @@ def test_nonvoter_of_two_nodes_can_recover_alone_and_the_other_follows_on_return
         (other,) = (node for node in cluster.nodes if node is not leader)
         cluster.write("kept", "before")
         cluster.wait_values("kept", ["before"])
+        other.kill()
+        cluster.write("kept", "discarded")
         leader.kill()
+        other.start()
         until(lambda: other.cli("quorum", "recover", "--yes").code == 0, "the non-voter forces a new quorum", SETTLE_S)
         cluster.write("kept", "recovered")
         leader.start()
         cluster.wait_values("kept", ["before", "recovered"])
         assert cluster.wait_settled(1) is other, "the recovered node remains the leader"
+        until(lambda: "changes-discarded" in other.cli("alerts").out, "the discarded write raises an alert", SETTLE_S)

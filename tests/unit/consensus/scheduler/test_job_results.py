@@ -4,7 +4,9 @@ import pytest
 
 from consensus.state.commands import (
     AcceptEmptyVolumes,
+    AdmitNode,
     DrainNode,
+    RaiseSchema,
     RemoveNode,
     RestartService,
     ScaleService,
@@ -138,3 +140,16 @@ def test_nothing_is_recorded_until_every_node_can_read_it():
     raise_schema(cluster)
     cluster.think_all()
     assert [one.phase for one in cluster.record().results] == [Phase.COMPLETED]
+
+
+@pytest.mark.parametrize(
+    ("schema", "phase", "error"),
+    [(6, Phase.COMPLETED, ""), (6, Phase.FAILED, ""), (6, Phase.RUNNING, "conflict"), (5, Phase.COMPLETED, "conflict")],
+)
+def test_finished_job_does_not_keep_its_node_from_being_removed(schema, phase, error):
+    cluster, replica = finished(make_spec(restart=KINDS["job"]), phase)
+    for node in cluster.nodes:
+        cluster.apply(AdmitNode(node=node.id, name=node.name, at_ms=cluster.at_ms, schema=schema))
+    cluster.do(RaiseSchema, to=schema)
+    removal = RemoveNode(request_id="rm", actor="ann", at_ms=cluster.at_ms, node=replica.node)
+    assert cluster.apply(removal).error == error

@@ -1,8 +1,10 @@
 """`plan`, `--if-lost` and the advice in an outage, for projects that fail over or should."""
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.scheduler.forecast import Forecast
+from consensus.state.volume_queries import describe_losses
 from node.app_data.outage_recovery import recovery_advice
 from node.services.deploy_warnings import protection_warnings
 from node.services.failover_preview import failover_plans
@@ -137,3 +139,13 @@ def test_departure_stops_writes_only_if_a_needed_standby_cannot_be_replaced(node
     world = FailoverWorld.running(app(failover=FailoverSpec(standbys=1, prefer=prefer)), nodes=nodes)
     loss = predict(world, node, voters=frozenset({"n-a"}))
     assert [impact.subject for impact in loss.stopped_writes] == stopped
+
+
+def test_missing_data_of_a_project_with_a_history_names_the_restore():
+    world = FailoverWorld.running(app(failover=FailoverSpec(standbys=0)), schema=5)
+    volume = world.state.volumes["shop/data"]
+    locations = tuple(replace(location, lost_at_ms=world.at_ms) for location in volume.locations)
+    world.state.volumes[volume.id] = replace(volume, locations=locations)
+    service = world.state.services["shop/web"]
+    assert "`orca restore shop --at TIME`" in describe_losses(world.state, service.spec)
+    assert "`orca restore shop --at TIME`" in recovery_advice(world.state, service, world.observed.nodes)

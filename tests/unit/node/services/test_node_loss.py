@@ -250,7 +250,6 @@ def test_departure_of_the_last_standby_stops_a_durable_database(prefer):
     cluster, (primary, standby) = replicated(standbys=1, prefer=prefer)
     assert not predict(cluster, standby).stopped_writes
 
-    (spare,) = set(NODES) - {primary, standby}
-    cluster.depart(spare)
+    cluster.nodes = tuple(node for node in cluster.nodes if node.id in {primary, standby})
     stopped = predict(cluster, standby, voters=frozenset({primary})).stopped_writes
     assert any("postgres.prefer" in impact.fix for impact in stopped) is (prefer is Priority.DURABILITY)

@@ -208,7 +208,9 @@ async def test_directory_of_another_cluster_is_not_joined() -> None:
 
 async def test_name_that_is_taken_is_rejected() -> None:
     member = Member()
-    assert "--name" in await refused(member, order(member.make_token(), name="founder"), ConflictError)
+    message = await refused(member, order(member.make_token(), name="founder"), ConflictError)
+    assert "--name" in message
+    assert "`orca nodes rm founder`" in message
 
 
 async def test_ten_thousand_wrong_tokens_never_reach_the_log_and_a_right_one_from_elsewhere_gets_in() -> None:
