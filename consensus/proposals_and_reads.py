@@ -156,7 +156,10 @@ class RequestDriver:
             return self._with_lost_quorum(failure)
         if failure is not None:
             return failure
-        assert promise.outcome is not None, "applied command has no outcome"
+        if promise.outcome is None:
+            return ProposalLostError(
+                "this node was rebuilding its state and missed the result; check the current state"
+            )
         return promise.outcome
 
     async def change_membership(self, change: MembershipChange, *, deadline_s: float = 30.0) -> None:

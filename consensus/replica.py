@@ -169,7 +169,10 @@ class Replica:
             if entry.payload and entry.kind is EntryKind.NORMAL:
                 apply(state, entry.index, decode_command(entry.payload))
             last_index = entry.index
-        if last_index >= max(self._rebuild_through, self.raft.reported_commit_index, self.raft.commit_index):
+
+        # The log of a forced recovery may be shorter than the discarded one.
+        is_recent = last_index >= self._rebuild_through or state.epoch > self.state.epoch
+        if is_recent and last_index >= max(self.raft.reported_commit_index, self.raft.commit_index):
             self._replace_state(state)
 
     def restore(self, snapshot: Snapshot) -> None:
@@ -188,8 +191,9 @@ class Replica:
         """
         self._founders = frozenset()
         is_same_epoch = loaded.hard_state.epoch == self.raft.epoch
-        self._rebuilt = ClusterState() if is_same_epoch and not applied else None
-        self._rebuild_through = self.raft.reported_commit_index
+        # A blank log may be filled from its first entry. On top of the old state, that would keep discarded changes.
+        self._rebuilt = None if loaded.last_index else ClusterState()
+        self._rebuild_through = self.raft.reported_commit_index if is_same_epoch else self.raft.applied_index
         self.reload_log(loaded, applied)
         self._must_compact = must_compact
 
