@@ -14,7 +14,7 @@ from consensus.state.request_ids import REUSED, bound_id, first_actor, is_reused
 from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import RESERVED_PREFIXES
 from node.core.state_freshness import StateReader
-from orca.errors import UNREADABLE, ConflictError, OrcaError
+from orca.errors import UNREADABLE, ConflictError
 from orca.http import Request
 from orca.model.ids import RequestId
 
@@ -35,11 +35,9 @@ class RequestBinder:
         if not given or len(given) > NAME_MAX or given.startswith(RESERVED_PREFIXES):
             return values  # an invalid ID is rejected when it is proposed
 
-        state = self._reader.current_state()
-        if state.schema < SchemaGate.BOUND_REQUESTS and len(state.nodes) > 1:
+        if self._reader.current_state().schema < SchemaGate.BOUND_REQUESTS:
             # Another caller may just have used the ID on another node.
-            with suppress(OrcaError):  # without a quorum, the change fails too
-                await self._reader.catch_up()
+            await self._reader.catch_up_if_possible()
         bound = bound_id(actor, given, _canonical(request, content))
         return msgspec.structs.replace(values, request_id=self._choose(actor, given, bound))
 

@@ -1,10 +1,12 @@
 """Report how fresh this node's view of the replicated state is, and wait for a fresher one."""
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from orca.clock_rng_ids import Clock
+from orca.errors import OrcaError
 from orca.model.core_api_view import Observation
 from orca.model.ids import LogIndex, NodeId, StateRevision
 from orca.model.units import Instant
@@ -41,6 +43,11 @@ class StateReader:
         asked_at = self._clock.now()
         await self._replica.read_barrier()
         self._caught_up_at = max(asked_at, self._caught_up_at or asked_at)
+
+    async def catch_up_if_possible(self) -> None:
+        """Catch up before a change, which itself reports a missing quorum."""
+        with suppress(OrcaError):
+            await self.catch_up()
 
     async def wait_state(self, revision: StateRevision) -> None:
         """Wait until the state is at `revision` or later."""

@@ -411,6 +411,9 @@ class FakeControl(FakeBlobs):
         if self.reject:
             raise self.reject.pop(0)
 
+    async def catch_up_if_possible(self) -> None:
+        await trio.lowlevel.checkpoint()
+
     def current_state(self):
         return self.admitted.state
 

@@ -8,7 +8,17 @@ import pytest
 
 from gossip.codec.frames import decode_message
 from gossip.events import StreamReplied, Tick
-from gossip.swim import LAN, JoinRequested, LeaveRequested, MemberState, OpenStream, PacketReceived, SendPacket, Swim
+from gossip.swim import (
+    LAN,
+    JoinRequested,
+    LeaveRequested,
+    MemberState,
+    MetaChanged,
+    OpenStream,
+    PacketReceived,
+    SendPacket,
+    Swim,
+)
 from gossip.swim.suspicion import Suspicion, suspicion_min_s, suspicion_timeout_s
 from gossip.swim_and_serf_messages import Ack, Address, Alive, Dead, IndirectPing, Nack, Ping, Suspect
 from orca.model.units import Instant
@@ -281,6 +291,15 @@ def test_name_of_a_dead_member_is_reclaimable_only_after_the_delay(reclaim_s: fl
     assert (member.address == other.address) is is_taken
     assert bool(peers[0].upper.conflicts) is not is_taken
     world.tell(other, LeaveRequested())
+
+
+def test_running_member_announces_its_new_address() -> None:
+    world = World(seed=9, config=msgspec.structs.replace(LAN, follows_moves=True))
+    peers = world.group(3)
+    address = Address("10.9.9.9", 7946)
+    world.tell(peers[2], MetaChanged(address=address))
+    world.run(0.5)
+    assert [peer.swim.member("m2").address for peer in peers] == [address] * 3
 
 
 @pytest.mark.parametrize("down_s", [0.0, 3.0, 15.0])

@@ -23,7 +23,7 @@ class Cluster:
     def current_state(self):
         return self.state
 
-    async def catch_up(self):
+    async def catch_up_if_possible(self):
         pass
 
     async def bind(self, actor, value, node=None):
