@@ -1,0 +1,27 @@
+"""The leader's host gets another address, as by DHCP."""
+
+import pytest
+
+from tests.support.hosts.cluster import running_cluster
+from tests.support.waiting import until
+from tests.system.test_tunnels import doctor, wait_for_tunnels
+
+
+@pytest.mark.parametrize("transport", ["vxlan", "wireguard"])
+def test_links_and_tunnels_follow_the_new_address(transport):
+    with running_cluster([None] * 3, configure=lambda host: host.use_transport(transport)) as cluster:
+        moved, other, _ = cluster.hosts
+        wait_for_tunnels(cluster.hosts)
+        new = moved.address.rpartition(".")[0] + ".101"
+        moved.network.run("ip", "addr", "del", f"{moved.address}/24", "dev", "eth0")
+        moved.network.run("ip", "addr", "add", f"{new}/24", "dev", "eth0")
+        moved.network.plug()
+
+        def is_adopted():
+            reply = doctor(other)
+            tunnels = [node.get("report", {}).get("tunnel", {}) for node in reply.get("nodes", [])]
+            paths = [path for tunnel in tunnels for path in tunnel.get("paths", [])]
+            working = [path for path in paths if path["kind"] != "relay" and path["address"].startswith(f"{new}:")]
+            return len(working) == 2 and all(finding["severity"] != "error" for finding in reply["findings"])
+
+        until(is_adopted, "both peers reach the new address")
