@@ -38,7 +38,7 @@ from consensus.raft import (
     collect_write,
     recovery_write,
 )
-from consensus.raft.events import Restarted
+from consensus.raft.events import Restarted, Stalled
 from consensus.replica import (
     Accepted,
     Apply,
@@ -71,6 +71,8 @@ BATCH_MAX = 1024
 RETRY_S = 1.0
 RELOAD_S_MAX = 4.0
 """Upper bound of the backoff, starting at `RETRY_S`, between attempts to use a failed disk."""
+_STALL_S = 0.1
+_LONG_PLAN_S = 0.005
 _FAILED = (StoreCorruptError, StoreStalledError)
 MESSAGES_MAX = 4096
 """Queue limit for peer messages that wait for the local disk. The oldest are dropped, and Raft resends them."""
@@ -293,10 +295,10 @@ class ReplicaDriver(RequestDriver):
         )
         timeout_s = max(0.0, deadline - self._clock.now())
         pause_s = self._pause_until - self._clock.now()
-        wake_at_ms = self._replica.plan_wake_at_ms()
+        wake_at_ms = self._replica.plan_due_at_ms()
         if pause_s > 0:
             timeout_s = min(timeout_s, pause_s)
-        elif wake_at_ms is not None and self._replica.is_leader:
+        elif wake_at_ms is not None:
             timeout_s = min(timeout_s, max(0.0, (wake_at_ms - self._clock.wall()) / 1000))
         if not (self._is_inbox_due or self._events or self._log_replacement or self._reloaded):
             with trio.move_on_after(timeout_s):
@@ -383,6 +385,8 @@ class ReplicaDriver(RequestDriver):
             await self._step(self._events.popleft())
         deadline = self._replica.deadline()
         if deadline is not None and self._clock.now() >= deadline:
+            if self._clock.now() >= deadline + _STALL_S:
+                await self._step(Stalled())
             await self._step(Tick())
         batch = self._take_batch()
         while batch:
@@ -395,12 +399,21 @@ class ReplicaDriver(RequestDriver):
             self._is_compacting = True
             trio.lowlevel.spawn_system_task(self._compact, self._replica.raft, self._replica.compaction())
         if self._clock.now() >= self._pause_until:
-            plan = self._replica.plan(self._observed_state(), self._clock.wall())
+            plan = self._plan()
             duty = self._replica.next_leader_task(self._clock.now(), self._clock.wall())
             for proposal in (plan, duty):
                 if proposal is not None:
                     await self._step(proposal)
                     self._wake.set()
+
+    def _plan(self) -> Proposed | None:
+        """Plan, then leave the other tasks as much time. Otherwise each of their steps would wait for a plan."""
+        began_at = self._clock.now()
+        plan = self._replica.plan(self._observed_state(), self._clock.wall())
+        took_s = self._clock.now() - began_at
+        if took_s > _LONG_PLAN_S:
+            self._pause_until = Instant(self._clock.now() + min(took_s, RETRY_S))
+        return plan
 
     async def _compact(self, raft: RaftMachine, make: Callable[[], SnapshotTaken]) -> None:
         """Snapshot the state as it was when compaction started; commands are applied concurrently."""

@@ -43,7 +43,7 @@ from consensus.raft import (
     Event as RaftEvent,
 )
 from consensus.scheduler.observed_state import ObservedState
-from consensus.scheduler.planner import Planner
+from consensus.scheduler.planner import AT_ONCE, Planner
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, decode_command, encode_command
@@ -58,6 +58,8 @@ Event: TypeAlias = RaftEvent
 Effect: TypeAlias = RaftEffect
 
 
+REVIEWS_MAX: Final = 50
+"""Services per plan. The node does nothing else while it plans, and these take some tens of milliseconds."""
 _SNAPSHOT_SHARE: Final = 4
 """Compaction waits until the log reaches a quarter of the snapshot's size, to limit write amplification."""
 
@@ -92,7 +94,7 @@ class Replica:
         self.node = node
         self.state = ClusterState() if loaded.snapshot is None else decode_snapshot(loaded.snapshot.payload)
         self.raft = RaftMachine(node, voters, loaded, RaftConfig(), rng)
-        self.planner = Planner()
+        self.planner = Planner(REVIEWS_MAX)
         self.blocked: dict[ServiceId, str] = {}
         self._ids = ids
         self._rng = rng
@@ -181,7 +183,7 @@ class Replica:
 
     def _replace_state(self, state: ClusterState) -> None:
         self.state, self._rebuilt = state, None
-        self.planner = Planner()
+        self.planner = Planner(REVIEWS_MAX)
         self._is_dirty = True
 
     def replace_log(self, loaded: LoadedLog, applied: LogIndex, *, must_compact: bool = False) -> None:
@@ -278,6 +280,12 @@ class Replica:
     def plan_wake_at_ms(self) -> WallMs | None:
         """Return when to plan again even if nothing changes."""
         return self._plan_wake_at_ms
+
+    def plan_due_at_ms(self) -> WallMs | None:
+        """Return when `plan` next has work to do, or None if that takes an event."""
+        if not self.is_leader or self._plan_in_flight is not None:
+            return None
+        return AT_ONCE if self._is_dirty else self._plan_wake_at_ms
 
     @property
     def is_compaction_due(self) -> bool:

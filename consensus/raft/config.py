@@ -20,6 +20,9 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     7 messages per second plus replies, which is most of an idle group's cost, and let the leader be 0.45 s late. They
     do not affect how fast a dead leader is detected.
 
+    Stalls. A node that was too busy to listen gives its peers another chance, unless they have been silent for
+    `stall_s_max`. All nodes apply a large command at the same time, and would otherwise blame each other.
+
     Restarts. A restarted voter waits up to `restart_wait_s` for voters that do not respond before it trusts its disk
     (`rollback_recovery`). That covers a few attempts to connect, and delays only a group that has lost another voter.
 
@@ -38,6 +41,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     heartbeat_s: float = 0.3
     election_timeout_s: float = 0.75
+    stall_s_max: float = 5.0
     restart_wait_s: float = 5.0
     append_entries_max: int = 1024
     append_bytes_max: int = 512 * 2**10

@@ -8,7 +8,7 @@ from consensus.raft.events import TransferRequested
 from consensus.raft.machine_base import NO_TIMER, Role
 from consensus.raft.membership import MembershipChanges
 from consensus.raft.messages import PreVote, PreVoteReply, RequestVote, TimeoutNow, VoteReply
-from consensus.raft.quorum import VoteResult, VoteTally
+from consensus.raft.quorum import VoteResult, VoteTally, reached_by_quorum
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 
@@ -149,11 +149,25 @@ class Elections(MembershipChanges):
             return False
         return self._now - self._leader_contact_at < self.config.election_timeout_s
 
+    def _on_stalled(self) -> None:
+        """Put off the verdict on silent peers. Safety never depends on these timers."""
+        oldest = self._now - self.config.stall_s_max
+        if self.is_leader:
+            if reached_by_quorum([self._contact_at(voter) for voter in self.membership.voters]) > oldest:
+                self._excused_until = Instant(self._now + self.config.election_timeout_s)
+        elif self._leader is not None and self._leader_contact_at > oldest:
+            self._elect_at = max(self._elect_at, Instant(self._now + self.config.heartbeat_s))
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether this node still leads only because its own stall may explain the silence of a quorum."""
+        return self.is_leader and self._now < self._excused_until and not self._has_quorum_contact()
+
     # The leader's timer.
 
     def _on_heartbeat_timeout(self) -> None:
         """Send heartbeats, or step down if no quorum responds, since another leader may exist (§6.2)."""
-        if not self._has_quorum_contact() and not self._fall_back():
+        if not self._has_quorum_contact() and not self.is_in_doubt and not self._fall_back():
             self._note(f"stepping down: no response from a quorum for {self.config.election_timeout_s:g} s")
             self._become_follower(self.term, None)
             return

@@ -23,6 +23,10 @@ class Restarted(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[NodeId, ...] = ()
 
 
+class Stalled(msgspec.Struct, frozen=True, kw_only=True):
+    """The node was too busy to meet its deadline, so it has neither sent nor read messages. Precedes the late Tick."""
+
+
 class MessageReceived(msgspec.Struct, frozen=True, kw_only=True):
     """A message from `sender`, as identified by the transport."""
 
@@ -142,6 +146,7 @@ class SaveFailed(msgspec.Struct, frozen=True, kw_only=True):
 Event: TypeAlias = (
     Tick
     | Restarted
+    | Stalled
     | MessageReceived
     | MessagesReceived
     | Proposed

@@ -17,6 +17,7 @@ from consensus.raft.events import (
     SaveFailed,
     SnapshotLearned,
     SnapshotTaken,
+    Stalled,
     Tick,
     TransferRequested,
 )
@@ -114,6 +115,8 @@ class RaftMachine(FeedCatchup):
                 self._on_proposals(event.proposals if isinstance(event, ProposedMany) else (event,))
             case Tick():
                 self._on_tick()
+            case Stalled():
+                self._on_stalled()
             case Restarted():
                 self._on_restarted(event.nodes)
             case ReadRequested():

@@ -124,6 +124,7 @@ class RaftCore:
         self._role = Role.FOLLOWER
         self._leader: NodeId | None = None
         self._leader_contact_at = Instant(float("-inf"))
+        self._excused_until = Instant(float("-inf"))
         self._is_outranked = False
         self._is_passive = False
         self._has_started = False

@@ -24,6 +24,7 @@ from consensus.state.handlers.plans import apply_plan
 from consensus.state.handlers.revisions import add_revision, next_revision
 from consensus.state.host_ties import choose_home
 from consensus.state.replicated_data.lookup import group_of_service
+from consensus.state.tracked_table import TrackedTable
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.failover import ChangeReport, CopyReport, PoolReport, SnapshotId
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, display_name, split_service_id
@@ -58,7 +59,7 @@ class Forecast:
     def __init__(self, state: ClusterState, observed: ObservedState, now_ms: WallMs) -> None:
         self.state, copied = copy_inputs(state, observed)
         self.planner = Planner()
-        self._versions: Counter[ServiceId] = Counter()
+        self._versions = TrackedTable[ServiceId, int]()
         self._observed = replace(copied, status_versions=self._versions)
         self._now_ms = now_ms
         self._numbers = itertools.count()
@@ -206,7 +207,7 @@ class Forecast:
             self._report(one, Phase.COMPLETED if self.state.spec_of(one).is_job else Phase.RUNNING)
 
     def _report(self, one: Allocation, phase: Phase) -> None:
-        self._versions[one.service] += 1
+        self._versions[one.service] = self._versions.changes + 1
         self._observed.statuses[one.id] = AllocationStatus(
             allocation=one.id,
             service=one.service,

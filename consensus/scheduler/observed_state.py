@@ -16,7 +16,7 @@ class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
 
     `departed` holds the time since which each formerly live node has been unreachable, and `host_responses`
     when its host last responded since then. `status_versions` holds a number per service that changes whenever its
-    statuses do, or is None if versions are not tracked. `runtime_outages` holds the time since which a live node's
+    statuses do; only a `TrackedTable` saves work. `runtime_outages` holds the time since which a live node's
     runtime has been unavailable, and `stable_since` when a live node last returned, restarted or recovered.
     `last_facts` are those that the `departed` nodes last reported.
     """

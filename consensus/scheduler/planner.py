@@ -5,11 +5,11 @@
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from consensus.scheduler.context import SchedulingContext, build_context
+from consensus.scheduler.context import SchedulingContext, build_context, earliest
 from consensus.scheduler.data_controller import DataController
 from consensus.scheduler.data_controllers import CONTROLLERS, controller_of
 from consensus.scheduler.failover.controller import plan_failover
@@ -26,7 +26,7 @@ from consensus.scheduler.reconciliation.global_services import reconcile_global
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult, leftovers, reconcile
 from consensus.scheduler.reconciliation.rollout_progress import evaluate_rollout
 from consensus.scheduler.reconciliation.upcoming_replicas import slots_to_announce
-from consensus.scheduler.serving_revision import serving_revision
+from consensus.scheduler.review_queue import ReviewQueue, may_idle
 from consensus.state.backup_queries import restore_hold
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands import CommitPlan, Eviction, Move, RolloutUpdate
@@ -38,12 +38,14 @@ from orca import compat
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.core_api_view import RolloutState
-from orca.model.ids import AllocationId, NodeId, ServiceId, service_id
+from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.plan_view import PlacementPreview
 from orca.model.spec import ServiceSpec
 from orca.model.storage import local_volumes, volumes_of
 from orca.model.units import WallMs
 
+AT_ONCE: Final = WallMs(0)
+"""A wake-up time that has passed, even if the clock is set back."""
 REASONS_SHOWN: Final = 10
 """The number of nodes listed by name in a reason; the rest are only counted."""
 
@@ -64,37 +66,27 @@ class _Draft(msgspec.Struct, kw_only=True):
     stops: list[AllocationId] = []
     rollouts: list[RolloutUpdate] = []
     evictions: list[Eviction] = []
-    blocked: dict[ServiceId, str] = {}
-    wakes: list[WallMs] = []
     volumes: set[str] = set()
     """Mounted by the replicas in `placements`."""
     results: dict[ServiceId, tuple[JobResult, ...]] = {}
     moves: list[Move] = []
     groups: dict[DataController, dict[ServiceId, GroupRecord]] = {}
-    repair_at_ms: WallMs | None = None
 
     def size(self) -> int:
         """Return the number of allocations that the plan changes."""
         return len(self.placements) + len(self.stops) + len(self.forgets) + len(self.evictions) + len(self.moves)
 
 
-_Inputs: TypeAlias = tuple[object, ...]
-
-
-class _IdleService(msgspec.Struct, frozen=True):
-    """An idle service: the inputs that showed it to be idle, and when that result expires."""
-
-    record: ServiceRecord
-    inputs: _Inputs
-    until_ms: WallMs | None
-
-
 class Planner:
-    """Computes successive plans for one state object. Use a new planner when that object is replaced."""
+    """Computes successive plans for one state object. Use a new planner when that object is replaced.
 
-    def __init__(self) -> None:
+    Each plan reviews at most `reviews_max` services, and leaves the rest to the following ones.
+    """
+
+    def __init__(self, reviews_max: int | None = None) -> None:
         self.fleet = NodeTable()
-        self._idle: dict[ServiceId, _IdleService] = {}
+        self._reviews = ReviewQueue()
+        self._reviews_max = reviews_max
 
     def plan(
         self,
@@ -122,29 +114,25 @@ class Planner:
         if (relocation := _end_groups(situation) or failover.command) is not None:
             return Plan(command=relocation, blocked={}, wake_at_ms=None)
         draft = _Draft(forgets=list(leftovers(state, beliefs.statuses)))
-        services = (name for name, record in state.services.items() if only is None or record.spec.project in only)
-        for service in sorted(services, key=lambda name: _planning_order(state.services[name])):
+        reviews = self._reviews
+        for record in reviews.due(situation, only, self._reviews_max):
             if draft.size() >= changes_max:
                 break  # the next plan follows immediately and covers the rest
-            if any(state.allocations[one.allocation].service == service for one in draft.evictions):
+            if any(state.allocations[one.allocation].service == record.id for one in draft.evictions):
                 continue  # the next plan replaces the evicted allocations
-            if hold := restore_hold(state, service):
-                draft.blocked[service] = hold
-                continue
-            record = state.services[service]
             if draft.volumes and any(one.id in draft.volumes for one in local_volumes(record.spec)):
                 continue  # the next plan knows where the volume went
-            inputs = self._inputs(situation, beliefs, record)
-            rest = self._idle.pop(service, None)
-            if not _is_still_idle(rest, record, inputs, now_ms):
-                rest = self._plan_service(situation, beliefs, record, ids, draft, changes_max, inputs)
-            if rest is not None:
-                self._idle[service] = rest
-                draft.wakes += [] if rest.until_ms is None else [rest.until_ms]
+            reviews.begin(record.id)
+            if hold := restore_hold(state, record.id):
+                reviews.blocked[record.id] = hold
+            else:
+                self._plan_service(situation, record, ids, draft, changes_max)
+
         is_empty = not (draft.size() or draft.rollouts or draft.results or draft.groups)
-        balanced = balance(situation, fleet) if is_empty and not draft.wakes else Balance()
+        if is_empty and reviews.is_cut_short:
+            return Plan(command=None, blocked=dict(reviews.blocked), wake_at_ms=AT_ONCE)
+        balanced = balance(situation, fleet) if is_empty and not reviews.wakes else Balance()
         is_empty = is_empty and not (balanced.moves or balanced.is_over)
-        draft.wakes += filter(None, (balanced.wake_at_ms, draft.repair_at_ms, failover.wake_at_ms))
         command = CommitPlan(
             base=state.revision,
             at_ms=now_ms,
@@ -160,42 +148,15 @@ class Planner:
         )
         for controller, groups in draft.groups.items():
             command = controller.with_groups(command, groups)
-        wake_at_ms = min(draft.wakes, default=None)
-        return Plan(command=None if is_empty else command, blocked=draft.blocked, wake_at_ms=wake_at_ms)
-
-    def _inputs(self, situation: SchedulingContext, beliefs: ObservedState, record: ServiceRecord) -> _Inputs | None:
-        """Return the cache key for a service's needs, apart from its record and the time; None if unknown."""
-        versions, replicas = beliefs.status_versions, situation.state.allocation_table
-        specs = (one.spec for one in (record.current, serving_revision(record)) if one and not one.spec.is_job)
-        if versions is None or _has_controller(situation, record) or any(map(situation.colocation.applies_to, specs)):
-            return None
-        project = record.spec.project
-        others = [service_id(project, one.service) for one in record.spec.depends_on]
-        return (
-            self.fleet.version,
-            situation.state.schema,
-            situation.state.settings.rebalancing,
-            situation.leads_since_ms,
-            situation.switching,
-            situation.state.failover.get(project),
-            tuple(situation.places.away.items()),
-            tuple(beliefs.host_responses.items()),
-            tuple(beliefs.runtime_outages.items()),
-            *((replicas.version_of(one), versions.get(one, 0)) for one in (record.id, *others)),
-            *(situation.state.services.get(one) for one in others),
+        wake_at_ms = earliest(
+            *reviews.wakes.values(), *reviews.repairs.values(), balanced.wake_at_ms, failover.wake_at_ms
         )
+        return Plan(command=None if is_empty else command, blocked=dict(reviews.blocked), wake_at_ms=wake_at_ms)
 
     def _plan_service(
-        self,
-        situation: SchedulingContext,
-        beliefs: ObservedState,
-        record: ServiceRecord,
-        ids: IdSource,
-        draft: _Draft,
-        changes_max: int,
-        inputs: _Inputs | None,
-    ) -> _IdleService | None:
-        """Add the changes that `record` needs to `draft`; return a cache entry if there are none."""
+        self, situation: SchedulingContext, record: ServiceRecord, ids: IdSource, draft: _Draft, changes_max: int
+    ) -> None:
+        """Add the changes that `record` needs to `draft`."""
         need = _reconcile(situation, record, ids, draft)
         room = max(0, changes_max - draft.size())
         again: list[Allocation] = []
@@ -222,7 +183,7 @@ class Planner:
             evictions, waits = plan_evictions(situation, self.fleet, record, wants, len(again) + len(placed))
             obstacle = Blocker(reason=waits) if waits else obstacle
         if obstacle.reason:
-            draft.blocked[record.id] = obstacle.reason
+            self._reviews.blocked[record.id] = obstacle.reason
         update, wake = evaluate_rollout(situation, record, need, obstacle)
         draft.rollouts += [update] if update is not None else []
         if update is None or update.state is not RolloutState.FAILED:
@@ -231,15 +192,28 @@ class Planner:
                 draft.volumes.update(one.id for one in local_volumes(record.spec))
             draft.stops += need.stops
             draft.evictions += evictions
-        wakes = [at for at in (wake, need.matures_at_ms, need.changes_at_ms) if at is not None]
-        draft.wakes += wakes
+
+        if (wake_at_ms := earliest(wake, need.matures_at_ms, need.changes_at_ms)) is not None:
+            self._reviews.wakes[record.id] = wake_at_ms
         changes = need.slots or need.base_slots or need.stops or need.forgets or record.id in draft.results
         acts = changes or obstacle.reason or need.is_moving or update is not None
         is_steady = (need.is_settled or record.rollout.state is RolloutState.FAILED) and not changes and update is None
-        is_repairing = is_steady and not _has_controller(situation, record) and _plan_repair(situation, record, draft)
-        if acts or is_repairing or inputs is None:
-            return None
-        return _IdleService(record, inputs, min(wakes, default=None))
+        is_repairing = (
+            is_steady and not _has_controller(situation, record) and self._plan_repair(situation, record, draft)
+        )
+        if not (acts or is_repairing) and may_idle(situation, record):
+            self._reviews.restless.remove(record.id)
+
+    def _plan_repair(self, situation: SchedulingContext, record: ServiceRecord, draft: _Draft) -> bool:
+        """Add the next move of a service to `draft`; return whether it has one, now or later."""
+        repair = repair_placement(situation, record)
+        if repair.move is not None:
+            draft.moves.append(repair.move)
+            spec = situation.state.spec_of(situation.state.allocations[repair.move.allocation])
+            situation.places.fleet.add(repair.move.node, spec)  # so that no other move counts on that capacity
+        elif repair.is_pending and (at_ms := situation.colocation.next_stable_at_ms()) is not None:
+            self._reviews.repairs[record.id] = at_ms
+        return repair.move is not None or repair.is_pending
 
 
 def _reconcile(situation: SchedulingContext, record: ServiceRecord, ids: IdSource, draft: _Draft) -> ReconcileResult:
@@ -263,18 +237,6 @@ def _end_groups(situation: SchedulingContext) -> CommitPlan | None:
 
 def _has_controller(situation: SchedulingContext, record: ServiceRecord) -> bool:
     return controller_of(situation.state, record) is not None
-
-
-def _plan_repair(situation: SchedulingContext, record: ServiceRecord, draft: _Draft) -> bool:
-    """Add the next move of a service to `draft`; return whether it has one, now or later."""
-    repair = repair_placement(situation, record)
-    if repair.move is not None:
-        draft.moves.append(repair.move)
-        spec = situation.state.spec_of(situation.state.allocations[repair.move.allocation])
-        situation.places.fleet.add(repair.move.node, spec)  # so that no other move counts on that capacity
-    elif repair.is_pending:
-        draft.repair_at_ms = situation.colocation.next_stable_at_ms()
-    return repair.move is not None or repair.is_pending
 
 
 def make_plan(
@@ -310,18 +272,6 @@ def _announce(
                     fleet.add(one.node, record.spec)
             upcoming += place_slots(situation, fleet, record, record.current, slots, ids)[0]
     return tuple(upcoming)
-
-
-def _planning_order(record: ServiceRecord) -> tuple[int, bool, ServiceId]:
-    """Return the planning order: by priority, with volume readers after the writers that they follow."""
-    spec = record.spec
-    return -spec.priority, any(one.read_only for one in spec.mounts), record.id
-
-
-def _is_still_idle(rest: _IdleService | None, record: ServiceRecord, inputs: _Inputs | None, now_ms: WallMs) -> bool:
-    if rest is None or inputs is None or rest.record is not record or rest.inputs != inputs:
-        return False
-    return rest.until_ms is None or now_ms < rest.until_ms
 
 
 def _can_move(situation: SchedulingContext, record: ServiceRecord, one: Allocation) -> bool:

@@ -5,24 +5,23 @@ every lookup by service or node would scan all allocations in the cluster.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NoReturn
+from typing import Final
 
+from consensus.state.tracked_table import ItemwiseDict, TrackedTable
 from orca.model.allocation import Allocation
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
 _NONE: Final[Mapping[AllocationId, Allocation]] = {}
 
 
-class AllocationTable(dict[AllocationId, Allocation]):
+class AllocationTable(ItemwiseDict[AllocationId, Allocation]):
     """Allocations by ID. Only item assignment, deletion, `pop` and `clear` may modify it."""
-
-    __slots__ = ("_by_node", "_by_service", "_changes", "_versions")
 
     def __init__(self, content: Mapping[AllocationId, Allocation] = _NONE) -> None:
         super().__init__()
         self._by_service: dict[ServiceId, dict[AllocationId, Allocation]] = {}
         self._by_node: dict[NodeId, dict[AllocationId, Allocation]] = {}
-        self._versions: dict[ServiceId, int] = {}
+        self.versions = TrackedTable[ServiceId, int]()
         self._changes = 0
         for one in content.values():
             self[one.id] = one
@@ -35,37 +34,19 @@ class AllocationTable(dict[AllocationId, Allocation]):
         self._by_service.setdefault(one.service, {})[name] = one
         self._by_node.setdefault(one.node, {})[name] = one
         self._changes += 1
-        self._versions[one.service] = self._changes
+        self.versions[one.service] = self._changes
 
     def __delitem__(self, name: AllocationId) -> None:
         one = self[name]
         super().__delitem__(name)
         self._changes += 1
-        self._versions[one.service] = self._changes
+        self.versions[one.service] = self._changes
         replicas, neighbours = self._by_service[one.service], self._by_node[one.node]
         del replicas[name], neighbours[name]
         if not replicas:
-            del self._by_service[one.service], self._versions[one.service]
+            del self._by_service[one.service], self.versions[one.service]
         if not neighbours:
             del self._by_node[one.node]
-
-    def pop(self, name: AllocationId, *default: Any) -> Any:
-        """Like `dict.pop`, keeping the indexes up to date."""
-        if name not in self:
-            return super().pop(name, *default)
-        one = self[name]
-        del self[name]
-        return one
-
-    def clear(self) -> None:
-        """Like `dict.clear`, keeping the indexes up to date."""
-        for name in list(self):
-            del self[name]
-
-    def _unsupported(self, *_: Any, **__: Any) -> NoReturn:
-        raise AssertionError("the allocation table must be modified one item at a time")
-
-    update = setdefault = popitem = __ior__ = _unsupported
 
     def of_service(self, service: ServiceId) -> Mapping[AllocationId, Allocation]:
         """Return the allocations of `service`. Callers must not modify the result."""
@@ -77,7 +58,7 @@ class AllocationTable(dict[AllocationId, Allocation]):
 
     def version_of(self, service: ServiceId) -> int:
         """Return a number that changes whenever the allocations of `service` do; 0 if it has none."""
-        return self._versions.get(service, 0)
+        return self.versions.get(service, 0)
 
     def services(self) -> Iterable[ServiceId]:
         """Return every service that has allocations."""
@@ -88,7 +69,7 @@ class AllocationTable(dict[AllocationId, Allocation]):
         again = AllocationTable(self)
         assert again._by_service == self._by_service, "service index does not match the table"
         assert again._by_node == self._by_node, "node index does not match the table"
-        assert self._versions.keys() == self._by_service.keys(), "a service without allocations has a version"
+        assert self.versions.keys() == self._by_service.keys(), "a service without allocations has a version"
 
 
 __all__ = ["AllocationTable"]

@@ -47,6 +47,7 @@ from consensus.state.records import (
     notification_key,
 )
 from consensus.state.restore_records import FormerService, ProjectRestore
+from consensus.state.service_table import ServiceTable
 from consensus.state.transfer_records import LeftoverRecord, MoveRecord, StandbyRecord
 from consensus.state.volume_records import DataSettings, VolumeRecord
 from orca import compat
@@ -154,8 +155,16 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     request_digests: dict[str, str] = {}
 
     def __post_init__(self) -> None:
+        if not isinstance(self.services, ServiceTable):
+            self.services = ServiceTable(self.services)
         if not isinstance(self.allocations, AllocationTable) and type(self) is ClusterState:
             self.allocations = AllocationTable(self.allocations)
+
+    @property
+    def service_table(self) -> ServiceTable:
+        """`services`, with its indexes."""
+        assert isinstance(self.services, ServiceTable), "the service table was replaced by a plain dict"
+        return self.services
 
     @property
     def allocation_table(self) -> AllocationTable:
@@ -240,6 +249,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         assert self.request_changes == counted, f"request_changes is {self.request_changes}, but counted {counted}"
 
     def _check_services(self) -> None:
+        self.service_table.check_invariants()
         self.allocation_table.check_invariants()
         for service, record in self.services.items():
             assert record.id == service, f"{service} is stored under the wrong key"

@@ -3,6 +3,9 @@
 from collections.abc import Iterator
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.service_table import (
+    declares_standby,
+)
 from consensus.state.transfer_queries import active_moves, standbys_of
 from consensus.state.volume_groups import VolumeGroup, groups_on
 from orca.model.allocation import DesiredStatus
@@ -20,7 +23,7 @@ def standby_changes(state: ClusterState) -> Iterator[tuple[str, StandbyRequest]]
 
     A standby is never removed here: that deletes a copy of the data, which takes an explicit command.
     """
-    declaring = [one.id for one in state.services.values() if one.spec.standby is not None]
+    declaring = [one.id for one in state.service_table.where(declares_standby)]
     replicas = (one for service in declaring for one in state.allocations_of(service))
     for node in sorted({one.node for one in replicas if one.desired is DesiredStatus.RUNNING} & state.nodes.keys()):
         for group in groups_on(state, node):

@@ -26,7 +26,7 @@ Targets: TypeAlias = dict[ServiceId, SpecRevision | None]
 
 def services_of(state: ClusterState, project: ProjectName) -> list[ServiceRecord]:
     """Return the services of `project`, without runs."""
-    return [record for record in state.services.values() if record.spec.project == project and not is_run(record.spec)]
+    return [record for record in state.service_table.of_projects(project) if not is_run(record.spec)]
 
 
 def release_number(revision: RevisionRecord) -> int:

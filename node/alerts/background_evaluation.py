@@ -26,10 +26,12 @@ async def evaluate_after_failures(
         await events.wait_after(seen)
         await trio.sleep(PAUSES_S[0])
         newest = events.last_sequence
-        is_due = newest - seen > PAGE or any(
-            _is_failure(one) and (is_voter() or (one.log_index is None and one.kind not in CLUSTER_KINDS))
-            for one in events.read(seen, PAGE)
-        )
+        is_due = False
+        for after in range(seen, newest, PAGE):
+            # An evaluation asks every node. If a large deploy alone caused one, all nodes would do so at once.
+            failures = filter(_is_failure, events.read(after, PAGE))
+            is_due |= any(is_voter() or (one.log_index is None and one.kind not in CLUSTER_KINDS) for one in failures)
+            await trio.lowlevel.checkpoint()
         seen = newest
         for pause_s in (0.0, PAUSES_S[1]) if is_due else ():
             await trio.sleep(pause_s)

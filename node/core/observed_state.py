@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus.scheduler.observed_state import ObservedState
+from consensus.state.tracked_table import TrackedTable
 from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
@@ -34,7 +35,7 @@ class ObservedTable:
         self._host_responses: dict[NodeId, WallMs] = {}
         self._runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = {}
         self._stable_since: dict[NodeId, WallMs] = {}
-        self._versions: dict[ServiceId, int] = {}
+        self._versions = TrackedTable[ServiceId, int]()
         self._nodes: dict[NodeId, NodeFacts] = {}
         self._statuses: dict[AllocationId, AllocationStatus] = {}
         self._expired: set[AllocationId] = set()

@@ -1,6 +1,11 @@
 """Keep the proxy's route table in sync with desired and observed state."""
 
+import math
+import time
 from collections.abc import Callable
+from typing import Final
+
+import trio
 
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
@@ -12,6 +17,10 @@ from node.proxy.server import ProxyServer
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId
 from orca.model.route_view import RouteView
+
+_REST_FACTOR: Final = 5
+"""Routes that follow statuses take at most a fifth of the node's time, measured over `_BURST_S`."""
+_BURST_S: Final = 0.25
 
 
 class RoutePublisher:
@@ -31,21 +40,36 @@ class RoutePublisher:
         self._observed = observed
         self._proxy = proxy
         self._routing = RouteCache(node)
+        self._rested_at = -math.inf
+        self._is_behind = False
         self.on_ingress_ports = Hook[[dict[str, int]]]()
 
     def publish(self) -> None:
         """Give the proxy the current routes."""
+        self._is_behind = False
         table = self._routing.changed(self._replica.state, self._observed, self._reachable())
         if table is not None:
             self._proxy.set_table(table)
 
-    async def follow_tunnels(self) -> None:
-        """Switch between the tunnel and the mesh as tunnels come and go."""
+    def publish_statuses(self) -> None:
+        """Like `publish`, but in a flood of statuses leave it to `follow`, which takes many at a time."""
+        now = trio.current_time()
+        if now < self._rested_at - _BURST_S:
+            self._is_behind = True
+            return
+
+        began_s = time.thread_time()
+        self.publish()
+        self._rested_at = max(self._rested_at, now) + (time.thread_time() - began_s) * _REST_FACTOR
+
+    async def follow(self) -> None:
+        """Publish what `publish_statuses` left, and switch between the tunnel and the mesh as tunnels come and go."""
         while True:
             reachable = self._reachable()
-            self.publish()
-            while self._reachable() == reachable:
+            self.publish_statuses()
+            while self._reachable() == reachable and not self._is_behind:
                 await self._observed.wait_change(self._observed.changes)
+            await trio.sleep_until(self._rested_at - _BURST_S)
 
     def is_direct(self, allocation: AllocationId) -> bool:
         """Return whether a replica is meant to keep running, and is reached without its node's daemon."""

@@ -85,7 +85,7 @@ class Ingress:
         proxy.set_secret_reader(secrets.named_by_ingress)
         proxy.set_auth_access(network.auth_services)
         cluster.peer_facts.on_rates.subscribe(proxy.demand.update_peer)
-        cluster.on_peers.subscribe(self.routes.publish)
+        cluster.on_peers.subscribe(self.routes.publish_statuses)
 
     def feature(self) -> Feature:
         """Return the routes, mesh handlers and tasks."""
@@ -114,7 +114,7 @@ class Ingress:
             },
             tasks={
                 "gate": self.gate.run,
-                "direct routes": self.routes.follow_tunnels,
+                "routes": self.routes.follow,
                 "ingress checks": self.local.run,
                 "domain checks": partial(watch_sole_domains, cluster, self.local),
                 "managed DNS": self._dns.run,
@@ -145,6 +145,10 @@ class Ingress:
     async def _wait_withdrawn(self, *, is_reload: bool) -> None:
         while self._floating.delays_exit() or (not is_reload and self._dns.awaits_withdrawal()):  # noqa: ASYNC110 - brief
             await trio.sleep(0.05)
+
+    def publish_statuses(self) -> None:
+        """Give the proxy the routes that follow from a new status, at once unless there are very many."""
+        self.routes.publish_statuses()
 
     def publish_routes(self) -> None:
         """Give the proxy the current routes."""

@@ -8,6 +8,7 @@ from typing import Final
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.service_table import asks_for_failover
 from node.cluster.setup import ClusterServices
 from node.ingress.local_ingress import LocalIngress
 
@@ -45,5 +46,5 @@ async def leading_only_to(addresses: Collection[str], domains: Collection[str]) 
 
 
 def _domains(state: ClusterState) -> set[str]:
-    specs = (record.spec for record in state.services.values() if record.spec.fails_over)
+    specs = (record.spec for record in state.service_table.where(asks_for_failover) if record.spec.fails_over)
     return {route.domain for spec in specs for route in spec.routes if route.domain and "*" not in route.domain}

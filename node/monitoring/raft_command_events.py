@@ -33,6 +33,7 @@ from consensus.state.commands import (
     StopService,
 )
 from consensus.state.commands.services_and_plans import RollbackProject
+from consensus.state.records import ServiceRecord
 from node.core.event_identity import EventDraft, Wording
 from orca.model.core_api_view import ChangeAction, RolloutState, ServiceChange
 from orca.model.event import EventKind, Severity
@@ -167,8 +168,8 @@ def _rollout_events(state: ClusterState, update: RolloutUpdate) -> Iterator[Even
 
 def _automatic_rollback_events(state: ClusterState, plan: CommitPlan) -> Iterator[EventDraft]:
     """One failure may roll back several services, and that of a pre-deploy job only others."""
-    for record in state.services.values():
-        if not record.rollout.is_way_back or record.current.at_ms != plan.at_ms:
+    for record in state.service_table.where(_is_rolling_back):
+        if record.current.at_ms != plan.at_ms:
             continue
         name, revision = display_name(record.id), record.current.revision
         yield EventDraft(
@@ -186,3 +187,7 @@ def _automatic_rollback_events(state: ClusterState, plan: CommitPlan) -> Iterato
 
 def _node_name(state: ClusterState, node: str) -> str:
     return next((record.name for record in state.nodes.values() if record.id == node), node)
+
+
+def _is_rolling_back(record: ServiceRecord) -> bool:
+    return record.rollout.is_way_back

@@ -22,6 +22,9 @@ async def check_destinations(egress: Egress, specs: Sequence[ServiceSpec]) -> No
 
 async def _denied(egress: Egress, specs: Sequence[ServiceSpec]) -> dict[ServiceId, str]:
     """Return the first problem of each spec that has one. Every use is checked again, so a slow lookup passes."""
+    if not specs:
+        return {}
+
     problems: dict[ServiceId, str] = {}
     deployed = {name: one.spec for name, one in egress.state().services.items()} | {one.id: one for one in specs}
 

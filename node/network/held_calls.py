@@ -7,6 +7,7 @@ call is held unless its source is known to belong to the project. An unknown con
 from collections.abc import Callable, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.state.service_table import asks_for_failover
 from node.network.address_leases import Lease
 from node.network.forwarding_table import Container, HeldService
 from orca.model.held_calls import is_client_of, network_members, open_networks
@@ -15,11 +16,11 @@ from orca.model.ids import AllocationId, NodeId, ServiceId
 
 def networks_with_held_calls(state: ClusterState) -> dict[ServiceId, frozenset[str]]:
     """Return the services whose replies to clients' calls are held, each with the networks that those come from."""
-    specs = [record.spec for record in state.services.values()]
+    specs = [record.spec for record in state.service_table.where(asks_for_failover)]
     holding = [spec for spec in specs if spec.holds_calls and spec.fails_over]
     if not holding:
         return {}
-    members = network_members(specs)
+    members = network_members(record.spec for record in state.services.values())
     return {spec.id: frozenset(networks) for spec in holding if (networks := open_networks(spec, members))}
 
 

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.service_table import has_host_ports
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import Mesh
@@ -288,7 +289,7 @@ class PortRestrictions:
                     )
 
     def _ports(self) -> list[ServedPort]:
-        return served_ports(record.spec for record in self._state().services.values())
+        return served_ports(record.spec for record in self._state().service_table.where(has_host_ports))
 
     def _name(self, node: NodeId) -> str:
         record = self._state().nodes.get(node)

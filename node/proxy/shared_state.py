@@ -1,7 +1,7 @@
 """State shared by all connections of a proxy: the route table, in-flight requests and counters."""
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from ipaddress import ip_address
 from typing import Protocol
@@ -103,7 +103,7 @@ class ProxyState:
         self.access_control = AccessControl(clock)
         self.outliers = OutlierDetector()
         self._held_backlog = SharedBacklog()
-        self._has_holds = False
+        self._holding: set[ServiceId] = set()
         self._budget = RetryBudget()
         self._unsent_retries = 0
         self.certificates = build_certificate_table(())
@@ -137,41 +137,77 @@ class ProxyState:
         """Set at shutdown: each response then closes its connection."""
         self._turns = TurnCounter()
         self._trusted = tuple(trusted)
-        self._table = build_route_table(())
+        self._start_without_routes()
         self._routed: dict[AllocationId, Instant] = {}
         self._table_changed = trio.Event()
         self._in_flight = InFlight()
         self._exchanges: dict[AllocationId, dict[int, Cancellable]] = {}
         self._emptied: dict[AllocationId, trio.Event] = {}
 
+    def _start_without_routes(self) -> None:
+        self._table = build_route_table(())
+        self._targets: set[Target] = set()
+        self._route_names: set[tuple[ServiceId, str]] = set()
+
     def set_table(self, table: RouteTable) -> None:
         """Use `table` for all future attempts."""
-        self._table = table
-        self._has_holds = any(service.hold is not None for service in table.services)
-        self.pool.keep_only(table.targets())
-        named = {(route.service, route.name) for route in table.routes()}
-        services = frozenset(service for service, _ in named)
-        self._turns.keep_only(services)
-        self.metrics.keep_only(named)
+        earlier, self._table = self._table, table
+        changed = table.changed_since(earlier)
+        old_targets = earlier.targets(changed)
+        new_targets = table.targets(changed)
+        routes = table.routes(changed)
+
+        routed_since = {target.allocation: self._routed[target.allocation] for target in old_targets}
+        for allocation in routed_since:
+            del self._routed[allocation]
+            self._limited.pop(allocation, None)
+            self._sleepers.pop(allocation, None)
+            self._guarded.discard(allocation)
         now = self.clock.now()
-        self._routed = {one.allocation: self._routed.get(one.allocation, now) for one in table.targets()}
-        self.outliers.keep_only(self._routed)
-        self._limited = {
-            one.allocation: route.service for route in table.routes() if route.copy_max for one in route.targets
-        }
-        self._sleepers = {
-            one.allocation: service.service
-            for service in table.services
-            if service.may_sleep
-            for one in service.targets
-        }
-        self._guarded = {one.allocation for route in table.routes() if route.has_breaker for one in route.targets}
-        self._open_breakers &= services
-        for gone in [one for one, exchanges in self._exchanges.items() if not exchanges and one not in self._routed]:
-            del self._exchanges[gone]
+        for target in new_targets:
+            self._routed[target.allocation] = routed_since.get(target.allocation, now)
+        self._note_settings(changed, routes)
+
+        lost_names = _names_of(earlier.routes(changed)) - _names_of(routes)
+        self._route_names -= lost_names
+        self._route_names |= _names_of(routes)
+        self._targets.difference_update(old_targets)
+        self._targets.update(new_targets)
+
+        # This looks at everything, so it waits until there is something to forget.
+        if lost_names or not self._targets.issuperset(old_targets):
+            self._forget_unrouted()
+
         self._table_changed.set()
         self._table_changed = trio.Event()
         self.queue.table_changed()
+
+    def _note_settings(self, services: set[ServiceId], routes: Iterable[Route]) -> None:
+        """Record the settings of `services` and their `routes` that a request looks up by its replica."""
+        for route in routes:
+            allocations = [target.allocation for target in route.targets]
+            if route.copy_max:
+                self._limited.update(dict.fromkeys(allocations, route.service))
+            if route.has_breaker:
+                self._guarded.update(allocations)
+
+        self._holding -= services
+        for service in filter(None, map(self._table.by_id.get, services)):
+            if service.hold is not None:
+                self._holding.add(service.service)
+            if service.may_sleep:
+                routed = (target.allocation for target in service.targets if target.allocation in self._routed)
+                self._sleepers.update(dict.fromkeys(routed, service.service))
+
+    def _forget_unrouted(self) -> None:
+        services = frozenset(service for service, _ in self._route_names)
+        self.pool.keep_only(tuple(self._targets))
+        self._turns.keep_only(services)
+        self.metrics.keep_only(self._route_names)
+        self.outliers.keep_only(self._routed)
+        self._open_breakers &= services
+        for gone in [one for one, exchanges in self._exchanges.items() if not exchanges and one not in self._routed]:
+            del self._exchanges[gone]
 
     def is_trusted(self, peer: str) -> bool:
         """Return whether `peer` is a trusted proxy."""
@@ -438,7 +474,7 @@ class ProxyState:
     ) -> TunnelGate:
         """Return the gate of a tunnel that began under `hold`. `is_held_now` tells whether a new one would be held."""
         if hold is None:
-            return TunnelGate(is_outdated=lambda: self._has_holds and is_held_now())
+            return TunnelGate(is_outdated=lambda: bool(self._holding) and is_held_now())
         return TunnelGate(self.held_output(client, hold), UploadPacer(self.confirm_writes, hold, client))
 
     def is_held(self, head: RequestHead) -> bool:
@@ -518,3 +554,7 @@ class ProxyState:
         self._in_flight.check_invariants()
         for allocation, exchanges in self._exchanges.items():
             assert len(exchanges) == self._in_flight.count(allocation), f"{allocation}: exchanges and count differ"
+
+
+def _names_of(routes: Iterable[Route]) -> set[tuple[ServiceId, str]]:
+    return {(route.service, route.name) for route in routes}

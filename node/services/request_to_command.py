@@ -25,6 +25,7 @@ from consensus.state.records import RevisionRecord
 from consensus.state.schema import explain_failover_lag
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import Carried, Pins, changed_pins, deploy_pins, pins_of
+from consensus.state.service_table import has_host_ports, route_claims
 from consensus.state.volume_writers import added_writers, writer_conflict
 from node.core.credential_masking import ciphertexts_in
 from node.services.mount_summary import with_mounts
@@ -90,6 +91,15 @@ def without_pins(request: DeployRequest) -> DeployRequest:
     return msgspec.structs.replace(request, specs=tuple(without_pin(spec.as_written()) for spec in request.specs))
 
 
+def _related_services(state: ClusterState, specs: tuple[ServiceSpec, ...]) -> Collection[ServiceRecord]:
+    """Return the deployed services that `specs` could conflict with or depend on."""
+    services = state.service_table
+    related = services.where(has_host_ports)
+    related += services.find(route_claims, (route.claim for spec in specs for route in spec.routes))
+    related += services.of_projects(*(spec.project for spec in specs if spec.depends_on))
+    return {record.id: record for record in related}.values()
+
+
 def check_specs(
     state: ClusterState,
     specs: tuple[ServiceSpec, ...],
@@ -110,7 +120,7 @@ def check_specs(
         raise InvalidRequestError(f"too many services in the request: {len(specs)} (maximum {SERVICES_MAX})")
     arriving = {spec.id for spec in specs}
     replaced = arriving.union(pruned_by(state, {*arriving, *keep}, {spec.project for spec in specs}) if prune else ())
-    others = [record.spec for name, record in state.services.items() if name not in replaced]
+    others = [record.spec for record in _related_services(state, specs) if record.id not in replaced]
     problems = (
         *check_services(specs, others),
         *_missing_secrets(state, specs, secrets),

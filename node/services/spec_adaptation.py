@@ -123,6 +123,9 @@ def adaptation_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Itera
 
 
 def _held_call_notes(state: ClusterState, specs: Sequence[ServiceSpec]) -> Iterator[str]:
+    if not any(spec.is_tunnel or spec.holds_calls for spec in specs):
+        return
+
     members_before = network_members(record.spec for record in state.services.values())
     members = network_members(_specs_after(state, specs))
     for spec in specs:

@@ -12,6 +12,7 @@ import structlog
 import trio
 
 from consensus.state.cluster import ClusterState
+from consensus.state.records import ServiceRecord
 from node.core.wakeup import Wakeup
 from node.runtime.docker.runtime import DockerRuntime
 from node.workloads.reconciler.events_and_effects import Assignment
@@ -65,7 +66,7 @@ class EarlyCreation:
                 await self._changed.wait(heard)
 
     def _upcoming(self) -> dict[AllocationId, Allocation]:
-        records = self._state().services.values()
+        records = self._state().service_table.where(_has_upcoming)
         return {one.id: one for record in records for one in record.rollout.upcoming if one.node == self._node}
 
     async def _create(self, allocation: Allocation, spec: ServiceSpec, lock: trio.Lock) -> None:
@@ -83,3 +84,7 @@ class EarlyCreation:
             with suppress(OrcaError, OSError):  # the reconciler finds it when the engine is back
                 await self._docker.remove(allocation)
                 await self._builder.clean_up(allocation)
+
+
+def _has_upcoming(record: ServiceRecord) -> bool:
+    return bool(record.rollout.upcoming)

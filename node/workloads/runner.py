@@ -68,6 +68,9 @@ class Traffic(typing.Protocol):
     def address_of(self, allocation: AllocationId) -> str:
         """Return the cluster address of a running replica; empty if it has none."""
 
+    def publish_statuses(self) -> None:
+        """Like `publish_routes`, but may wait for more statuses if there are very many."""
+
     def publish_routes(self) -> None:
         """Give the proxy the current routes."""
 
@@ -240,7 +243,7 @@ class ReplicaRunner:
         if is_final(status):
             self.journal.add(status)
         if affects_routes(before, status):
-            self._traffic.publish_routes()
+            self._traffic.publish_statuses()
         self._cluster.replica.observed_state_changed()
 
     def _is_new(self, allocation: AllocationId) -> bool:

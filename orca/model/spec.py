@@ -7,6 +7,7 @@ uses directly. Specs are compared by value.
 import enum
 import hashlib
 import math
+from functools import cache
 from typing import Any, TypeAlias
 
 import msgspec
@@ -609,6 +610,9 @@ _NOT_IN_TEMPLATE = (
 )
 
 
+_fields_of = cache(msgspec.structs.fields)  # it evaluates the annotations on every call
+
+
 def canonical(value: Any) -> Any:
     """Convert `value` to builtins, omitting defaults, so that equal specs give equal results.
 
@@ -619,7 +623,7 @@ def canonical(value: Any) -> Any:
         tag = type(value).__struct_config__.tag
         if tag is not None:
             plain["type"] = tag
-        for field in msgspec.structs.fields(value):
+        for field in _fields_of(type(value)):
             inner = getattr(value, field.name)
             default = field.default_factory() if callable(field.default_factory) else field.default
             if inner != default:

@@ -13,6 +13,7 @@ import psutil
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import preview
 from consensus.state.commands import AdmitNode, PutServices, SpecEntry
+from consensus.state.tracked_table import TrackedTable
 from orca.model.ids import NodeId, ServiceName
 from orca.model.node import NodeFacts, RuntimeState
 from orca.model.rollout_settings import DeploySpec
@@ -54,7 +55,7 @@ class Planner(Member):
 
     def __init__(self, name: str, folder: Path, ports: dict[str, int], kept: int) -> None:
         self._nodes = {NodeId(one): make_facts(one, 0) for one in ports}
-        self._observed = ObservedState(nodes=self._nodes, status_versions={})
+        self._observed = ObservedState(nodes=self._nodes, status_versions=TrackedTable())
         super().__init__(name, folder, ports, kept, lambda: self._observed)
 
     async def _handle_command(self, words: list[str]) -> dict[str, Any]:

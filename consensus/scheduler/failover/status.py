@@ -19,6 +19,7 @@ from consensus.scheduler.failover.volumes import FailoverProject, failover_proje
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.service_table import asks_for_failover
 from orca.model.failover import CopyFault, CopyReport, FailoverSpec, HoldDelay
 from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView, TakeoverView
 from orca.model.ids import NodeId, ProjectName
@@ -42,7 +43,7 @@ _DELAYS: Final = {
 
 def uses_failover(state: ClusterState) -> bool:
     """Return whether there is anything to describe. This is much cheaper than building a `SchedulingContext`."""
-    return bool(state.failover) or any(record.spec.failover is not None for record in state.services.values())
+    return bool(state.failover or state.service_table.where(asks_for_failover))
 
 
 def failover_views(situation: SchedulingContext, only: Collection[str] = ()) -> tuple[FailoverView, ...]:

@@ -8,6 +8,7 @@ from consensus.scheduler.placement.volumes import volume_bounds
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import replicating_service
+from consensus.state.service_table import asks_for_failover
 from consensus.state.transfer_queries import active_moves, standbys_of
 from consensus.state.transfer_records import VolumeRef
 from consensus.state.volume_groups import allocations_using, is_inside, owners, reference
@@ -133,11 +134,11 @@ class FailoverProject:
 
 def failover_projects(state: ClusterState, only: Collection[str] | None = None) -> dict[ProjectName, FailoverProject]:
     """Return the projects that ask for failover, or still have a group: all, or `only` those named."""
-    asking = {record.spec.project for record in state.services.values() if record.spec.failover is not None}
+    asking = {record.spec.project for record in state.service_table.where(asks_for_failover)}
     names = sorted(asking | state.failover.keys())
     specs: dict[ProjectName, list[ServiceSpec]] = {name: [] for name in names if only is None or name in only}
-    for _, record in sorted(state.services.items()) if specs else ():
-        if record.spec.project in specs and not is_run(record.spec):
+    for record in sorted(state.service_table.of_projects(*specs), key=lambda record: record.id):
+        if not is_run(record.spec):
             specs[record.spec.project].append(record.spec)
     return {name: FailoverProject(state, found) for name, found in specs.items()}
 

@@ -16,6 +16,7 @@ from consensus.scheduler.placement.node_snapshot import NodeSnapshot, snapshot_n
 from consensus.scheduler.placement.service_groups import ServiceGroups
 from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
+from consensus.state.tracked_table import ChangeReader
 from orca.model.allocation import TERMINAL_PHASES
 from orca.model.ids import NodeId, ServiceId
 from orca.model.node import NodeFacts
@@ -63,7 +64,8 @@ class NodeTable:
         self._columns: Columns | None = None
         self._usages: dict[NodeId, Usage] = {}
         self._shares: dict[ServiceId, list[_Reservation]] = {}
-        self._seen: dict[ServiceId, tuple[int, int] | None] = {}
+        self._changes = ChangeReader[ServiceId]()
+        self._unchecked: set[ServiceId] = set()
         self._holders: dict[str, dict[NodeId, int]] = {}
 
     # Updating from the state.
@@ -72,14 +74,16 @@ class NodeTable:
         """Update from the current nodes and allocations, dropping anything added that is not in `state`."""
         self._refresh_nodes(state, beliefs)
         self.groups.refresh(state)
-        for service in [name for name in self._shares if not state.allocation_table.version_of(name)]:
-            self._forget(service)
-        for service in state.allocation_table.services():
-            versions = beliefs.status_versions
-            seen = None if versions is None else (state.allocation_table.version_of(service), versions.get(service, 0))
-            if seen is None or self._seen.get(service) != seen:
+
+        changed = self._changes.read(state.allocation_table.versions, beliefs.status_versions)
+        if changed is None:
+            changed = {*self._shares, *state.allocation_table.services()}
+        for service in sorted(changed | self._unchecked):
+            if state.allocation_table.version_of(service):
                 self._recount(state, beliefs, service)
-                self._seen[service] = seen
+            else:
+                self._forget(service)
+        self._unchecked.clear()
 
     def _refresh_nodes(self, state: ClusterState, beliefs: ObservedState) -> None:
         nodes, records = beliefs.nodes, state.nodes
@@ -130,7 +134,6 @@ class NodeTable:
         return len(shares) == len(wanted) and counted == wanted
 
     def _forget(self, service: ServiceId) -> None:
-        self._seen.pop(service, None)
         for share in self._shares.pop(service, ()):
             usage = self.usage(share.node)
             usage.remove(share.spec, share.number)
@@ -156,7 +159,7 @@ class NodeTable:
         shares = self._shares.setdefault(service, [])
         holders = self._holders.setdefault(source_of(spec), {})
         usages, index = self._usages, self.index
-        self._seen.pop(service, None)
+        self._unchecked.add(service)
 
         wanted = spec.resources.gpu
 

@@ -4,14 +4,15 @@ One service *offers* something local to its host: files that it writes, a socket
 Every service that *needs* it joins its group, and groups are transitive.
 """
 
-import operator
 from collections.abc import Iterable, Iterator
 from typing import TypeAlias
 
 from consensus.state.cluster import ClusterState
 from consensus.state.host_ties import is_single
+from consensus.state.records import ServiceRecord
+from consensus.state.tracked_table import ChangeReader
 from orca.model.connectivity import definition_of, network_of
-from orca.model.ids import ProjectName, ServiceId
+from orca.model.ids import ProjectName, ServiceId, split_service_id
 from orca.model.job_derivation import is_run
 from orca.model.spec import MountKind, MountSpec, ServiceSpec
 from orca.model.storage import is_system_path
@@ -83,32 +84,56 @@ def _parents(path: str) -> list[str]:
     return [path[:end] for end, character in enumerate(path) if character == "/" and end]
 
 
+def may_have_groups(state: ClusterState, project: ProjectName) -> bool:
+    """Return whether some revision in `project` could tie two of its services to one host."""
+    return bool(state.service_table.find(_linked_project, (project,)))
+
+
+def _linked_project(record: ServiceRecord) -> Iterator[ProjectName]:
+    if any(_may_link(revision.spec) for revision in record.revisions):
+        yield record.spec.project
+
+
+def _may_link(spec: ServiceSpec) -> bool:
+    """Return whether `spec` has something of which every group needs at least one."""
+    return bool(spec.mounts or spec.placement.beside or network_of(spec).attachments)
+
+
 class ServiceGroups:
-    """The groups of the deployed services, cached until a spec of their project changes."""
+    """The groups of the deployed services, found on demand and cached until a spec of their project changes."""
 
     def __init__(self) -> None:
-        self._specs: dict[ProjectName, list[ServiceSpec]] = {}
+        self._state = ClusterState()
+        self._changes = ChangeReader[ServiceId]()
+        self._specs: dict[ProjectName, dict[ServiceId, ServiceSpec]] = {}
         self._groups: dict[ProjectName, dict[ServiceId, Group]] = {}
-        self._deployed: dict[ServiceId, ServiceSpec] = {}
 
     def refresh(self, state: ClusterState) -> None:
         """Update from the deployed services."""
-        deployed = {name: record.spec for name, record in state.services.items()}
-        if len(deployed) == len(self._deployed) and all(map(operator.is_, deployed.values(), self._deployed.values())):
+        self._state = state
+        changed = self._changes.read(state.services)
+        if changed is None:
+            self._specs.clear()
+            self._groups.clear()
             return
-        specs: dict[ProjectName, list[ServiceSpec]] = {}
-        for spec in deployed.values():
-            if not is_run(spec):
-                specs.setdefault(spec.project, []).append(spec)
-        self._groups = {
-            name: self._groups[name] if found == self._specs.get(name) else find_groups(found)
-            for name, found in specs.items()
-        }
-        self._specs, self._deployed = specs, deployed
+
+        for service in sorted(changed):
+            project, _ = split_service_id(service)
+            record = state.services.get(service)
+            spec = None if record is None or is_run(record.spec) else record.spec
+            if project in self._specs and self._specs[project].get(service) is not spec:
+                del self._specs[project], self._groups[project]
 
     def of(self, spec: ServiceSpec) -> Group:
         """Return the group of `spec`, which includes it. A run or an old revision follows a group, but links none."""
-        service = spec.id
-        if self._deployed.get(service) is spec and not is_run(spec):
-            return self._groups[spec.project].get(service, (spec,))
-        return find_groups((*self._specs.get(spec.project, ()), spec)).get(service, (spec,))
+        project = spec.project
+        if project not in self._specs:
+            if not (_may_link(spec) or may_have_groups(self._state, project)):
+                return (spec,)
+            records = self._state.service_table.of_projects(project)
+            self._specs[project] = {record.id: record.spec for record in records if not is_run(record.spec)}
+            self._groups[project] = find_groups(self._specs[project].values())
+
+        deployed = self._specs[project]
+        groups = self._groups[project] if deployed.get(spec.id) is spec else find_groups((*deployed.values(), spec))
+        return groups.get(spec.id, (spec,))

@@ -198,7 +198,7 @@ def _old_kept_until(situation: SchedulingContext, record: ServiceRecord) -> Wall
 
 def leftovers(state: ClusterState, statuses: Statuses) -> tuple[AllocationId, ...]:
     """Return the terminated allocations of removed services."""
-    gone = [service for service in state.allocation_table.services() if service not in state.services]
+    gone = [service for service in state.removed if service not in state.services]
     return tuple(
         one.id
         for service in sorted(gone)

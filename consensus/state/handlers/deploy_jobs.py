@@ -186,7 +186,7 @@ def is_job_awaited(state: ClusterState, job: ServiceId) -> bool:
 
 
 def _held_by(state: ClusterState, job: ServiceId, rollout_state: RolloutState) -> list[ServiceRecord]:
-    held = (record for record in state.services.values() if job in record.rollout.awaited)
+    held = (record for record in state.service_table.where(_awaits_jobs) if job in record.rollout.awaited)
     return [record for record in held if record.rollout.state is rollout_state and DEPLOY_JOB not in record.spec.labels]
 
 
@@ -241,3 +241,7 @@ def _fail(state: ClusterState, record: ServiceRecord, message: str, at_ms: WallM
     failed = state.services[record.id] = msgspec.structs.replace(record, rollout=rollout)
     settle_waiting(state, failed, at_ms)
     return failed
+
+
+def _awaits_jobs(record: ServiceRecord) -> bool:
+    return bool(record.rollout.awaited)

@@ -198,11 +198,8 @@ def _template_for_jobs(state: ClusterState, entry: SpecEntry, pins: Pins) -> str
 
 def pruned_by(state: ClusterState, named: Collection[ServiceId], projects: Collection[ProjectName]) -> list[ServiceId]:
     """Return the services of `projects` that a pruning deploy of `named` removes. Scheduled runs are kept."""
-    return [
-        service
-        for service, record in state.services.items()
-        if record.spec.project in projects and service not in named and not is_run(record.spec)
-    ]
+    records = state.service_table.of_projects(*projects)
+    return [record.id for record in records if record.id not in named and not is_run(record.spec)]
 
 
 def quota_changes_of_deploy(

@@ -15,6 +15,7 @@ from consensus.state.schema_gates import SchemaGate
 from consensus.state.secret_pins import (
     secret_names,
 )
+from consensus.state.service_table import route_claims
 from consensus.state.volume_writers import added_writers, writer_conflict
 from orca.model.ids import SecretId, ServiceId, display_name
 from orca.model.secrets import find_secret, missing_secret
@@ -31,6 +32,12 @@ def check_secrets(state: ClusterState, spec: ServiceSpec, carried: Collection[Se
 def check_routes(state: ClusterState, entries: tuple[SpecEntry, ...], leaving: list[ServiceId]) -> None:
     """Reject `entries` that claim the route of a service that is not `leaving`."""
     arriving = {entry.spec.id: entry.spec for entry in entries}
+    claims = [route.claim for spec in arriving.values() for route in spec.routes]
+    holders = state.service_table.find(route_claims, claims)
+    if len(set(claims)) == len(claims) and all(holder.id in arriving for holder in holders):
+        return
+
+    # The message is stored, so it names the services in the same order as every other release does.
     after = {name: record.spec for name, record in state.services.items() if name not in leaving} | arriving
     taken: dict[object, ServiceId] = {}
     for service, spec in after.items():

@@ -64,7 +64,8 @@ def plan_storage(
     corrected = [without_false_sharing(state, _normalize(spec, findings)) for spec in specs]
     specs = tuple(spec for spec, _ in corrected)
     binds = _BindPlacement(state, fleet, findings, here)
-    after = [*(one.spec for one in state.services.values() if not is_run(one.spec)), *specs]
+    neighbours = state.service_table.of_projects(*(spec.project for spec in specs))
+    after = [*(one.spec for one in neighbours if not is_run(one.spec)), *specs]
     groups = {name: find_groups(one for one in after if one.project == name) for name in {one.project for one in specs}}
     for spec in sorted(specs, key=lambda one: not pinned_volumes(one)):  # writers choose first
         _check_placement(state, fleet, spec)

@@ -11,6 +11,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import ConfirmVolume, ReportMissingVolume
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.service_table import has_mounts
 from consensus.state.volume_queries import (
     Loss,
     describe_losses,
@@ -238,7 +239,7 @@ class VolumeMonitor:
         """Return a step per config bundle that this node lacks, so that bundles survive the loss of any node."""
         state = self._replica.state
         if state.revision != self._scanned_revision:
-            specs = (one.spec for record in state.services.values() for one in record.revisions)
+            specs = (one.spec for record in state.service_table.where(has_mounts) for one in record.revisions)
             self._bundles = {mount.content for spec in specs for mount in spec.mounts if mount.content}
             self._scanned_revision = state.revision
         self._fetched &= self._bundles

@@ -80,7 +80,7 @@ class StateFeed:
     def age_s(self) -> float:
         """Return how stale this node's state may be."""
         contact_at = self._replica.raft.leader_contact_at
-        if self._replica.is_leader:
+        if self._replica.is_leader and not self._replica.raft.is_in_doubt:
             self._freshness.heard(self._clock.now())
         elif contact_at is not None:
             self._freshness.heard(contact_at)

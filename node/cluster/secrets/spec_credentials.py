@@ -107,7 +107,7 @@ def stored_revisions(state: ClusterState, project: ProjectName) -> list[Revision
     prefix = f"{project}/"
     histories = [former.revisions for former in state.former_services.get(project, ())]
     histories += [record.revisions for service, record in state.removed.items() if service.startswith(prefix)]
-    histories += [record.revisions for service, record in state.services.items() if service.startswith(prefix)]
+    histories += [record.revisions for record in state.service_table.of_projects(project)]
     return [revision for history in histories for revision in history]
 
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.handlers.acme_orders import ORDERS_MAX, is_claimed
-from consensus.state.records import OrderRecord
+from consensus.state.records import OrderRecord, ServiceRecord
 from node.proxy.routing.route_table import normalize_host
 from orca.backoff import Backoff
 from orca.model.domains import DASHBOARD_SERVICE
@@ -35,11 +35,10 @@ def public_domains(state: ClusterState) -> dict[str, ServiceId]:
     if dashboard and state.issuer is not None and not why_not_public(dashboard):
         found[dashboard] = DASHBOARD_SERVICE
 
-    for service, record in state.services.items():
-        if record.spec.ingress.acme:
-            for route in record.spec.routes:
-                if route.domain is not None:
-                    found.setdefault(normalize_host(route.domain), service)
+    for record in state.service_table.where(_uses_acme):
+        for route in record.spec.routes:
+            if route.domain is not None:
+                found.setdefault(normalize_host(route.domain), record.id)
     return found
 
 
@@ -89,3 +88,7 @@ def retry_after_s(failures: int, chance: float, asked_s: float) -> float:
 def advice_on(kind: str) -> str:
     """Return a hint for the ACME error type `kind` (RFC 8555 §6.7); empty if there is none."""
     return _ADVICE.get(kind, "")
+
+
+def _uses_acme(record: ServiceRecord) -> bool:
+    return bool(record.spec.ingress.acme)

@@ -55,7 +55,7 @@ class UserCertificates:
     async def refresh(self, state: ClusterState) -> bool:
         """Load new certificates and return whether the served chains changed."""
         before = list(self.chains())
-        bringing = {name: record for name, record in state.services.items() if record.spec.ingress.tls is not None}
+        bringing = {record.id: record for record in state.service_table.where(_brings_certificate)}
         for gone in self._held.keys() - bringing.keys():
             del self._held[gone]
         self.is_waiting = False
@@ -116,3 +116,7 @@ class UserCertificates:
                 Severity.WARNING,
                 subject=display_name(name),
             )
+
+
+def _brings_certificate(record: ServiceRecord) -> bool:
+    return record.spec.ingress.tls is not None

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
+from consensus.state.service_table import has_host_ports
 from node.core.observed_state import ObservedTable
 from node.ingress.gate.messages import Destination, Replica, Service, Table
 from node.ingress.route_builder import hold_of, queue_timeout_s
@@ -29,7 +30,8 @@ def build_table(
 
     ports: dict[int, Destination] = {}
     services = {}
-    for record in state.services.values():
+    candidates = state.services.values() if called else state.service_table.where(has_host_ports)
+    for record in candidates:
         spec = record.spec
         if not (spec.relayed_ports or record.id in called):
             continue

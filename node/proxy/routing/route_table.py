@@ -1,8 +1,8 @@
 """The immutable route table, built from services and replaced atomically. No I/O."""
 
 import ipaddress
-from collections.abc import Iterable, Iterator
-from typing import Final
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final, Self
 
 import msgspec
 
@@ -244,27 +244,83 @@ class _Segment:
 class RouteTable:
     """All routes of the node; immutable once `build_route_table` has built it."""
 
-    __slots__ = ("_any_domain", "_domains", "_fallback", "_has_wildcards", "_targets", "relays", "revision", "services")
-
-    def __init__(
-        self,
-        revision: int,
-        domains: dict[str, _Segment],
-        any_domain: _Segment,
-        relays: Relays,
-        services: tuple[RoutedService, ...],
-    ) -> None:
+    def __init__(self, services: Iterable[RoutedService], revision: int, previous: Self | None) -> None:
         self.revision = revision
-        self.services = services
+        self.by_id = {service.service: service for service in services}
         """The services that the table was built from."""
-        self.relays = relays
-        self._domains = domains
-        self._has_wildcards = any(name.startswith("*.") for name in domains)
-        self._any_domain = any_domain
-        self._fallback = _fallback_route(services)
-        found = {target for route in self.routes() for target in route.targets}
-        found.update(*(relay.targets for relay in relays.all()))
-        self._targets = tuple(sorted(found, key=_target_order))
+        self._domains: dict[str, _Segment] = {}
+        self._any_domain = _Segment()
+        self._claimants: dict[str | None, frozenset[ServiceId]] = {}
+        self._projects: dict[str, set[ProjectName]] = {}
+        self._wildcards: set[str] = set()
+        self._relaying: set[ServiceId] = set()
+        if previous is not None:
+            self._inherit(previous)
+
+        before = {} if previous is None else previous.by_id
+        names: set[str | None] = set()
+        for service in self._differences(before):
+            names |= self._reclaim(service, before.get(service))
+        for name in names:
+            self._build_domain(name)
+
+        relaying = [self.by_id[service] for service in sorted(self._relaying)]
+        self.relays = _relays_of(relaying, self._projects)
+        self._fallback = _fallback_route(relaying)
+
+    def _inherit(self, previous: Self) -> None:
+        self._domains = previous._domains.copy()
+        self._any_domain = previous._any_domain
+        self._claimants = previous._claimants.copy()
+        self._projects = previous._projects.copy()
+        self._wildcards = previous._wildcards.copy()
+        self._relaying = previous._relaying.copy()
+
+    def _differences(self, before: dict[ServiceId, RoutedService]) -> set[ServiceId]:
+        changed = {name for name, service in self.by_id.items() if before.get(name) is not service}
+        return changed | (before.keys() - self.by_id.keys())
+
+    def _reclaim(self, service: ServiceId, old: RoutedService | None) -> set[str | None]:
+        """Replace the claims of a service that was `old`, and return the domains that it had or has."""
+        new = self.by_id.get(service)
+        for name in _domains_of(old):
+            self._claimants[name] -= {service}
+        for name in _domains_of(new):
+            self._claimants[name] = self._claimants.get(name, frozenset()) | {service}
+
+        self._relaying.discard(service)
+        if new is not None and (new.tcp or new.udp or new.passes_tls or new.shared_http or new.shared_tls):
+            self._relaying.add(service)
+        return _domains_of(old) | _domains_of(new)
+
+    def _build_domain(self, name: str | None) -> None:
+        """Build a new tree, because earlier tables share the old one. None stands for any domain."""
+        claimants = sorted(self._claimants[name])
+        tree = _tree_of([self.by_id[service] for service in claimants], name)
+        if name is None:
+            self._any_domain = tree
+        elif claimants:
+            self._domains[name] = tree
+            self._projects[name] = {split_service_id(service)[0] for service in claimants}
+            if name.startswith("*."):
+                self._wildcards.add(name)
+        else:
+            del self._domains[name], self._projects[name], self._claimants[name]
+            self._wildcards.discard(name)
+
+    @property
+    def services(self) -> tuple[RoutedService, ...]:
+        """The services that the table was built from, sorted by ID."""
+        return tuple(self.by_id[service] for service in sorted(self.by_id))
+
+    def changed_since(self, earlier: "RouteTable") -> set[ServiceId]:
+        """Return the services that may be routed differently: the changed ones, and their rivals for a name or port."""
+        changed = self._differences(earlier.by_id)
+        rivals: set[ServiceId] = set()
+        for service in changed:
+            for name in _domains_of(earlier.by_id.get(service)) | _domains_of(self.by_id.get(service)):
+                rivals.update(self._claimants.get(name, ()))
+        return changed | rivals | self._relaying
 
     @property
     def has_lenient_route(self) -> bool:
@@ -302,7 +358,7 @@ class RouteTable:
         segments = segments_of(path)
         tree = self._domains.get(host)
         found = None if tree is None else _longest(tree, segments)
-        if found is None and self._has_wildcards:
+        if found is None and self._wildcards:
             found = self._find_wildcard(host, segments)
         return found if found is not None else _longest(self._any_domain, segments)
 
@@ -317,14 +373,20 @@ class RouteTable:
             _, dot, parent = parent.partition(".")
         return None
 
-    def targets(self) -> tuple[Target, ...]:
-        """Return the distinct targets of all routes, in a stable order."""
-        return self._targets
+    def targets(self, only: Collection[ServiceId] | None = None) -> tuple[Target, ...]:
+        """Return the distinct targets of all services or `only` of some, in a stable order."""
+        found = {target for route in self.routes(only) for target in route.targets}
+        found.update(*(relay.targets for relay in self.relays.all() if only is None or relay.service in only))
+        return tuple(sorted(found, key=_target_order))
 
-    def routes(self) -> tuple[Route, ...]:
-        """Return all routes, sorted by domain, with those for any domain last."""
+    def routes(self, only: Collection[ServiceId] | None = None) -> tuple[Route, ...]:
+        """Return the routes of all services or `only` of some, sorted by domain, with those for any domain last."""
+        names: Iterable[str] = self._domains
+        if only is not None:
+            names = {name for service in only for name in _domains_of(self.by_id.get(service)) if name is not None}
+
         found: list[Route] = []
-        pending = [self._any_domain, *(self._domains[name] for name in sorted(self._domains, reverse=True))]
+        pending = [self._any_domain, *(self._domains[name] for name in sorted(names, reverse=True))]
         while pending:
             segment = pending.pop()
             if segment.route is not None:
@@ -332,7 +394,7 @@ class RouteTable:
             pending.extend(segment.children[name] for name in sorted(segment.children, reverse=True))
         if self._fallback is not None:
             found.append(self._fallback)
-        return tuple(found)
+        return tuple(route for route in found if only is None or route.service in only)
 
 
 def _target_order(target: Target) -> tuple[int, str, int, str, int, str]:
@@ -394,30 +456,40 @@ def normalize_prefix(path: str) -> str:
     return f"/{trimmed}" if trimmed else ""
 
 
-def build_route_table(services: Iterable[RoutedService], revision: int = 0) -> RouteTable:
+def build_route_table(
+    services: Iterable[RoutedService], revision: int = 0, previous: RouteTable | None = None
+) -> RouteTable:
     """Build the table for `services`, independent of their order.
 
     If two services claim the same domain and path, the lower service id wins on every node. The API normally rejects
-    such specs.
+    such specs. A domain whose services are the same objects as in the `previous` table is not built again.
     """
-    domains: dict[str, _Segment] = {}
-    any_domain = _Segment()
-    ordered = sorted(services, key=lambda one: one.service)
-    for service in ordered:
+    return RouteTable(services, revision, previous)
+
+
+def _domain_of(spec: RouteSpec) -> str | None:
+    return None if spec.domain is None else normalize_host(spec.domain)
+
+
+def _domains_of(service: RoutedService | None) -> set[str | None]:
+    return set() if service is None else set(map(_domain_of, service.routes))
+
+
+def _tree_of(services: Iterable[RoutedService], domain: str | None) -> _Segment:
+    tree = _Segment()
+    for service in services:
         for spec in service.routes:
-            is_any = spec.domain is None
-            tree = any_domain if is_any else domains.setdefault(normalize_host(spec.domain or ""), _Segment())
-            _insert(tree, _route_of(service, spec))
-            if service.preview is not None and spec.redirect is None:
-                _insert(tree, _preview_of(service, service.preview, spec))
-    return RouteTable(revision, domains, any_domain, _relays_of(ordered), tuple(ordered))
+            if _domain_of(spec) == domain:
+                _insert(tree, _route_of(service, spec))
+                if service.preview is not None and spec.redirect is None:
+                    _insert(tree, _preview_of(service, service.preview, spec))
+    return tree
 
 
-def _relays_of(services: Iterable[RoutedService]) -> Relays:
+def _relays_of(services: Iterable[RoutedService], projects: dict[str, set[ProjectName]]) -> Relays:
     ports: dict[int, Relay] = {}
     datagrams: dict[int, Relay] = {}
     names: dict[str, Relay] = {}
-    projects: dict[str, set[ProjectName]] = {}
     fallback: Relay | None = None
     for service in services:
         for one in service.tcp:
@@ -428,10 +500,7 @@ def _relays_of(services: Iterable[RoutedService]) -> Relays:
         for one in service.udp:
             datagrams.setdefault(one.listen, _relay_of(service, one.port, Protocol.UDP))
         for route in service.routes:
-            if route.domain is None:
-                continue
-            projects.setdefault(normalize_host(route.domain), set()).add(split_service_id(service.service)[0])
-            if service.passes_tls:
+            if service.passes_tls and route.domain is not None:
                 port = service.main_port if route.port is None else route.port
                 # The paths of an encrypted connection are unknown, so it is held unless all of them opt out.
                 same_name = (other for other in service.routes if other.domain == route.domain)

@@ -84,6 +84,7 @@ class WorkerProcess:
         self._proxy.confirm_writes = self._confirm_writes
         self._proxy.run_as_worker(self._pass_on, AcceptBalancer(counts, begin.place, begin.workers).is_ahead)
         self._services: dict[ServiceId, RoutedService] = {}
+        self._table = build_route_table(())
         self._chains: dict[bytes, Chain] = {}
         self._numbers = itertools.count()
         self._dials: dict[int, tuple[trio.Event, list[socket.socket | str]]] = {}
@@ -125,7 +126,8 @@ class WorkerProcess:
             self._services.pop(name, None)
         self._services |= {one.service: for_worker(one) for one in order.changed}
         if order.number:
-            self._proxy.set_table(build_route_table(self._services.values(), order.revision))
+            self._table = build_route_table(self._services.values(), order.revision, self._table)
+            self._proxy.set_table(self._table)
             self._channel.send(RoutesApplied(number=order.number))
 
     def _update_certificates(self, order: Certificates) -> None:

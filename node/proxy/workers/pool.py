@@ -115,8 +115,7 @@ class MultiProcessProxy(ProxyServer):
         super().set_table(table)
         self._table = table
         self._number += 1
-        served = {one.service for one in table.services}
-        for gone in self._past.services.keys() - served:
+        for gone in self._past.services.keys() - table.by_id.keys():
             del self._past.services[gone]
         for worker in self._workers:
             self._send_routes(worker)
@@ -147,7 +146,7 @@ class MultiProcessProxy(ProxyServer):
         """Send a worker the route changes that it has not seen."""
         if self._table is None:
             return
-        services = {one.service: one for one in self._table.services}
+        services = self._table.by_id
         known = worker.known
         changed = [one for name, one in services.items() if known.get(name) is not one and known.get(name) != one]
         gone = tuple(name for name in known if name not in services)

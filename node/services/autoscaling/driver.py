@@ -89,7 +89,7 @@ class Autoscaler:
 
     async def scale_once(self) -> None:
         """Evaluate every autoscaled service once. Raises OrcaError if a change is rejected."""
-        found = [one for one in self._replica.state.services.values() if one.spec.scale and not one.is_stopped]
+        found = self._replica.state.service_table.where(_is_scaled)
         self._scaler.retain([one.id for one in found])
         if not found:
             return
@@ -153,3 +153,7 @@ def measure_with(series: SeriesQueries) -> Measure:
         return await series.read(caller, SeriesQuery(since_s=since_s, points=4, of=of, figure=(figure,)))
 
     return measure
+
+
+def _is_scaled(record: ServiceRecord) -> bool:
+    return record.spec.scale is not None and not record.is_stopped

@@ -51,15 +51,15 @@ def request_of(service: ServiceId, cause: str) -> RequestId:
 
 def scheduled(state: ClusterState) -> list[ServiceRecord]:
     """Return the services that have a schedule, sorted by ID."""
-    found = [(name, one) for name, one in state.services.items() if one.spec.schedule]
+    found = [(record.id, record) for record in state.service_table.where(_has_schedule)]
     return [one for _, one in sorted(found) if not is_withheld(state, one.spec.project, Allowance.SCHEDULES)]
 
 
 def runs_of(state: ClusterState, statuses: Statuses, record: ServiceRecord) -> list[Run]:
     """Return the runs of a service, oldest first."""
     found = []
-    for one in state.services.values():
-        if one.spec.project != record.spec.project or one.spec.labels.get(SCHEDULED) != record.spec.name:
+    for one in state.service_table.of_projects(record.spec.project):
+        if one.spec.labels.get(SCHEDULED) != record.spec.name:
             continue
         instant_ms = instant_of(record.spec.name, one.spec.name)
         if instant_ms is not None:
@@ -70,7 +70,7 @@ def runs_of(state: ClusterState, statuses: Statuses, record: ServiceRecord) -> l
 def orphans(state: ClusterState) -> tuple[ServiceId, ...]:
     """Return the runs whose service no longer exists."""
     found = []
-    for name, one in sorted(state.services.items()):
+    for name, one in sorted((run.id, run) for run in state.service_table.where(_is_scheduled_run)):
         parent = one.spec.labels.get(SCHEDULED)
         if parent is None or service_id(one.spec.project, ServiceName(parent)) in state.services:
             continue
@@ -144,3 +144,11 @@ def wakes_at_ms(record: ServiceRecord, now_ms: WallMs) -> WallMs | None:
     """Return the next scheduled time, or None if there is none or the schedule is suspended."""
     schedule = record.spec.schedule
     return None if schedule is None or not schedule.cron or record.is_stopped else next_after(schedule, now_ms)
+
+
+def _has_schedule(record: ServiceRecord) -> bool:
+    return bool(record.spec.schedule)
+
+
+def _is_scheduled_run(record: ServiceRecord) -> bool:
+    return SCHEDULED in record.spec.labels

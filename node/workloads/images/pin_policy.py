@@ -77,7 +77,7 @@ def previous_of(state: ClusterState, spec: ServiceSpec) -> Previous:
     own = state.services.get(spec.id)
     if own is not None and has_pin(own):
         return _previous(own)
-    others = (one for one in state.services.values() if one.spec.project == spec.project and not is_run(one.spec))
+    others = (one for one in state.service_table.of_projects(spec.project) if not is_run(one.spec))
     if isinstance(spec.source, ContainerImage) and spec.source.pull is PullPolicy.NEVER:
         others = (one for one in others if pin_of(one.spec).is_local)
     return max(map(_previous, filter(has_pin, others)), key=lambda one: one.since_ms, default=Previous())

@@ -75,9 +75,7 @@ def query_of(spec: ServiceSpec, *, is_confined: bool = True) -> ImageQuery:
 def _registry_pins(state: ClusterState, project: ProjectName, image: str) -> dict[str, ImagePin]:
     """Return, by digest, the described images that `project` has from the repository of `image`."""
     repository = parse_reference(image).repository
-    specs = (
-        one.spec for record in state.services.values() if record.spec.project == project for one in record.revisions
-    )
+    specs = (one.spec for record in state.service_table.of_projects(project) for one in record.revisions)
     pins = (pin_of(one) for one in specs if image_of(one) and parse_reference(image_of(one)).repository == repository)
     return {
         pin.digest: msgspec.structs.replace(

@@ -6,6 +6,9 @@ from typing import Final
 
 import trio
 
+from consensus.state.service_table import (
+    declares_standby,
+)
 from consensus.state.transfer_queries import stale_at_ms
 from consensus.state.transfer_records import MoveRecord, StandbyRecord
 from node.app_data.volumes.transfer.context import TransferContext
@@ -46,11 +49,7 @@ class TransferEvents:
             ended = {one.id for one in moves if one.phase.is_over}
             self._report_standbys()
             await trio.sleep(PAUSE_S)
-            is_watching = (
-                context.state.standbys
-                or self._stale
-                or any(one.spec.standby for one in context.state.services.values())
-            )
+            is_watching = context.state.standbys or self._stale or context.state.service_table.where(declares_standby)
             with trio.move_on_after(CHECK_S if is_watching else math.inf):
                 await context.observed.wait_change(seen)
 

@@ -13,6 +13,7 @@ from consensus.scheduler.planner import Plan, Planner, make_plan
 from consensus.scheduler.reconciliation.allocation_health import healthy_after_ms, is_healthy
 from consensus.scheduler.reconciliation.staged_rollout import desired_new_replicas
 from consensus.scheduler.reconciliation.update_order import effective_order
+from consensus.state.tracked_table import TrackedTable
 from consensus.state.transfer_queries import switching_volumes
 from orca.model.allocation import TERMINAL_PHASES, Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.core_api_view import RolloutState
@@ -68,7 +69,7 @@ class World(Cluster):
         super().__init__()
         self.ids = CountingIds()
         self.planner = Planner()
-        self.versions: dict[ServiceId, int] = {}
+        self.versions = TrackedTable()
         self._devices: dict[str, GpuFacts] = {}
         self._known: dict[AllocationId, AllocationStatus] = {}
 

@@ -95,7 +95,12 @@ class Parts:
             state=None,
             images=None,
         )
-        traffic = SimpleNamespace(publish_routes=lambda: None, address_of=lambda _: "", addresses_changed=Hook())
+        traffic = SimpleNamespace(
+            publish_routes=lambda: None,
+            publish_statuses=lambda: None,
+            address_of=lambda _: "",
+            addresses_changed=Hook(),
+        )
         self.runner = ReplicaRunner(
             self.context,
             self.cluster,
