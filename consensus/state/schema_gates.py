@@ -60,6 +60,7 @@ class SchemaGate:
     BOUND_REQUESTS: Final = 6  # a request ID belongs to its caller, and to one request
     FINISHED_REPLICAS: Final = 6  # a replica that has finished does not keep its node from being removed
     PORT_RESTRICTIONS: Final = 6  # every node reports the firewall rules that restrict its published ports
+    MANY_STATUSES: Final = 6  # every node accepts the statuses of thousands of replicas from one peer
     DATA_SUBJECTS: Final = 6  # the audit log names the source of a preview and the time of a restore
     TEAM_PREVIEWS: Final = 6  # a project's limit and quota cover its previews, and limits are validated
     HELD_CALLS: Final = 6  # every node holds the replies to other projects and to tunnels, if a spec asks for that

@@ -34,7 +34,7 @@ it, so frames are exchanged only with members tagged `orca`. A Serf agent that r
 in its `id` tag, and frames for that node go over the mesh. Frames of another schema are dropped and counted; within a
 schema, fields are only appended.
 
-Limits. A key is at most 128 bytes, a value 64 KiB, a writer 1,024 facts and 256 KiB, and the store 64 MiB. Frames per
+Limits. A key is at most 128 bytes, a value 64 KiB, a writer 8,192 facts and 4 MiB, and the store 256 MiB. Frames per
 peer and facts per writer are rate limited. A delta that would exceed a limit is rejected whole, and its writer is
 ignored for a minute. A full store evicts the longest-departed writers first. Responses go to the member's known
 address, never to the packet's source, and are limited in size per peer.

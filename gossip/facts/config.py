@@ -6,6 +6,9 @@ KEY_BYTES_MAX = 128
 """A key is a short path such as `allocation/web-1/health`."""
 VALUE_BYTES_MAX = 64 * 1024
 """Values larger than a packet go over a stream; anything larger than this belongs elsewhere."""
+LEGACY_FACTS_MAX = 1024
+LEGACY_BYTES_MAX = 256 * 1024
+"""The limits per writer up to release 0.4.0. Such a node ignores every update from a writer that exceeds them."""
 VERSION_MAX = 2**62
 """Higher versions and incarnations are rejected, so that incrementing one never overflows 64 bits."""
 
@@ -39,12 +42,12 @@ class FactsConfig(msgspec.Struct, frozen=True, kw_only=True):
     bulk_bytes_max: int = 1 << 20
     bulk_interval_s: float = 1.0
     answer_packets_max: int = 4
-    writer_facts_max: int = 1024
-    writer_bytes_max: int = 256 * 1024
-    total_bytes_max: int = 64 << 20
+    writer_facts_max: int = 8192
+    writer_bytes_max: int = 4 << 20
+    total_bytes_max: int = 256 << 20
     writers_max: int = 16_384
-    accept_per_s: float = 100.0
-    accept_burst: int = 2048
+    accept_per_s: float = 1000.0
+    accept_burst: int = 16_384
     frames_per_s: float = 100.0
     frames_burst: int = 400
     tombstone_keep_s: float = 600.0

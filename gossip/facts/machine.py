@@ -6,7 +6,14 @@ import msgspec
 
 from gossip.effects import LogMessage, MessageLevel
 from gossip.events import Tick
-from gossip.facts.config import KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSION_MAX, FactsConfig
+from gossip.facts.config import (
+    KEY_BYTES_MAX,
+    LEGACY_BYTES_MAX,
+    LEGACY_FACTS_MAX,
+    VALUE_BYTES_MAX,
+    VERSION_MAX,
+    FactsConfig,
+)
 from gossip.facts.effects import Fact, FactLearned, FactsEffect, IncarnationRaised
 from gossip.facts.events import (
     FactRemoved,
@@ -173,7 +180,7 @@ class Facts:
         known = self._own.items.get(event.key)
         if known is not None and (known.item.value, known.item.ttl_s) == (event.value, event.ttl_s):
             return  # unchanged
-        self._make_room(Item(event.key, 0, event.value, event.ttl_s))
+        self._make_room(Item(event.key, 0, event.value, event.ttl_s), has_legacy_peers=event.has_legacy_peers)
         self._publish(Item(event.key, self._own.version + 1, event.value, event.ttl_s), now)
         if event.is_urgent:
             self._push_at = min(self._push_at, max(now, self._urgent_push_at))
@@ -183,16 +190,17 @@ class Facts:
         if known is not None and known.item.value is not None:
             self._publish(Item(key, self._own.version + 1, None), now)
 
-    def _make_room(self, item: Item) -> None:
+    def _make_room(self, item: Item, *, has_legacy_peers: bool) -> None:
         """Collect local tombstones if `item` does not fit; raise NotAvailableError if it still does not."""
         own = self._own
-        config = self._config
+        facts_max = LEGACY_FACTS_MAX if has_legacy_peers else self._config.writer_facts_max
+        bytes_max = LEGACY_BYTES_MAX if has_legacy_peers else self._config.writer_bytes_max
 
         def is_full() -> bool:
             known = own.items.get(item.key)
             count = len(own.items) + (known is None)
             size = own.bytes + item_bytes(item) - (0 if known is None else item_bytes(known.item))
-            return count > config.writer_facts_max or size > config.writer_bytes_max
+            return count > facts_max or size > bytes_max
 
         if is_full():
             before = own.bytes
@@ -201,7 +209,7 @@ class Facts:
         if is_full():
             raise NotAvailableError(
                 f"cannot store fact {item.key!r}: this node has {len(own.items)} facts of {own.bytes} bytes (at "
-                f"most {config.writer_facts_max} and {config.writer_bytes_max} bytes)"
+                f"most {facts_max} and {bytes_max} bytes)"
             )
 
     def _publish(self, item: Item, now: Instant) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from consensus.scheduler.placement.architecture import architecture_mismatch
-from consensus.scheduler.placement.node_snapshot import NodeSnapshot
+from consensus.scheduler.placement.node_snapshot import NODE_REPLICAS_MAX, NodeSnapshot
 from orca.model.connectivity import options_of
 from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId, ServiceId, service_id
@@ -124,7 +124,12 @@ def check_node(
 
 def check_current_usage(spec: ServiceSpec, site: NodeSnapshot, usage: Usage) -> Infeasibility | None:
     """Run the checks that depend on other allocations on `site`, the only ones that a placement can change."""
-    return _check_free_capacity(spec, site.facts, usage) or _check_ports(spec, usage) or _check_affinity(spec, usage)
+    return (
+        _check_free_capacity(spec, site.facts, usage)
+        or _check_ports(spec, usage)
+        or _check_affinity(spec, usage)
+        or _check_replica_count(site, usage)
+    )
 
 
 def check_static_fit(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility | None:
@@ -252,6 +257,13 @@ def _check_free_capacity(spec: ServiceSpec, node: NodeFacts, usage: Usage) -> In
     if gpu is not None and (free := len(free_gpus(gpu, node, usage))) < gpu.count:
         return Infeasibility(f"has {free} of {sum(map(gpu.fits, node.gpus))} matching GPUs left, a replica needs {gpu}")
     return None
+
+
+def _check_replica_count(site: NodeSnapshot, usage: Usage) -> Infeasibility | None:
+    if usage.replicas < site.replicas_max:
+        return None
+    remedy = "add a node" if site.replicas_max == NODE_REPLICAS_MAX else "upgrade every node, or add one"
+    return Infeasibility(f"has reached the limit of {site.replicas_max} replicas on a node ({remedy})")
 
 
 def _check_ports(spec: ServiceSpec, usage: Usage) -> Infeasibility | None:

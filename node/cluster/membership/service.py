@@ -135,6 +135,7 @@ class Membership:
         self._members: dict[NodeId, Member] = {}
         self._ids: dict[str, NodeId] = {}
         self._published: dict[str, bytes] = {}
+        self._has_legacy_peers = True
         self._strange_frames = 0
         self.ring = GossipKeyring(config, GossipStore(environment))
         sinks = Sinks(self._on_effect, self._on_notification)
@@ -163,7 +164,7 @@ class Membership:
         async with trio.open_nursery() as nursery:
             address = await nursery.start(self._backend.run, port, mesh)
             for key, value in self._published.items():
-                self._backend.tell(fact_of(key, value))
+                self._tell(key, value)
             nursery.start_soon(self._run_heartbeats)
             if self._seeds:
                 nursery.start_soon(self._find_cluster)
@@ -347,6 +348,13 @@ class Membership:
         else:
             self._withdraw(BLOCKED_KEY)
 
+    def raise_fact_limits(self) -> None:
+        """Use the limits of this release, now that every node has it, and publish what did not fit before."""
+        if self._has_legacy_peers:
+            self._has_legacy_peers = False
+            for key, value in list(self._published.items()):
+                self._tell(key, value)
+
     def _withdraw(self, key: str) -> None:
         if self._published.pop(key, None) is not None and self._backend.is_running:
             self._backend.tell(FactRemoved(key=key))
@@ -355,10 +363,13 @@ class Membership:
         if self._published.get(key) == value:
             return
         self._published[key] = value
+        self._tell(key, value, is_urgent=is_urgent)
+
+    def _tell(self, key: str, value: bytes, *, is_urgent: bool = False) -> None:
         if not self._backend.is_running:
             return
         try:
-            self._backend.tell(fact_of(key, value, is_urgent=is_urgent))
+            self._backend.tell(fact_of(key, value, is_urgent=is_urgent, has_legacy_peers=self._has_legacy_peers))
         except OrcaError as error:
             _log.warning("failed to publish fact", key=key, reason=error.message)
 
