@@ -383,11 +383,7 @@ class ReplicaDriver(RequestDriver):
             await self._step(MessagesReceived(messages=messages))
         while self._events:
             await self._step(self._events.popleft())
-        deadline = self._replica.deadline()
-        if deadline is not None and self._clock.now() >= deadline:
-            if self._clock.now() >= deadline + _STALL_S:
-                await self._step(Stalled())
-            await self._step(Tick())
+        await self._tick_if_due()
         batch = self._take_batch()
         while batch:
             await self._step(ProposedMany(proposals=tuple(batch)))
@@ -405,6 +401,14 @@ class ReplicaDriver(RequestDriver):
                 if proposal is not None:
                     await self._step(proposal)
                     self._wake.set()
+
+    async def _tick_if_due(self) -> None:
+        deadline = self._replica.deadline()
+        if deadline is None or self._clock.now() < deadline:
+            return
+        if self._clock.now() >= deadline + _STALL_S:
+            await self._step(Stalled())
+        await self._step(Tick())
 
     def _plan(self) -> Proposed | None:
         """Plan, then leave the other tasks as much time. Otherwise each of their steps would wait for a plan."""

@@ -1,6 +1,6 @@
 """The whole replicated state: its tables, a frozen view of them, and its invariants."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network
 from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Any
@@ -209,10 +209,13 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """Return the data settings of a present or a removed service, or empty ones."""
         return self.data_settings.get(service) or DataSettings()
 
-    def retained_revisions(self) -> Iterator[RevisionRecord]:
-        """Yield every revision that runs or may run again, each service's newest first."""
+    def retained_revisions(self, present: Iterable[ServiceRecord] | None = None) -> Iterator[RevisionRecord]:
+        """Yield every revision that runs or may run again, each service's newest first.
+
+        Of the services that still exist, only those in `present` count, if it is given.
+        """
         former = (service for services in self.former_services.values() for service in services)
-        for services in (self.services.values(), self.removed.values(), former):
+        for services in (self.services.values() if present is None else present, self.removed.values(), former):
             for service in services:
                 yield from reversed(service.revisions)
 

@@ -7,14 +7,15 @@ whenever the index was built: every node must apply a command alike.
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import cache, wraps
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from consensus.state.records import ServiceRecord
 from consensus.state.tracked_table import TrackedTable
 from orca.model.ids import ServiceId
+from orca.model.storage import image_mounts
 
 KeysOf: TypeAlias = Callable[[ServiceRecord], Iterable[Hashable]]
-_Index: TypeAlias = dict[Hashable, set[ServiceId]]
+_Index: TypeAlias = dict[Any, set[ServiceId]]
 
 
 class ServiceTable(TrackedTable[ServiceId, ServiceRecord]):
@@ -42,12 +43,16 @@ class ServiceTable(TrackedTable[ServiceId, ServiceRecord]):
         """Return an independent table with the same records."""
         return ServiceTable(self)
 
+    def index(self, keys_of: KeysOf) -> _Index:
+        """Return the IDs of the services by key, in no particular order. Callers must not modify the result."""
+        if keys_of not in self._indexes:
+            assert "<locals>" not in keys_of.__qualname__, f"each call would add an index for {keys_of}"
+            self._indexes[keys_of] = self._build(keys_of)
+        return self._indexes[keys_of]
+
     def find(self, keys_of: KeysOf, keys: Iterable[Hashable]) -> list[ServiceRecord]:
         """Return the services for which `keys_of` gives one of `keys`."""
-        index = self._indexes.get(keys_of)
-        if index is None:
-            assert "<locals>" not in keys_of.__qualname__, f"each call would add an index for {keys_of}"
-            index = self._indexes[keys_of] = self._build(keys_of)
+        index = self.index(keys_of)
         found = {service for key in keys for service in index.get(key, ())}
         return [self[service] for service in sorted(found, key=self._order.__getitem__)]
 
@@ -99,8 +104,8 @@ def asks_for_failover(record: ServiceRecord) -> bool:
 
 
 def has_mounts(record: ServiceRecord) -> bool:
-    """Return whether any retained revision of the service mounts something."""
-    return any(revision.spec.mounts for revision in record.revisions)
+    """Return whether any retained revision of the service mounts something, if only for its image."""
+    return any(revision.spec.mounts or image_mounts(revision.spec, 0) for revision in record.revisions)
 
 
 def has_host_ports(record: ServiceRecord) -> bool:

@@ -23,7 +23,8 @@ BATCH_SIZE: Final = 64
 class StateSnapshot:
     """A point-in-time snapshot of desired and observed state.
 
-    Records, allocations and statuses are immutable, so shallow copies of their tables are enough.
+    Records, allocations and statuses are immutable, so shallow copies of their tables are enough. If the `count` of
+    views is less than a batch, nothing can change meanwhile, and the large tables are not copied.
     """
 
     def __init__(
@@ -32,10 +33,11 @@ class StateSnapshot:
         statuses: Statuses,
         blocked: Mapping[ServiceId, str],
         alive: Mapping[NodeId, NodeFacts] | None = None,
+        count: int = BATCH_SIZE,
     ) -> None:
         self._alive = None if alive is None else dict(alive)
-        self._state = state.freeze()
-        self._statuses = dict(statuses)
+        self._state = state if count < BATCH_SIZE else state.freeze()
+        self._statuses = statuses if count < BATCH_SIZE else dict(statuses)
         self._blocked = dict(blocked)
 
     async def services(self, chosen: Sequence[ServiceRecord]) -> tuple[ServiceView, ...]:

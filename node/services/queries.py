@@ -95,7 +95,7 @@ class ServiceQueries:
         chosen = [known[name] for name in sorted(set(only) or known) if name in known]
         if project is not None:
             chosen = [record for record in chosen if record.spec.project == project]
-        services = await self._snapshot().services(chosen)
+        services = await self._snapshot(len(chosen)).services(chosen)
         expired_at_ms = None if project is None else self._replica.state.expired_copies.get(project)
         return ServicesReply(observation=observation, services=services, failover=failover, expired_at_ms=expired_at_ms)
 
@@ -142,11 +142,15 @@ class ServiceQueries:
         if service is not None and not chosen:
             require_service(state, service)
         observation = self._reader.observation()
-        return AllocationsReply(observation=observation, allocations=await self._snapshot().allocations(chosen))
+        return AllocationsReply(
+            observation=observation, allocations=await self._snapshot(len(chosen)).allocations(chosen)
+        )
 
     def _view(self, record: ServiceRecord) -> ServiceView:
         blocked = self._replica.blocked.get(record.id, "")
         return service_view(self._replica.state, record, self._observed.statuses, blocked, alive=self._observed.nodes)
 
-    def _snapshot(self) -> StateSnapshot:
-        return StateSnapshot(self._replica.state, self._observed.statuses, self._replica.blocked, self._observed.nodes)
+    def _snapshot(self, count: int) -> StateSnapshot:
+        return StateSnapshot(
+            self._replica.state, self._observed.statuses, self._replica.blocked, self._observed.nodes, count
+        )

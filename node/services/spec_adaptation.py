@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.service_table import asks_for_failover
 from orca.model.held_calls import acts_as_tunnel, network_members, open_networks, wants_held_calls
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
 from orca.model.image_pin import pin_of, with_pin
@@ -82,7 +83,9 @@ def with_held_calls(state: ClusterState, specs: tuple[ServiceSpec, ...]) -> tupl
     """
     if state.schema < SchemaGate.HELD_CALLS:
         return specs
-    projects = {spec.project for spec in _specs_after(state, specs) if spec.fails_over}
+    after = {record.id: record.spec for record in state.service_table.where(asks_for_failover)}
+    after.update((spec.id, spec) for spec in specs)
+    projects = {spec.project for spec in after.values() if spec.fails_over}
     marked = (replace(spec, is_tunnel=spec.project in projects and acts_as_tunnel(spec)) for spec in specs)
     return tuple(replace(spec, holds_calls=wants_held_calls(spec)) for spec in marked)
 

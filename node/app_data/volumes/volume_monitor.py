@@ -103,10 +103,12 @@ class VolumeMonitor:
     def _confirmations(self) -> list[_Step]:
         """Return a step per volume of a started replica. Ready replicas go first: their data is the one in use."""
         state, statuses = self._replica.state, self._observed.statuses
+        mounting = {record.id for record in state.service_table.where(has_mounts)}
         started = [
             one
             for one in state.allocation_table.of_node(self._node).values()
-            if one.desired is DesiredStatus.RUNNING
+            if one.service in mounting
+            and one.desired is DesiredStatus.RUNNING
             and one.id in statuses
             and statuses[one.id].phase in {Phase.RUNNING, Phase.COMPLETED}
         ]

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from consensus.state.cluster import ClusterState
+from consensus.state.records import ServiceRecord
 from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import BlobDigest, NodeId, ProjectName
 from orca.model.node import NodeAvailability
@@ -31,9 +32,13 @@ def ranked_holders(state: ClusterState, alive: Iterable[NodeId], project: Projec
 def held_blobs(state: ClusterState, alive: Iterable[NodeId], node: NodeId) -> list[BlobDigest]:
     """Return the blobs that `node` must keep, each service's newest first."""
     by_project: dict[ProjectName, dict[BlobDigest, None]] = {}
-    for revision in state.retained_revisions():
+    for revision in state.retained_revisions(state.service_table.where(_has_blobs)):
         for digest in blobs_of(revision.spec):
             by_project.setdefault(revision.spec.project, {})[digest] = None
     nodes = {node, *alive}
     own = (blobs for project, blobs in by_project.items() if node in ranked_holders(state, nodes, project)[:HOLDERS])
     return list(dict.fromkeys(digest for blobs in own for digest in blobs))
+
+
+def _has_blobs(record: ServiceRecord) -> bool:
+    return any(blobs_of(revision.spec) for revision in record.revisions)

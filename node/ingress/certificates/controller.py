@@ -94,8 +94,10 @@ class CertificateController:
         while True:
             heard = self._decided.count
             longest_s = await self.reconcile()
-            await trio.sleep(SETTLE_S)
-            await self._decided.wait(heard, longest_s - SETTLE_S)
+            # A pass looks at every domain, so larger batches keep its cost level.
+            settle_s = min(POLL_S, SETTLE_S * max(1, len(self._held) / 100))
+            await trio.sleep(settle_s)
+            await self._decided.wait(heard, longest_s - settle_s)
 
     async def wait_loaded(self) -> None:
         """Wait, for at most `STARTUP_S`, until `run` has installed a certificate for each domain of the state."""

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord
+from consensus.state.records import NodeRecord, ServiceRecord
 from node.cluster.pki.ingress_ca import can_be_certified
 from node.cluster.pki.renewal_policy import Lifetime
 from node.proxy.routing.route_table import normalize_host
@@ -28,15 +28,14 @@ class Leaf(msgspec.Struct, frozen=True, kw_only=True):
 
 def served_domains(state: ClusterState) -> Iterator[str]:
     """Return the distinct, normalized domains of services and the dashboard that are valid in a certificate."""
-    domains = {
-        _certifiable(route.domain): None
-        for record in state.services.values()
-        for route in record.spec.routes
-        if route.domain is not None
-    }
+    domains = dict.fromkeys(state.service_table.index(_domains_of))
     if state.settings.dashboard_domain:
         domains[_certifiable(state.settings.dashboard_domain)] = None
     return (domain for domain in domains if domain is not None)
+
+
+def _domains_of(record: ServiceRecord) -> list[str | None]:
+    return [_certifiable(route.domain) for route in record.spec.routes if route.domain is not None]
 
 
 @lru_cache(maxsize=65_536)

@@ -8,17 +8,15 @@ import trio
 
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
-from consensus.state.preview_queries import is_withheld
 from node.core.wakeup import Wakeup
 from node.monitoring.event_feed import EventFeed
 from node.services.cron.event_trigger_queue import EventQueue, next_run
 from node.services.cron.run_proposals import RunProposer
-from node.services.cron.schedule_policy import Statuses
+from node.services.cron.schedule_policy import Statuses, scheduled
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
 from orca.model.ids import ServiceId
-from orca.model.preview import Allowance
 
 PAUSE_S: Final = 0.25
 START_INTERVAL_S: Final = 1.0
@@ -57,10 +55,7 @@ class EventListener:
         """Return the event-triggered services sorted by ID, or none if this node is not the leader."""
         if not self._replica.is_leader:
             return []
-        services = self._replica.state.services
-        found = [(name, one) for name, one in services.items() if one.spec.schedule and one.spec.schedule.events]
-        state = self._replica.state
-        return [one for _, one in sorted(found) if not is_withheld(state, one.spec.project, Allowance.SCHEDULES)]
+        return [one for one in scheduled(self._replica.state) if one.spec.schedule and one.spec.schedule.events]
 
     async def run(self) -> None:
         """Run until cancelled."""

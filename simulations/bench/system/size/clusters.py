@@ -37,9 +37,11 @@ class Orca:
         self.pids = [node.pid for node in cluster.nodes]
         self.leader = cluster.wait_leader()
         self.client = client_of(self.leader)
+        self._versions = {}
 
     def submit(self, number, replicas, version=1):
         self.client.deploy(spec_of(number, replicas, version))
+        self._versions[number] = version
 
     def wait_started(self, numbers):
         """Wait for each service's rollout. Asking for the whole list would cost more as the cluster grows."""
@@ -47,8 +49,10 @@ class Orca:
             until(lambda n=number: self._is_deployed(n), f"s{number} is deployed", timeout_s=PATIENCE_S, pause_s=0.25)
 
     def _is_deployed(self, number):
-        service = self.client.call("GET", f"/v1/services/{spec_of(number, 0).id}")["service"]
-        return service["rollout"]["state"] == "completed"
+        # Unlike the service's own view, this does not make the cluster evaluate its alerts.
+        replicas = self.client.call("GET", f"/v1/allocations?service={spec_of(number, 0).id}")["allocations"]
+        wanted = (self._versions.get(number, 1), True)
+        return {(replica["revision"], replica["is_ready"]) for replica in replicas} == {wanted}
 
 
 @contextlib.contextmanager
