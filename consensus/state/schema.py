@@ -21,8 +21,6 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-import msgspec
-
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import base
 from consensus.state.commands.base import CommandStruct
@@ -35,7 +33,7 @@ from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.ids import NodeId
 from orca.model.image_pin import pin_of
 from orca.model.options_for_older_nodes import without_file_owners
-from orca.model.spec import ContainerImage, ServiceSpec, without_lifecycle_options, without_wasm_options
+from orca.model.spec import ContainerImage, ServiceSpec, struct_fields, without_lifecycle_options, without_wasm_options
 from orca.model.storage import without_storage_options
 
 _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:sun|0+)\b\S*\s*$", re.IGNORECASE)
@@ -98,7 +96,7 @@ def schema_of(command: CommandStruct) -> int:
         needed = SchemaGate.FORMER_SERVICES
     if not command.fields_since:
         return needed
-    for field in msgspec.structs.fields(command):
+    for field in struct_fields(type(command)):
         default = field.default_factory() if callable(field.default_factory) else field.default
         if field.name in command.fields_since and getattr(command, field.name) != default:
             needed = max(needed, command.fields_since[field.name])

@@ -4,6 +4,7 @@ import os
 import resource
 import signal
 import socket
+import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -55,6 +56,8 @@ def run_node(
     assert __debug__, "cannot run under python -O: the node relies on assertions to stop on inconsistent state"
     configure_logging(config.log_format)
     notifier().status("Starting")
+    # While a thread computes a forecast or a snapshot, the event loop waits this long after each of its system calls.
+    sys.setswitchinterval(0.0005)
     # Memory holds the cluster's keys, so a crash must not write a core dump.
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
     # systemd and most shells default to 1,024 files: 500 clients would leave none for the Raft log and the mesh.

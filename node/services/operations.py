@@ -124,6 +124,8 @@ from orca.model.spec import ServiceSpec, blobs_of
 REPLICAS_MAX = 10_000
 CheckPorts = Callable[[Sequence[ServiceSpec]], Awaitable[dict[NodeId, list[ClosedPort]]]]
 """Raises an error for specs that would open a port. Returns the ports that each node's firewall would close."""
+_INLINE_SPECS_MAX = 50
+"""More specs are validated in a thread, because heartbeats and proxied requests would wait for them."""
 _Simple = StopService | StartService | PromoteService | PauseService | ResumeService | EndMaintenance | RemoveService
 
 
@@ -196,9 +198,7 @@ class ServiceOperations:
         request, adapted = await self._adapt(prepared.request, deployer)
         self._check_reach(request.specs, deployer.projects)
         self._check_order(request)
-        request_to_command.check_specs(
-            self._replica.state, request.specs, lambda _: True, request.secrets, prune=request.prune, keep=request.keep
-        )
+        await self._check_specs(request, lambda _: True)
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         closed_ports = await self.check_ports(request.specs)
         self._check_certificates(request)
@@ -365,9 +365,7 @@ class ServiceOperations:
         self._check_reach(request.specs, deployer.projects)
         self._check_order(request)
         await self._fetch_deployed_blobs(request)
-        request_to_command.check_specs(
-            self._replica.state, request.specs, self._blobs.has, request.secrets, prune=request.prune, keep=request.keep
-        )
+        await self._check_specs(request, self._blobs.has)
         await check_destinations(self._egress, request.specs if deployer.projects else ())
         closed_ports = await self.check_ports(request.specs)
         self._check_certificates(request)
@@ -389,6 +387,7 @@ class ServiceOperations:
         notes += self._port_warnings(request.specs, closed_ports)
         notes += undone_by_deploy(self._replica.state, request.specs)
         await self._storage.reserve(storage)
+        await trio.lowlevel.checkpoint()  # for a large deploy, the steps before and after this are long
         notes += await self._host_warnings(request)
         is_atomic = bool(request.secrets) and not await wait_for_schema(self._replica, SchemaGate.SECRET_PINS)
         if request.secrets and not is_atomic:
@@ -405,6 +404,17 @@ class ServiceOperations:
         return _with_warnings(
             msgspec.structs.replace(reply, project_copies=previews), (*warnings, *notes, *unsecured, *late)
         )
+
+    async def _check_specs(self, request: DeployRequest, has_blob: Callable[[BlobDigest], bool]) -> None:
+        def check(state: ClusterState) -> None:
+            request_to_command.check_specs(
+                state, request.specs, has_blob, request.secrets, prune=request.prune, keep=request.keep
+            )
+
+        if len(request.specs) <= _INLINE_SPECS_MAX:
+            check(self._replica.state)
+        else:
+            await trio.to_thread.run_sync(check, self._replica.state.freeze())
 
     async def _encrypted(self, request: DeployRequest) -> DeployRequest:
         if self._replica.leader is not None:  # without one, the deploy must fail at once

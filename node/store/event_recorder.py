@@ -1,5 +1,6 @@
 """Write events to the event log and to the process log."""
 
+import logging
 from collections.abc import Callable
 
 import structlog
@@ -11,6 +12,7 @@ from orca.clock_rng_ids import Clock
 from orca.model.event import EventKind, Severity
 from orca.model.ids import ServiceId
 
+_LEVELS = {Severity.INFO: logging.INFO, Severity.WARNING: logging.WARNING, Severity.ERROR: logging.ERROR}
 _log = structlog.get_logger("orca.node")
 
 
@@ -65,5 +67,4 @@ class EventRecorder:
             cut_off_observer=draft.cut_off_observer,
             fingerprint=shared_fingerprint(draft, text.identity),
         )
-        log = {Severity.INFO: _log.info, Severity.WARNING: _log.warning, Severity.ERROR: _log.error}
-        log[draft.severity](text.message, kind=draft.kind.value)
+        _log.log(_LEVELS[draft.severity], text.message, kind=draft.kind.value)

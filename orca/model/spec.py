@@ -610,7 +610,7 @@ _NOT_IN_TEMPLATE = (
 )
 
 
-_fields_of = cache(msgspec.structs.fields)  # it evaluates the annotations on every call
+struct_fields = cache(msgspec.structs.fields)  # it evaluates the annotations on every call
 
 
 def canonical(value: Any) -> Any:
@@ -623,7 +623,7 @@ def canonical(value: Any) -> Any:
         tag = type(value).__struct_config__.tag
         if tag is not None:
             plain["type"] = tag
-        for field in _fields_of(type(value)):
+        for field in struct_fields(type(value)):
             inner = getattr(value, field.name)
             default = field.default_factory() if callable(field.default_factory) else field.default
             if inner != default:

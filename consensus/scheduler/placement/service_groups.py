@@ -24,6 +24,9 @@ _Resource: TypeAlias = tuple[str, str]
 def find_groups(specs: Iterable[ServiceSpec]) -> dict[ServiceId, Group]:
     """Return the group of each service in one project that is not alone."""
     by_id = {one.id: one for one in specs if not one.is_global and not one.placement.apart_from}
+    if not any(map(_may_link, by_id.values())):
+        return {}
+
     offers = {name: set(_offers(spec)) for name, spec in by_id.items()}
     needs = {name: set(_needs(spec)) for name, spec in by_id.items()}
     linking = {one for each in offers.values() for one in each} & {one for each in needs.values() for one in each}

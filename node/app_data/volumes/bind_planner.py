@@ -64,9 +64,12 @@ def plan_storage(
     corrected = [without_false_sharing(state, _normalize(spec, findings)) for spec in specs]
     specs = tuple(spec for spec, _ in corrected)
     binds = _BindPlacement(state, fleet, findings, here)
-    neighbours = state.service_table.of_projects(*(spec.project for spec in specs))
-    after = [*(one.spec for one in neighbours if not is_run(one.spec)), *specs]
-    groups = {name: find_groups(one for one in after if one.project == name) for name in {one.project for one in specs}}
+    after: dict[str, list[ServiceSpec]] = {spec.project: [] for spec in specs}
+    deployed = [record.spec for record in state.service_table.of_projects(*after) if not is_run(record.spec)]
+    for spec in (*deployed, *specs):
+        after[spec.project].append(spec)
+    groups = {project: find_groups(members) for project, members in after.items()}
+
     for spec in sorted(specs, key=lambda one: not pinned_volumes(one)):  # writers choose first
         _check_placement(state, fleet, spec)
         binds.place(spec, groups[spec.project].get(spec.id, (spec,)))

@@ -1,7 +1,7 @@
 """Search this node, the registry and other nodes for the images of one deploy or plan."""
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Final
@@ -41,6 +41,7 @@ class ImageSearch:
         self._may_pull = may_pull
         self._deadline = trio.current_time() + REGISTRY_S
         self._results: dict[ImageQuery, Candidate | None] = {}
+        self._remote: dict[bytes, Sequence[Candidate]] = {}
         self._locks: defaultdict[ImageQuery, trio.Lock] = defaultdict(trio.Lock)
 
     async def find(self, query: ImageQuery, previous: Previous, ticket: int = 0) -> Candidate | None:
@@ -58,9 +59,17 @@ class ImageSearch:
             return local
         if not known.digest and query.pull is PullPolicy.MISSING and (found := await self.in_registry(query)):
             return found
-        remote = await self._peers.ask(self._peers.others(), ResolveTag(query=query, previous=previous.pin))
+        remote = await self._on_peers(ResolveTag(query=query, previous=previous.pin))
         newer = [one for one in (local, *remote) if one is not None and compare(previous, one) is Verdict.NEWER]
         return max(newer, key=lambda one: one.since_ms, default=local)
+
+    async def _on_peers(self, request: ResolveTag) -> Sequence[Candidate]:
+        """Ask every other node, once for all the services that share an image."""
+        key = msgspec.msgpack.encode(request)
+        async with self._locks[request.query]:
+            if key not in self._remote:
+                self._remote[key] = await self._peers.ask(self._peers.others(), request)
+            return self._remote[key]
 
     async def _check_access(self, query: ImageQuery, digest: str) -> None:
         """Find out whether other nodes need the caller's login to pull an image that is resolved already."""

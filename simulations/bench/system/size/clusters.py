@@ -23,7 +23,7 @@ def spec_of(number, replicas, version=1):
         source=ContainerImage(image=f"app:{version}", pull=PullPolicy.NEVER),
         replicas=replicas,
         ports=(PortSpec(port=80),),
-        routes=route_of(name),
+        routes=route_of(name) if replicas else (),
     )
 
 

@@ -135,3 +135,17 @@ def test_incremental_table_equals_a_full_rebuild(seed: int) -> None:
         rng.choice(steps)()
         world.at_ms += 700
         node.look()
+
+
+def test_status_rebuilds_only_its_own_service(monkeypatch) -> None:
+    node = Node()
+    node.world.put(spec("web"), spec("api"))
+    node.world.think_all()
+    node.look()
+    rebuilt = []
+    monkeypatch.setattr(node.routing, "_rebuild", lambda _state, service, _observed: bool(rebuilt.append(service)))
+
+    node.world.report(node.world.copies()[0].id, Phase.PREPARING)
+    node.look()
+
+    assert rebuilt == ["default/web"]
