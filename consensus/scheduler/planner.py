@@ -118,15 +118,17 @@ class Planner:
         for record in reviews.due(situation, only, self._reviews_max):
             if draft.size() >= changes_max:
                 break  # the next plan follows immediately and covers the rest
+            reviews.begin(record.id)
             if any(state.allocations[one.allocation].service == record.id for one in draft.evictions):
                 continue  # the next plan replaces the evicted allocations
             if draft.volumes and any(one.id in draft.volumes for one in local_volumes(record.spec)):
                 continue  # the next plan knows where the volume went
-            reviews.begin(record.id)
             if hold := restore_hold(state, record.id):
                 reviews.blocked[record.id] = hold
             else:
                 self._plan_service(situation, record, ids, draft, changes_max)
+        for eviction in draft.evictions:
+            reviews.begin(state.allocations[eviction.allocation].service)
 
         is_empty = not (draft.size() or draft.rollouts or draft.results or draft.groups)
         if is_empty and reviews.is_cut_short:
@@ -201,7 +203,8 @@ class Planner:
         is_repairing = (
             is_steady and not _has_controller(situation, record) and self._plan_repair(situation, record, draft)
         )
-        if not (acts or is_repairing) and may_idle(situation, record):
+        may_share_volume = wake_at_ms is not None and local_volumes(record.spec)  # `plan` may have to skip it
+        if not (acts or is_repairing or may_share_volume) and may_idle(situation, record):
             self._reviews.restless.remove(record.id)
 
     def _plan_repair(self, situation: SchedulingContext, record: ServiceRecord, draft: _Draft) -> bool:

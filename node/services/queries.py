@@ -125,9 +125,7 @@ class ServiceQueries:
 
     def project_specs(self, project: ProjectName) -> tuple[ServiceSpec, ...]:
         """Return the current specs of a project."""
-        return tuple(
-            self._masked(one.spec) for one in self._replica.state.services.values() if one.spec.project == project
-        )
+        return tuple(self._masked(one.spec) for one in self._replica.state.service_table.of_projects(project))
 
     def spec_at(self, service: ServiceId, revision: SpecRevision | None) -> ServiceSpec | None:
         """Return the spec of a revision, if it is retained."""

@@ -119,9 +119,11 @@ class SecretValues:
         state = self._state()
         replica = state.allocations.get(allocation)
         if replica is not None and allocation not in self._given:
+            spec = state.spec_of(replica)
+            if not secrets_of(spec):
+                return lambda text: text
             with trio.move_on_after(_RECALL_S), contextlib.suppress(OrcaError):
-                if not await self.of(allocation, state.spec_of(replica)):
-                    return lambda text: text
+                await self.of(allocation, spec)
         values = tuple(self._given.get(allocation, ()))
         return lambda text: without_secrets(text, values) if values else WITHHELD
 

@@ -1,11 +1,11 @@
 """The `orca` command, with the tests' fake runtime in place of Docker."""
 
 import math
+import runpy
 import time
 
 from node.agent import agent
 from node.workloads.runtime_factory import Runtimes
-from orca.cli.main import main
 from orca.model.spec import RuntimeKind
 from tests.support.fakes.runtime import FakeEngine, FakeRuntime, Script
 
@@ -32,4 +32,4 @@ def with_fake_runtime(*arguments):
 
 if __name__ == "__main__":
     agent.Runtimes = with_fake_runtime
-    main()
+    runpy.run_module("orca", run_name="__main__")
