@@ -8,6 +8,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from consensus.state.cluster import ClusterState
 from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh import rpc
 from node.network.port_restrictions import PortRestrictions
@@ -28,7 +29,7 @@ IN_INPUT = f"-A INPUT {MANUAL}"
 class Cluster:
     def __init__(self, path):
         self.path = path
-        self.state = SimpleNamespace(nodes={}, services={SPEC.id: SimpleNamespace(spec=SPEC)}, schema=6, revision=1)
+        self.state = ClusterState(nodes={}, services={SPEC.id: SimpleNamespace(spec=SPEC)}, schema=6, revision=1)
         self.observed = WatchedObservedTable()
         self.rules = {}
         self.running = {}
