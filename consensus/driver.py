@@ -411,12 +411,12 @@ class ReplicaDriver(RequestDriver):
         await self._step(Tick())
 
     def _plan(self) -> Proposed | None:
-        """Plan, then leave the other tasks as much time. Otherwise each of their steps would wait for a plan."""
+        """Plan, then leave the other tasks three times as long, or each of their steps would wait for a plan."""
         began_at = self._clock.now()
         plan = self._replica.plan(self._observed_state(), self._clock.wall())
         took_s = self._clock.now() - began_at
         if took_s > _LONG_PLAN_S:
-            self._pause_until = Instant(self._clock.now() + min(took_s, RETRY_S))
+            self._pause_until = Instant(self._clock.now() + min(3 * took_s, RETRY_S))
         return plan
 
     async def _compact(self, raft: RaftMachine, make: Callable[[], SnapshotTaken]) -> None:

@@ -75,7 +75,7 @@ class ReviewQueue:
         inputs_before, self._shared_inputs = self._shared_inputs, _shared_inputs(situation)
         groups_before, self._failover = self._failover, dict(state.failover)
         if records is None or replicas is None or inputs_before != self._shared_inputs:
-            return {*services, *self._due, *self.restless, *self.wakes}
+            return self.restless.union(services, self._due, self.wakes)
 
         changed = records | replicas
         affected = services.find(_dependencies, changed)

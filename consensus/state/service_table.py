@@ -78,7 +78,7 @@ class ServiceTable(TrackedTable[ServiceId, ServiceRecord]):
 
     def _unindex(self, service: ServiceId) -> None:
         for keys_of, index in self._indexes.items():
-            for key in set(keys_of(self[service])):
+            for key in dict.fromkeys(keys_of(self[service])):
                 index[key].remove(service)
                 if not index[key]:
                     del index[key]

@@ -21,6 +21,7 @@ from orca.model.route_view import RouteView
 _REST_FACTOR: Final = 5
 """Routes that follow statuses take at most a fifth of the node's time, measured over `_BURST_S`."""
 _BURST_S: Final = 0.25
+_STRETCH_MAX: Final = 10
 
 
 class RoutePublisher:
@@ -60,7 +61,10 @@ class RoutePublisher:
 
         began_s = time.thread_time()
         self.publish()
-        self._rested_at = max(self._rested_at, now) + (time.thread_time() - began_s) * _REST_FACTOR
+        # A busy host stretches the work. But a small table must not wait because the process was paused once.
+        cpu_s = time.thread_time() - began_s
+        took_s = min(max(cpu_s, trio.current_time() - now), cpu_s * _STRETCH_MAX)
+        self._rested_at = max(self._rested_at, now) + took_s * _REST_FACTOR
 
     async def follow(self) -> None:
         """Publish what `publish_statuses` left, and switch between the tunnel and the mesh as tunnels come and go."""

@@ -261,7 +261,7 @@ class RouteTable:
         names: set[str | None] = set()
         for service in self._differences(before):
             names |= self._reclaim(service, before.get(service))
-        for name in names:
+        for name in sorted(names, key=str):
             self._build_domain(name)
 
         relaying = [self.by_id[service] for service in sorted(self._relaying)]

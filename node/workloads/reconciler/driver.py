@@ -43,6 +43,8 @@ from orca.model.failure_hints import with_hint
 from orca.model.ids import AllocationId
 from orca.model.spec import RuntimeKind
 
+_STEPS_PER_TURN = 8
+"""With only one, a busy node would start a replica in every tenth turn of its event loop."""
 _log = structlog.get_logger("orca.reconciler")
 LIST_DEADLINE_S = 10.0
 PROGRESS_BACKLOG_MAX = 1000
@@ -134,7 +136,8 @@ class ReconcilerDriver:
                 if deadline is not None and self._clock.now() >= deadline:
                     self._step(Tick(), nursery)
                 while self._inbox:
-                    self._step(self._inbox.popleft(), nursery)
+                    for _ in range(min(len(self._inbox), _STEPS_PER_TURN)):
+                        self._step(self._inbox.popleft(), nursery)
                     await trio.lowlevel.checkpoint()
 
     def _step(self, event: Event, nursery: trio.Nursery) -> None:

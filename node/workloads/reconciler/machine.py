@@ -402,6 +402,8 @@ class Reconciler:
                 replica.may_have_run = replica.may_have_run or lane is Action.LAUNCH
                 replica.launched_fence = replica.fence if lane is Action.LAUNCH else replica.launched_fence
                 self._table.run_action(replica, lane)
+            else:
+                lanes.wait_for(lane, allocation)
 
     def _may_start(self, replica: AllocationState) -> bool:
         """Return whether a queued allocation still needs to start. It is queued again when that changes."""

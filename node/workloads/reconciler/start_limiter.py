@@ -14,22 +14,31 @@ class StartLimiter:
 
     def __init__(self, width: int) -> None:
         self._free: dict[Action, int] = dict.fromkeys(LIMITED_ACTIONS, width)
-        self._waiting: dict[AllocationId, None] = {}
+        self._joined: dict[AllocationId, None] = {}
+        self._queues: dict[Action, dict[AllocationId, None]] = {lane: {} for lane in LIMITED_ACTIONS}
 
     def join(self, allocation: AllocationId) -> None:
-        """Enqueue an allocation; one that is already queued keeps its position."""
-        self._waiting[allocation] = None
+        """Have `waiting` yield an allocation; one that is already queued keeps its position."""
+        self._joined[allocation] = None
+
+    def wait_for(self, lane: Action, allocation: AllocationId) -> None:
+        """Set an allocation aside until `lane` has a free slot, so that a long queue costs nothing meanwhile."""
+        if allocation not in self._queues[lane]:
+            self.leave(allocation)
+            self._queues[lane][allocation] = None
+        self._joined.pop(allocation, None)
 
     def leave(self, allocation: AllocationId) -> None:
         """Remove an allocation from the queue."""
-        self._waiting.pop(allocation, None)
+        for queue in (self._joined, *self._queues.values()):
+            queue.pop(allocation, None)
 
     def waiting(self) -> Iterator[AllocationId]:
-        """Yield queued allocations, oldest first, while any slot is free. `leave` may be called meanwhile."""
-        for allocation in list(self._waiting):
-            if not any(self._free.values()):
-                return
-            yield allocation
+        """Yield the allocations that may get a slot, oldest first. Call `leave` or `wait_for` with each."""
+        for lane, queue in self._queues.items():
+            while queue and self.is_free(lane):
+                yield next(iter(queue))
+        yield from list(self._joined)
 
     def is_free(self, lane: Action) -> bool:
         """Return whether another action of this kind may start."""
