@@ -27,9 +27,10 @@ _VERSIONS_PER_QUORUM: Final = 1 << 32
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """The leader's knowledge of a group's members.
 
-    `owner_failed_at_ms` is set once the owner's node or engine has been gone for too long. The `leaving` members should
+    `owner_failed_at_ms` is set once the owner has been dead or of no use for too long. The `leaving` members should
     give up their role. `may_stop` is false while a job uses the volumes, because it must finish first. The members
-    that are `lacking_room` are good standbys, but could not run all the services.
+    that are `lacking_room` are good standbys, but could not run all the services. `could_move` means that a standby
+    would take over if the owner remained stuck.
     """
 
     reports: Reports
@@ -39,10 +40,14 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     leaving: frozenset[NodeId] = frozenset()
     may_stop: bool = True
     lacking_room: frozenset[NodeId] = frozenset()
+    could_move: bool = False
 
 
 def advance(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     """Return the group after one step, or unchanged if it has to wait."""
+    if group.since_ms is not None and group.since_ms > evidence.now_ms:
+        return replace(group, since_ms=evidence.now_ms)  # the wait began on a clock that was ahead
+
     match group.phase:
         case FailoverPhase.SERVING:
             owner = working_owner(group, evidence)
@@ -72,7 +77,8 @@ def wake_at_ms(group: FailoverGroup, now_ms: WallMs) -> WallMs | None:
 
 def is_pausing(group: FailoverGroup, now_ms: WallMs) -> bool:
     """Return whether a recent failure keeps the replicas from being stopped again."""
-    return group.retry_at_ms is not None and now_ms < group.retry_at_ms
+    # A later time comes from a clock that was ahead.
+    return group.retry_at_ms is not None and 0 < group.retry_at_ms - now_ms <= RETRY_MS + SILENCE_MS
 
 
 def in_quorum(group: FailoverGroup, quorum_epoch: int, now_ms: WallMs) -> FailoverGroup:
@@ -157,7 +163,8 @@ def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
 
     if group.is_asynchronous:
         return replace(group, since_ms=None)
-    if not _has_waited(group, evidence, PATIENCE_MS):
+    # If the owner is at fault, it may never hear that it can go on alone, and no standby could take over any more.
+    if not _has_waited(group, evidence, SILENCE_MS if evidence.could_move else PATIENCE_MS):
         return replace(group, since_ms=group.since_ms or evidence.now_ms)
 
     # The same entry ends the protection. Otherwise a standby could take over from an owner that still confirms alone.
@@ -311,6 +318,8 @@ def _hand_over(
         failure="",
         retry_at_ms=None,
         takeover=group.takeover if owner == group.owner else takeover,
+        stalled_since_ms=None,
+        is_on_trial=group.stalled_since_ms is not None and owner != group.owner,
     )
 
 

@@ -23,11 +23,15 @@ Reports = Mapping[NodeId, PostgresReport]
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
-    """What the leader knows. `reports` are from reachable members, and may be late. `leaving` members are to go."""
+    """What the leader knows. `reports` are from reachable members, and may be late. `leaving` members are to go.
+
+    `is_primary_sick` means that its node cannot run replicas as it should, although its server may still work.
+    """
 
     reports: Reports
     now_ms: WallMs
     is_primary_lost: bool = False
+    is_primary_sick: bool = False
     leaving: frozenset[NodeId] = frozenset()
     prefers_availability: bool = False
 
@@ -174,7 +178,9 @@ def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence
         wanted = {data_id: node for data_id, node in wanted.items() if node not in unwanted} or wanted
     if wanted and wanted != group.synchronous:
         return _synchronize(group, wanted)
-    if not wanted and evidence.prefers_availability and not group.is_asynchronous:
+    # If the primary is at fault, it may never hear that it can go on alone, and no standby could take over any more.
+    may_go_alone = evidence.prefers_availability and not _outvotes_primary(group, evidence)
+    if not wanted and may_go_alone and not group.is_asynchronous:
         return _go_alone(group)
     if group.is_asynchronous and not evidence.prefers_availability:
         return _revised(group, is_asynchronous=False)
@@ -202,13 +208,14 @@ def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
     """Believe the primary's node if it can see the server, and otherwise the standbys, which are its clients."""
     own, standbys = evidence.reports.get(group.primary), _witness_reports(group, evidence.reports)
     findings = {report.primary for report in standbys}
-    if own is not None and own.fault is MemberFault.FAILED:
+    if (own is not None and own.fault is MemberFault.FAILED) or _starves_standbys(group, evidence):
         return _Verdict.FAILED
     if (primary := primary_report(group, evidence.reports)) is not None and primary.fault is not MemberFault.UNSEEN:
         if primary.fault is MemberFault.DISK_FULL and any(report.fault is MemberFault.NONE for report in standbys):
             return _Verdict.SUSPECT  # the standbys' disks often fill up at the same time
-        # Cut off from it, a single standby could not commit either.
-        is_cut_off = len(standbys) > 1 and not primary.lags and findings == {PrimaryState.UNREACHABLE}
+        # Cut off from it, a single standby could not commit either. A sick node's last report may be outdated.
+        has_no_standby = evidence.is_primary_sick or (len(standbys) > 1 and not primary.lags)
+        is_cut_off = has_no_standby and findings == {PrimaryState.UNREACHABLE}
         return _Verdict.SUSPECT if is_cut_off else _Verdict.WORKS
     if standbys_see_commits(group, evidence.reports):
         return _Verdict.WORKS
@@ -217,6 +224,22 @@ def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
     # The standbys of earlier releases do not probe. For them, a primary that still streams has only lost its daemon.
     is_streaming = any(report.is_streaming and report.primary is PrimaryState.UNKNOWN for report in standbys)
     return _Verdict.WORKS if is_streaming else _Verdict.SUSPECT
+
+
+def _outvotes_primary(group: PostgresGroup, evidence: Evidence) -> bool:
+    """Return whether the primary is to blame if no WAL reaches the witnesses, and one of them could take over."""
+    standbys = _witness_reports(group, evidence.reports)
+    if not can_fail_over(group, evidence.reports) or any(report.fault is not MemberFault.NONE for report in standbys):
+        return False
+    return len(standbys) >= (1 if evidence.is_primary_sick else 2)
+
+
+def _starves_standbys(group: PostgresGroup, evidence: Evidence) -> bool:
+    """Return whether a primary that responds has long been unable to get a commit confirmed, for whatever reason."""
+    standbys = _witness_reports(group, evidence.reports)
+    is_any_starved = any(report.is_starved for report in standbys)
+    is_any_fed = any(not report.is_starved and report.primary is not PrimaryState.UNREACHABLE for report in standbys)
+    return is_any_starved and not is_any_fed and _outvotes_primary(group, evidence)
 
 
 def _witness_reports(group: PostgresGroup, reports: Reports) -> list[PostgresReport]:
@@ -232,7 +255,7 @@ def _has_recovered(group: PostgresGroup, reports: Reports) -> bool:
         return False
     if own is not None and own.fault in {MemberFault.FAILED, MemberFault.DISK_FULL}:
         return False
-    standbys = _witness_reports(group, reports)
+    standbys = [report for report in _witness_reports(group, reports) if not report.is_starved]
     return any((report.version, report.primary) == (group.version, PrimaryState.WORKS) for report in standbys)
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import asdict, replace
 
 from consensus.failover.reports import is_electable, reports_of
 from consensus.scheduler.context import SchedulingContext, build_context
-from consensus.scheduler.failover.controller import TAKEOVER_AFTER_MS
+from consensus.scheduler.failover.owner_health import TAKEOVER_AFTER_MS
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.planner import Planner, placement_blocker
 from consensus.state.cluster import ClusterState, ServiceRecord

@@ -77,6 +77,9 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     over, and with `accepts_loss` it does so whatever it lacks. `since_ms` is when the present wait began. Until
     `retry_at_ms`, nothing stops the replicas again after the `failure` of a switchover or a change. A group without
     volumes lasts until its `deletion` can no longer be undone.
+
+    Since schema 6, `stalled_since_ms` is when the project stopped working on an owner that seems healthy. It
+    `is_on_trial` from a move for that reason until it has worked.
     """
 
     id: str
@@ -105,6 +108,8 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     retry_at_ms: WallMs | None = None
     takeover: Takeover | None = None
     deletion: Deletion | None = None
+    stalled_since_ms: WallMs | None = None
+    is_on_trial: bool = False
 
     @property
     def volume_ids(self) -> frozenset[str]:

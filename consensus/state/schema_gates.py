@@ -64,3 +64,4 @@ class SchemaGate:
     DATA_SUBJECTS: Final = 6  # the audit log names the source of a preview and the time of a restore
     TEAM_PREVIEWS: Final = 6  # a project's limit and quota cover its previews, and limits are validated
     HELD_CALLS: Final = 6  # every node holds the replies to other projects and to tunnels, if a spec asks for that
+    SICK_NODES: Final = 6  # every node responds to link checks, and a group records that its project has stalled

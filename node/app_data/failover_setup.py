@@ -47,7 +47,8 @@ class Failover:
             ownership=ownership,
             changed=changed,
             is_removed=lambda: cluster.removal.record is not None,
-            quorum_silence_s=cluster.feed.age_s,
+            # A link can pass the leader's heartbeats, and still drop the entry with the takeover.
+            quorum_silence_s=lambda: max(cluster.feed.age_s(), cluster.links.cut_off_s()),
         )
         self.driver = PoolDriver(
             shared,

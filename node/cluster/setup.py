@@ -30,6 +30,7 @@ from node.cluster.membership import Membership
 from node.cluster.membership.dial_back import DialBack
 from node.cluster.membership.fact_transport import FactTransport
 from node.cluster.membership.host_probe import probe_departed_hosts
+from node.cluster.membership.link_checks import LinkChecks
 from node.cluster.membership.peer_facts import PeerFacts
 from node.cluster.memory_usage import report_memory_usage
 from node.cluster.node_admin_and_placement import NodeAdmin
@@ -90,6 +91,7 @@ class ClusterServices:
         self.replica: ReplicaDriver = self._build_replica(log)
         self.local_node = LocalNode(facts, context.observed, context.record, self.membership.tell_node, self._replan)
         self.dial_back = self._build_dial_back()
+        self.links = LinkChecks(self.mesh, context.observed, lambda: self.replica.state, self._report_failed_links)
         self.feed = StateFeed(
             self.replica,
             self.mesh.connect,
@@ -169,6 +171,7 @@ class ClusterServices:
                 Purpose.TRUST: self.trust.service.serve,
                 Purpose.SECRETS: self.secrets.sharing.serve,
                 Purpose.DIAL_BACK: self.dial_back.serve,
+                Purpose.LINK_CHECK: self.links.serve,
                 Purpose.FACTS: self.membership.serve_facts,
             },
             early_tasks={
@@ -187,6 +190,7 @@ class ClusterServices:
             tasks={
                 "node registration": self._register,
                 "dial-back check": self.dial_back.run,
+                "link checks": self.links.run,
                 "memory usage": partial(report_memory_usage, self.local_node),
                 "store monitor": lambda: monitor_store(
                     self.local_node, self._context.events.retained, self._has_store_recovered
@@ -261,6 +265,9 @@ class ClusterServices:
 
     def _connect_api(self, node: NodeId, subject: bytes) -> AbstractAsyncContextManager[trio.abc.Stream]:
         return self.mesh.connect_stream(node, Purpose.API, subject=subject)
+
+    def _report_failed_links(self, peers: tuple[NodeId, ...]) -> None:
+        self.local_node.update(failed_links=peers)
 
     def _stored(self) -> None:
         if not self.replica.outage:

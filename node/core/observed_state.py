@@ -8,8 +8,11 @@ local.
 from collections.abc import Callable
 from typing import Final
 
+from msgspec.structs import replace
+
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.tracked_table import TrackedTable
+from node.core.sick_nodes import Sickness, sick_nodes, symptoms_of
 from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
@@ -37,6 +40,9 @@ class ObservedTable:
         self._stable_since: dict[NodeId, WallMs] = {}
         self._versions = TrackedTable[ServiceId, int]()
         self._nodes: dict[NodeId, NodeFacts] = {}
+        self._reported: dict[NodeId, NodeFacts] = {}
+        """The facts as their nodes have sent them. In `_nodes`, one that is sick accepts no work."""
+        self._sick: dict[NodeId, Sickness] = {}
         self._statuses: dict[AllocationId, AllocationStatus] = {}
         self._expired: set[AllocationId] = set()
         self._changes = 0
@@ -97,15 +103,17 @@ class ObservedTable:
 
     def put_node(self, facts: NodeFacts) -> bool:
         """Store the facts that a node reports; return False if they are unchanged."""
-        before = self._nodes.get(facts.id)
+        before = self._reported.get(facts.id)
         if before == facts:
             return False
-        if before is None or (before.runtimes, before.accepts_work) != (facts.runtimes, facts.accepts_work):
-            self._stable_since[facts.id] = self._wall()
-            self._track_outages(facts.id, {one.kind for one in facts.runtimes if not one.is_available})
         if facts.id in self._departed and len(self._nodes) <= len(self._departed):
             self._restart_absences(self._departed[facts.id])
-        self._nodes[facts.id] = facts
+
+        self._reported[facts.id] = facts
+        self._show(facts)
+        if before is None or symptoms_of(before) != symptoms_of(facts):
+            self._find_sick_nodes()
+
         self._departed.pop(facts.id, None)
         self._last_facts.pop(facts.id, None)
         self._host_responses.pop(facts.id, None)
@@ -120,7 +128,9 @@ class ObservedTable:
             self._last_facts[node] = self._nodes.pop(node)
             self._departed[node] = self._wall()
             del self._stable_since[node]
-            self._track_outages(node, set())
+            del self._reported[node]
+            self._track_outages(node, set(), self._wall())
+            self._find_sick_nodes()
             self.bump()
 
     def host_responded(self, node: NodeId) -> None:
@@ -146,10 +156,33 @@ class ObservedTable:
             if abs(departed_at_ms - lost_at_ms) <= LOST_TOGETHER_MS:
                 self._departed[node] = self._wall()
 
-    def _track_outages(self, node: NodeId, down: set[RuntimeKind]) -> None:
+    def _find_sick_nodes(self) -> None:
+        before = self._sick
+        self._sick = sick_nodes(self._reported)
+        for node in before | self._sick:
+            if node in self._reported:
+                self._show(self._reported[node])
+
+    def _show(self, facts: NodeFacts) -> None:
+        """Put a node's facts into the table. A sick node is treated like one that has lost all its runtimes."""
+        down = {runtime.kind for runtime in facts.runtimes if not runtime.is_available}
+        down_since_ms = self._wall()
+        sickness = self._sick.get(facts.id)
+        if sickness is not None:
+            facts = replace(facts, accepts_work=False, refusal=facts.refusal or sickness.reason)
+            down = set(RuntimeKind)
+            down_since_ms = WallMs(down_since_ms - round(sickness.unreported_s * 1000))
+        self._track_outages(facts.id, down, down_since_ms)
+
+        before = self._nodes.get(facts.id)
+        if before is None or (before.runtimes, before.accepts_work) != (facts.runtimes, facts.accepts_work):
+            self._stable_since[facts.id] = self._wall()
+        self._nodes[facts.id] = facts
+
+    def _track_outages(self, node: NodeId, down: set[RuntimeKind], since_ms: WallMs) -> None:
         for kind in RuntimeKind:
             if kind in down:
-                self._runtime_outages.setdefault((node, kind), self._wall())
+                self._runtime_outages.setdefault((node, kind), since_ms)
             else:
                 self._runtime_outages.pop((node, kind), None)
 

@@ -96,6 +96,8 @@ class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
     received_bytes: int = 0
     refused_streams: int = 0
     last_error: str = ""
+    silent_s: float = 0.0
+    """How long ago data last arrived on the active connection."""
 
 
 class Mesh:
@@ -462,4 +464,5 @@ def _status(peer: Peer) -> PeerStatus:
         received_bytes=counters.received_bytes,
         refused_streams=counters.refused,
         last_error=peer.last_error,
+        silent_s=now() - used.session.heard_at,
     )

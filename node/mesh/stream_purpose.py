@@ -40,6 +40,7 @@ class Purpose(enum.Enum):
     SESSIONS = "sessions"
     FIREWALL = "firewall"
     GATE = "gate"
+    LINK_CHECK = "link_check"
 
     @property
     def priority(self) -> Priority:

@@ -32,11 +32,13 @@ from node.workloads.endpoints.files import FileEndpoints
 from node.workloads.endpoints.logs_stats import LogsStatsEndpoints
 from node.workloads.endpoints.port_forward import ConnectPort, PortForwardEndpoints
 from node.workloads.endpoints.registries import RegistryEndpoints
+from node.workloads.host_disks import watch_host_disks
 from node.workloads.images.setup import ImageService
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.log_archive.local_search import LocalSearch
 from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.log_archive.store import LogStore
+from node.workloads.replaced_containers import kill_replaced_containers
 from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.start_preparation import WorkloadBuilder
@@ -203,6 +205,7 @@ class Workloads:
                 "database members": runner.members.run,
                 "log archive": self._logs.run,
                 **({} if runner.early is None else {"early creation": runner.early.run}),
+                **self._container_tasks(),
                 "GPU monitor": self.gpus.run,
                 **self.images.tasks(cluster.changes.decided, self._context.config.store.unused_images_kept_s),
             },
@@ -212,6 +215,19 @@ class Workloads:
                 "log_lines": self._logs.counts,
             },
         )
+
+    def _container_tasks(self) -> Tasks:
+        context = self._context
+        cluster = self._cluster
+        docker = self._runtimes.docker
+        if docker is None:
+            return {}
+        return {
+            "host disks": partial(watch_host_disks, cluster.local_node, context.data_path, docker),
+            "replaced containers": partial(
+                kill_replaced_containers, context, docker, self._runner.failover, lambda: cluster.replica.state
+            ),
+        }
 
     async def start(self, nursery: trio.Nursery) -> None:
         """Start the components whose failure stops the node."""

@@ -91,6 +91,7 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     `is_on_probation` means that its latest run is not known to have lasted a second; it is set only in a rollout.
     `container` is the short ID of a container with volumes, which is its hostname unless it was given one.
     `lacks_shell` means that a Redis runs as written, because its image cannot run the script for its append-only file.
+    `has_failed_to_start` means that the runtime has refused or timed out its last start, before the app's code ran.
     """
 
     allocation: AllocationId
@@ -116,3 +117,4 @@ class AllocationStatus(msgspec.Struct, frozen=True, kw_only=True):
     postgres: PostgresReport | None = None
     container: str = ""
     lacks_shell: bool = False
+    has_failed_to_start: bool = False

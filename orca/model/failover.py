@@ -124,7 +124,8 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     others do not. Those in `behind_since_ms` are more than a few seconds behind, and lack what was written since then.
     `is_confirmed` means that a synchronous standby has all that was written before `version`, and `has_stepped_down`
     that the writers have stopped and the successor has everything. `warning` is set while a preview is out of space.
-    `delay` says whether responses have waited long for a standby.
+    `delay` says whether responses have waited long for a standby. `is_stuck` means that sending to every standby fails
+    or stands still.
     """
 
     group: str
@@ -145,6 +146,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     warning: str = ""
     daily_write_bytes: int = 0
     delay: HoldDelay = HoldDelay.NONE
+    is_stuck: bool = False
 
 
 class PoolReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -81,6 +81,10 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Why it cannot send its containers' calls to the gate, which holds their replies."""
     unheld_networks: dict[str, str] = {}
     """The same for single networks, by their cluster-wide identity."""
+    failed_links: tuple[NodeId, ...] = ()
+    """The live nodes with which it cannot exchange data."""
+    disk_problem: str = ""
+    """Why its containers cannot write outside their volumes."""
 
 
 class NodeAvailability(enum.Enum):

@@ -90,6 +90,8 @@ class PostgresReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     """A digest of its configuration files."""
     unreplicated: tuple[str, ...] = ()
     """From the primary: what it has that no standby gets, such as `unlogged tables`."""
+    is_starved: bool = False
+    """From a standby: the primary responds to it, but has sent no WAL for a long time."""
 
 
 class PostgresMemberView(msgspec.Struct, frozen=True, kw_only=True):

@@ -101,7 +101,7 @@ class Clients:
         machine = container.machine
         if container.volume is None or not (container.is_running and machine.is_running):
             return 0
-        return 0 if machine.suffers("hung_disk") else self._ledger.write(machine, container.volume)
+        return 0 if machine.suffers("hung_disk", "full_disk") else self._ledger.write(machine, container.volume)
 
     def _confirm(self, ingress: Machine, hold: WriteHold, write: Writes) -> Generator[None, None, bool]:
         """Ask the owner until it confirms, the ingress sees the epoch end, or the time is up. Return whether it has."""

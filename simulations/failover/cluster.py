@@ -13,7 +13,7 @@ from simulations.control_plane import ControlPlane
 from simulations.failover.clients import Clients
 from simulations.failover.host import Host
 from simulations.failover.ledger import Ledger
-from simulations.failover.machine import PROJECT, Machine
+from simulations.failover.machine import MESH_FAULTS, PROJECT, Machine
 from simulations.failover.receiver import Receiver
 from simulations.failover.sender import Peers
 from simulations.world import World
@@ -69,9 +69,10 @@ class Cluster(ControlPlane):
     def tick(self) -> None:
         """Take a step on every host and on the leader, and schedule the next."""
         in_touch = [node for node in self.state.nodes if self.machines[node].is_in_touch]
-        has_leader = self.has_voters and 2 * len(in_touch) > len(self.state.nodes)
+        in_raft = [node for node in in_touch if not self.machines[node].suffers(*MESH_FAULTS)]
+        has_leader = self.has_voters and 2 * len(in_raft) > len(self.state.nodes)
         for node, host in self.hosts.items():
-            host.machine.has_quorum = has_leader and node in in_touch
+            host.machine.has_quorum = has_leader and node in in_raft
             host.tick()
             self._gossip(host, is_in_touch=node in in_touch)
         self.clients.tick()
@@ -95,7 +96,7 @@ class Cluster(ControlPlane):
                     self.observed.host_responded(node)
             return
         self._heard_at[node] = self.world.now
-        if host.outbox and self._rng.happens(0.7) and not machine.suffers("late_gossip"):
+        if host.outbox and self._rng.happens(0.7) and not machine.suffers("late_gossip", "large_packets"):
             for _ in range(self._rng.between(0, len(host.outbox) - 1)):
                 host.outbox.popleft()
             facts, statuses = host.outbox.popleft()

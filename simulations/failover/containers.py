@@ -59,9 +59,11 @@ class Containers:
         if one.desired is DesiredStatus.STOPPED or permit.is_over or (container and container.stops_at is not None):
             self._stop(one.id)
             return status(phase=Phase.STOPPING if one.id in self.running else Phase.STOPPED)
+        if container is None and not permit.must_wait and self._machine.suffers("failing_start"):
+            return status(phase=Phase.BACKOFF, has_failed_to_start=True)
         if container is None and (permit.must_wait or not self._start(one)):
             return status(phase=Phase.PENDING, reason=permit.why)
-        return status(phase=Phase.RUNNING, is_ready=True, ready_since_ms=WallMs(0))
+        return status(phase=Phase.RUNNING, is_ready=True, started_at_ms=WallMs(0), ready_since_ms=WallMs(0))
 
     def _stop(self, allocation: AllocationId) -> None:
         machine, container = self._machine, self.running.get(allocation)

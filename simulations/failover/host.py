@@ -9,6 +9,9 @@ from msgspec.structs import replace
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
+from node.cluster.membership.link_health import LinkHealth
+from node.runtime.docker.container.leftover_processes import LiveContainer
+from node.workloads.replaced_containers import is_replaced
 from orca.model.allocation import AllocationStatus
 from orca.model.failover import CopyFault, CopyReport, PoolReport
 from orca.model.ids import AllocationId
@@ -16,7 +19,7 @@ from orca.model.node import NodeFacts
 from simulations.control_plane import facts_of
 from simulations.failover.containers import Containers
 from simulations.failover.ledger import Ledger
-from simulations.failover.machine import PROJECT, Machine
+from simulations.failover.machine import DATABASE, PROJECT, Machine
 from simulations.failover.member import Member
 from simulations.failover.pool import MemberDirectory
 from simulations.failover.sender import Peers
@@ -36,6 +39,7 @@ class Host:
         self._facts = facts_of(machine.node)
         self._gate = StartGate(machine.node)
         self._fence = OwnershipFence(machine.node, machine.served_at)
+        self._links = LinkHealth(machine.node)
         self._quorum_at = 0.0
         self._stored = 0
         """The last position in the log that is on its disk."""
@@ -53,6 +57,7 @@ class Host:
             directory.reopen()
         self.members, self._gate, self._quorum_at = {}, StartGate(machine.node), machine.plane.world.now
         self._fence = OwnershipFence(machine.node, machine.served_at)
+        self._links = LinkHealth(machine.node)
         known = max(map(self._planned_from, self.containers.running), default=0)
         machine.applied = max(known, machine.applied - machine.rng.between(0, REPLAYED_MAX))
         machine.applied = min(machine.applied, self._stored)
@@ -89,11 +94,29 @@ class Host:
         is_hung = machine.suffers("hung_disk")
         if not is_hung and machine.rng.happens(0.9):
             self._run_members()
+        self._check_links()
         self._update_gate()
         self._fence.is_confirmed |= machine.is_current
         permits = self._gate.restrict(machine.state, self._fence.restrict(machine.state, {}))
-        self.containers.reconcile(hold_back_unstored(machine.state, permits, self._unstored_allocations()))
+        if machine.suffers("killed_engine"):
+            self._kill_replaced_containers()
+        else:
+            self.containers.reconcile(hold_back_unstored(machine.state, permits, self._unstored_allocations()))
         self._publish(is_hung=is_hung)
+
+    def _check_links(self) -> None:
+        machine = self.machine
+        now = machine.plane.world.now
+        alive = machine.plane.observed.nodes if machine.is_in_touch else {}
+        working = frozenset(node for node in alive if machine.talks_to(self._peers.machines[node]))
+        due = self._links.due(alive, {node: 0.0 for node in alive if node not in working}, now)
+        self._links.record(due, working.intersection(due), now)
+
+    def _kill_replaced_containers(self) -> None:
+        for allocation in list(self.containers.running):
+            container = LiveContainer(allocation, allocation, DATABASE)
+            if is_replaced(self.machine.state, self.machine.node, self._gate.isolated, container):
+                self.containers.kill(allocation)
 
     def _unstored_allocations(self) -> list[AllocationId]:
         machine = self.machine
@@ -131,5 +154,11 @@ class Host:
         for name, member in self.members.items():
             if group is None or group.id == name:
                 reports[PROJECT] = CopyReport(group=name, fault=CopyFault.UNAVAILABLE) if is_hung else member.report()
-        facts = replace(self._facts, pool=PoolReport(room_bytes=2**34, copies=reports))
+        facts = replace(
+            self._facts,
+            pool=PoolReport(room_bytes=2**34, copies=reports),
+            runtimes=(replace(self._facts.runtimes[0], is_available=not self.machine.suffers("killed_engine")),),
+            failed_links=self._links.failed,
+            disk_problem="its disk is full" if self.machine.suffers("full_disk") else "",
+        )
         self.outbox.append((facts, tuple(self.containers.statuses.values())))

@@ -5,6 +5,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from orca.model.ids import NodeId, ProjectName, ServiceId, StateRevision
+from orca.model.units import WallMs
 from simulations.control_plane import ControlPlane
 from simulations.failover.pool import MemberDirectory, Volume
 
@@ -12,6 +13,9 @@ PROJECT: Final = ProjectName("shop")
 DATABASE: Final = ServiceId("shop/db")
 FRONTEND: Final = ServiceId("shop/web")
 VOLUME: Final = "shop/data"
+CUTS: Final = ("partition", "blip", "new_address")
+MESH_FAULTS: Final = ("large_packets", "rejected_certificate")
+"""Gossip goes on during these."""
 
 
 class Machine:
@@ -34,6 +38,7 @@ class Machine:
         self.served_at = StateRevision(0)
         """The revision at which it last began to hand its data over. It is stored outside the pool."""
         self.has_quorum = True
+        self.clock_step_ms = self.rng.pick((-1, 1)) * self.rng.pick((60_000, 86_400_000))
         self.has_endless_leases = False
         """Whether it takes every lease for valid, which is the worst that a wrong clock can do."""
 
@@ -55,7 +60,7 @@ class Machine:
     @property
     def is_in_touch(self) -> bool:
         """Whether gossip and Raft reach its daemon."""
-        return not self.suffers("removed", "power", "hang", "daemon", "partition", "blip", "lost_control")
+        return not self.suffers("removed", "power", "hang", "daemon", "lost_control", "mute", *CUTS)
 
     @property
     def is_current(self) -> bool:
@@ -75,15 +80,25 @@ class Machine:
         if other.node in self.unreachable:
             self.felt("one_way")
             return False
-        is_cut = other is not self and (self.suffers("partition", "blip") or other.suffers("partition", "blip"))
+        is_cut = other is not self and (self.suffers("mute", *CUTS) or other.suffers(*CUTS))
         return not is_cut and other.is_running
 
     def talks_to(self, other: "Machine") -> bool:
         """Return whether a connection between the two works."""
-        return self.reaches(other) and other.reaches(self)
+        return self.reaches(other) and other.reaches(self) and not self._has_mesh_fault(other, is_large=True)
 
-    def send(self, other: "Machine", deliver: Callable[[], None]) -> None:
+    def _has_mesh_fault(self, other: "Machine", *, is_large: bool) -> bool:
+        faults = MESH_FAULTS if is_large else ("rejected_certificate",)
+        return other is not self and (self.suffers(*faults) or other.suffers(*faults))
+
+    def wall(self) -> WallMs:
+        """Return the time on its clock."""
+        return WallMs(self.plane.wall() + (self.clock_step_ms if self.suffers("clock_step") else 0))
+
+    def send(self, other: "Machine", deliver: Callable[[], None], *, is_large: bool = False) -> None:
         """Send a message to the daemon of `other`. It may be lost, or be overtaken by later ones."""
+        if self._has_mesh_fault(other, is_large=is_large):
+            return
         if self.reaches(other) and not (self.suffers("loss") and self.rng.happens(0.3)):
             delay_s = self.rng.pause_s(3.0 if self.suffers("slow_network") else 0.05)
             self.plane.world.after(delay_s, lambda: deliver() if other.has_daemon else None)

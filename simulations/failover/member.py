@@ -40,7 +40,10 @@ class Member:
         if not record.is_owner:
             own = self.receiver.lease.report(own, record.group, self._machine.plane.world.now)
         own = own if self.ownership is None else self.ownership.report(own)
-        return own if self.sender is None else self.sender.shipping.report(own, self._machine.plane.wall())
+        if self.sender is None:
+            return own
+        own = replace(own, is_stuck=self.sender.shipping.is_stuck(self._machine.plane.world.now))
+        return self.sender.shipping.report(own, self._machine.wall())
 
     def confirm(
         self, hold: WriteHold, standby: NodeId | None = None, *, may_journal: bool = False, may_use_lease: bool = False

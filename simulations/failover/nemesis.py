@@ -15,7 +15,22 @@ from simulations.failover.cluster import Cluster
 from simulations.failover.machine import PROJECT
 from simulations.failover.pool import MemberDirectory
 
+SICKNESSES: Final = (
+    "large_packets",
+    "rejected_certificate",
+    "mute",
+    "clock_step",
+    "full_disk",
+    "killed_engine",
+    "new_address",
+    "failing_send",
+    "failing_start",
+)
+"""Faults of a host that keeps running. A `mute` one receives packets, but none of its own arrive."""
+NEW_ADDRESS_S: Final = 15.0
+"""The longest that a host is out of reach until its daemon has started again with a new address."""
 HOST_FAULTS: Final = (
+    *SICKNESSES,
     "power",
     "daemon",
     "hang",
@@ -57,9 +72,14 @@ class Nemesis:
         if event in HOST_FAULTS:
             if event == "power":
                 host.reboot()
-            elif event == "daemon":
+            elif event in {"daemon", "new_address"}:
                 host.restart_daemon()
+            elif event == "failing_start":
+                self._operate("crash", node)
             host.machine.faults[event] = None
+            if event == "new_address":
+                cluster.world.after(self._rng.uniform(0, NEW_ADDRESS_S), partial(self._end, event, node))
+                return _nothing
             return partial(self._end, event, node)
         if event == "one_way":
             other = self._rng.pick([one for one in cluster.hosts if one != node])

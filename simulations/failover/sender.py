@@ -88,7 +88,7 @@ class Sender:
         shipping = self.shipping
         directory = self._directory
         tickets = shipping.begin_round(self._world.now)
-        at_ms = self._machine.plane.wall()
+        at_ms = self._machine.wall()
         assert directory.live is not None, "only an owner sends"
         directory.live.sync()
 
@@ -142,7 +142,8 @@ class Sender:
             handle(receiver)
             self._world.after(standby.rng.pause_s(SYNC_S), partial(finish, receiver))
 
-        self._machine.send(standby, serve)
+        has_data = bool(attempt.offer.increments or attempt.lane.requested)
+        self._machine.send(standby, serve, is_large=has_data)
 
     def _on_response(self, attempt: _Attempt, response: Inventory | str) -> None:
         node, shipping = attempt.node, self.shipping
@@ -158,6 +159,10 @@ class Sender:
         del self._attempts[node]
 
     def _send(self, attempt: _Attempt) -> None:
+        if self._machine.suffers("failing_send"):
+            self._on_response(attempt, "btrfs send has failed")
+            return
+
         directory, offer = self._directory, attempt.offer
         parent = record_changes.parent_for(directory.record, attempt.lane.holdings)
         changed = directory.snapshots[offer.snapshot] ^ (0 if parent is None else directory.snapshots[parent])

@@ -50,6 +50,8 @@ class Troubles:
     is_hung: bool = False
     is_full: bool = False
     rejects_orca: bool = False
+    drops_large_packets: bool = False
+    """Probes pass, but no WAL does."""
 
 
 class Container:
@@ -201,6 +203,8 @@ class Container:
     def _stream(self) -> None:
         other, wal = self._dial(self.active.upstream), self.data.wal
         if other is None or other.running is not Action.START or other.group != self.group:
+            return
+        if self.troubles.drops_large_packets or other.troubles.drops_large_packets:
             return
         theirs = other.data.wal
         if theirs[len(wal) - 1 : len(wal)] == wal[-1:] and len(theirs) - len(wal) <= WAL_KEPT:

@@ -23,7 +23,7 @@ from orca.model.ids import NodeId
 from simulations.checker_base import CheckerSet
 from simulations.failover.cluster import Cluster
 from simulations.failover.machine import DATABASE, FRONTEND, PROJECT, VOLUME
-from simulations.failover.nemesis import DESTRUCTIONS, EVENTS, Nemesis
+from simulations.failover.nemesis import DESTRUCTIONS, EVENTS, SICKNESSES, Nemesis
 from simulations.fault_selection import FaultMix
 from simulations.scenarios.report import Report
 from simulations.world import World
@@ -34,6 +34,8 @@ CHAOS_S: Final = 70.0
 SETTLED_WITHIN_S: Final = 90.0
 RESTING_S: Final = 6.0
 TAKEOVER_WITHIN_S: Final = 20.0
+RESUMES_WITHIN_S: Final = 45.0
+"""With two healthy nodes, writes must resume in this time, and without a command."""
 KNOBS: Final = (*EVENTS, *DESTRUCTIONS)
 _HARMLESS_S: Final = {"daemon": 12.0, "blip": 3.0, "no_quorum": 45.0}
 """The faults that must move nothing, and how long they last."""
@@ -105,6 +107,7 @@ class Failover:
             splits = (self._split_off_idle_owner, self._split_off_busy_owner, self._forget_a_takeover)
             faults += [self._rng.pick(splits)]
             faults += [self._rng.pick((self._restart_busy_owner, self._take_over_after_failed_replays))]
+            faults += [self._rng.pick((self._resume_beside_a_sick_host,) * 3 + (self._suffer_everywhere,))]
             faults += [self._split_off_owner_with_a_lease]
         return [
             *faults,
@@ -154,6 +157,43 @@ class Failover:
         self._await_successor(before.owner, fault)
         undo()
         return self._has_rejoined(before, f"the owner's {fault}")
+
+    def _resume_beside_a_sick_host(self) -> bool:
+        cluster = self.cluster
+        owner = self._group.owner
+        fault = self._rng.pick(SICKNESSES)
+        sick = owner if self._rng.happens(0.7) else self._rng.pick(self._group.standbys)
+        healthy = [cluster.hosts[node] for node in cluster.state.nodes if node != sick]
+        undo = self._nemesis.begin(fault, sick)
+
+        # Success must still hold at the end, because some faults take a while to show.
+        self._pass(RESUMES_WITHIN_S - 4.0)
+        before = cluster.clients.successes
+        for _ in range(4):
+            cluster.clients.request(self._rng.pick(healthy), DATABASE)
+            self._pass(1.0)
+        if cluster.clients.successes == before:
+            self._checks.report("resumes", f"no write succeeds {RESUMES_WITHIN_S:g} s after the {fault} of {sick}")
+        if fault == "killed_engine" and cluster.hosts[sick].containers.is_volume_in_use():
+            self._checks.report("resumes", f"the database still runs on {sick}, which has no engine")
+        undo()
+        return self._settle(f"the {fault} of {sick}")
+
+    def _suffer_everywhere(self) -> bool:
+        """A fault that shows on every node moves nothing. One that shows only on the owner moves the project once."""
+        fault = self._rng.pick(("killed_engine", "full_disk", "large_packets", "failing_send", "failing_start"))
+        first_entry = len(self.cluster.log) - 1
+        ends = [self._nemesis.begin(fault, node) for node in self.cluster.state.nodes]
+        self._pass(70.0)
+        for end in ends:
+            end()
+            self._pass(1.0)
+
+        self._settle(f"{fault} everywhere")
+        moves = len({state.failover[PROJECT].epoch for state in self.cluster.log[first_entry:]}) - 1
+        if moves > int(fault in {"failing_send", "failing_start"}):
+            self._checks.report("stability", f"{fault} on every node has moved the project {moves} times")
+        return not self._checks.violations
 
     def _split_off_idle_owner(self) -> bool:
         """The owner is replaced while it is idle and its clock is wrong. Its ingress and database can be reached."""

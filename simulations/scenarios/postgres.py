@@ -36,7 +36,12 @@ _SWITCHES: Final = {
     "late_state": ("is_state_late", True),
     "late_gossip": ("is_gossip_late", True),
 }
-_TROUBLES: Final = {"hang": "is_hung", "full_disk": "is_full", "dropped_role": "rejects_orca"}
+_TROUBLES: Final = {
+    "hang": "is_hung",
+    "full_disk": "is_full",
+    "dropped_role": "rejects_orca",
+    "large_packets": "drops_large_packets",
+}
 _EVENTS: Final = (
     *_SWITCHES,
     *_SWITCHES,
@@ -145,6 +150,9 @@ class Postgres:
             return False
         if not (self._replace_troubled_primary("hang") and self._replace_troubled_primary("full_disk")):
             return False
+        # With one standby, only the nodes' link checks show who is at fault, and this model has none.
+        if self._settings.standbys > 1 and not self._replace_troubled_primary("large_packets"):
+            return False
         host = self._primary()
         host.container, host.data = None, Data()
         if not self._settle("the primary lost its disk"):
@@ -158,6 +166,11 @@ class Postgres:
         setattr(host.troubles, _TROUBLES[trouble], True)
         if self._pass(25.0) and self._primary() is host:
             self._checks.report("settled", f"the primary is still in place 25 s after its {trouble}")
+
+        before = len(self.cluster.acknowledged)
+        self.world.run(self.world.now + 20.0, lambda: len(self.cluster.acknowledged) > before)
+        if len(self.cluster.acknowledged) == before:
+            self._checks.report("resumes", f"no write succeeds 45 s after the primary's {trouble}")
         setattr(host.troubles, _TROUBLES[trouble], False)
         return self._settle(f"the primary's {trouble}")
 

@@ -5,7 +5,7 @@ they wait while the volume is closed.
 """
 
 from collections.abc import Collection, Iterator
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from consensus.failover.ownership import (
     Evidence,
@@ -29,8 +29,8 @@ from consensus.scheduler.failover.members import (
     ownership_obstacle,
     rebuild_times,
 )
+from consensus.scheduler.failover.owner_health import OwnerHealth
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
-from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
 from consensus.scheduler.reconciliation.allocation_health import has_finished, is_terminal
 from consensus.state.backup_queries import cluster_restore_hold, running_restore
 from consensus.state.commands import CommitPlan
@@ -44,11 +44,7 @@ from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.failover import CopyFault, FailoverSpec
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
 from orca.model.replication import replicates_itself
-from orca.model.spec import RuntimeKind
 from orca.model.units import WallMs
-
-TAKEOVER_AFTER_MS: Final = 5_000
-"""How long the owner's host must have been given up by gossip. A takeover restarts the app, which a blip must not."""
 
 
 class FailoverPlan(NamedTuple):
@@ -74,7 +70,10 @@ def plan_failover(situation: SchedulingContext, ids: IdSource, only: Collection[
         else:
             evidence = gather_evidence(situation, project, before)
             after = _step(situation, project, before, evidence, ids)
-            wakes += [wake_at_ms(before, now_ms), _owner_lost_at_ms(situation, project, before)]
+            wakes += [
+                wake_at_ms(before, now_ms),
+                OwnerHealth(situation, project, before, evidence.reports).lost_at_ms(),
+            ]
             wakes.append(None if before.deletion is None else before.deletion.until_ms)
             wakes += [at_ms for _, at_ms in rebuild_times(situation, before, evidence.reports)]
         if after != before:
@@ -97,17 +96,20 @@ def gather_evidence(situation: SchedulingContext, project: FailoverProject, grou
     """Return what is known about a group's members."""
     state, places = situation.state, situation.places
     reports = reports_of(group, {node: places.sites[node].facts for node in group.members if node in places.sites})
-    lost_at_ms = _owner_lost_at_ms(situation, project, group)
+    health = OwnerHealth(situation, project, group, reports)
+    lost_at_ms = health.lost_at_ms()
     is_lost = lost_at_ms is not None and situation.now_ms >= lost_at_ms
     volumes = group.volume_ids if group.change is None else group.change.volume_ids
     leaving = leaving_members(situation, project, group, reports)
+    out_of_order = frozenset(node for node in group.standbys if health.outage_since_ms(node) is not None)
     return Evidence(
         reports=reports,
         now_ms=situation.now_ms,
         owner_name=state.nodes[group.owner].name if group.owner in state.nodes else "a removed node",
         owner_failed_at_ms=places.away.get(group.owner, lost_at_ms) if is_lost else None,
         leaving=leaving,
-        lacking_room=_poor_owners(situation, project, group, reports, leaving),
+        lacking_room=out_of_order | _poor_owners(situation, project, group, reports, leaving | out_of_order),
+        could_move=health.could_move(),
         may_stop=not any(_is_running_job(situation, one) for one in _unfinished(situation, group.owner, volumes)),
     )
 
@@ -126,19 +128,6 @@ def _poor_owners(
     sound = {node for node, report in reports.items() if report.fault is CopyFault.NONE}
     suitable = sound.intersection((group.owner, *group.synchronous)) - lacking - leaving
     return lacking | second_choices(situation, project, group, sorted(suitable))
-
-
-def _owner_lost_at_ms(situation: SchedulingContext, project: FailoverProject, group: FailoverGroup) -> WallMs | None:
-    """Containers outlive their daemon, so a host that still responds gets the time for a restart."""
-    places = situation.places
-    if group.owner not in situation.state.nodes:
-        return situation.now_ms
-    if (since_ms := places.away.get(group.owner)) is not None:
-        responded_at_ms = max(since_ms, places.host_responses.get(group.owner, since_ms))
-        return WallMs(min(responded_at_ms + TAKEOVER_AFTER_MS, since_ms + RESTART_GRACE_MS))
-    needs_engine = any(spec.runtime is RuntimeKind.DOCKER for spec in project.users(group.volume_ids))
-    since_ms = places.runtime_outages.get((group.owner, RuntimeKind.DOCKER)) if needs_engine else None
-    return None if since_ms is None else WallMs(since_ms + RESTART_GRACE_MS)
 
 
 def _new_group(
@@ -170,6 +159,8 @@ def _step(
         return None
     if project.settings is not None and project.settings != group.settings:
         return with_settings(group, project.settings)
+    if (judged := OwnerHealth(situation, project, group, evidence.reports).with_stall()) != group:
+        return judged
     change = group.change if group.phase is FailoverPhase.SERVING else None
     if change is not None and (changed := advance_change(group, change, evidence)) != group:
         return changed

@@ -24,6 +24,7 @@ from consensus.state.volume_groups import owners
 from consensus.state.volume_queries import data_nodes
 from orca.model.failover import CopyFault
 from orca.model.ids import NodeId
+from orca.model.spec import RuntimeKind
 from orca.model.storage import local_volumes
 from orca.model.units import WallMs
 
@@ -96,7 +97,9 @@ def leaving_members(
     staying = (node for node in group.standbys if node not in misplaced)
     if group.has_standby_only_to_move and group.successor is not None:
         return frozenset(misplaced).union(node for node in staying if node != group.successor)
-    ranked = sorted(staying, key=lambda node: (node not in following, group.members.index(node)))
+    # A standby that is being rebuilt does not follow yet either, but it is the one to keep.
+    broken = {node for node, _ in rebuild_times(situation, group, reports)}
+    ranked = sorted(staying, key=lambda node: (node not in following, node in broken, group.members.index(node)))
     return frozenset(misplaced).union(ranked[group.settings.standbys or int(group.owner in misplaced) :])
 
 
@@ -105,13 +108,16 @@ def rebuild_times(
 ) -> Iterator[tuple[NodeId, WallMs]]:
     """Yield each standby that is out of order, with the time at which another node takes its place."""
     wait_ms = round(group.settings.rebuild_after_s * 1000)
-    if not following_standbys(group, reports):
+    following = following_standbys(group, reports)
+    if not following:
         wait_ms = min(wait_ms, URGENT_REBUILD_MS)
     for node in group.standbys:
         if node in situation.places.away:
             yield node, WallMs(situation.places.away[node] + wait_ms)
         elif node in reports and reports[node].fault in {CopyFault.FULL, CopyFault.UNAVAILABLE}:
             yield node, situation.now_ms
+        elif node not in following and (node, RuntimeKind.DOCKER) in situation.places.runtime_outages:
+            yield node, WallMs(situation.places.runtime_outages[node, RuntimeKind.DOCKER] + wait_ms)
 
 
 def adjust_members(

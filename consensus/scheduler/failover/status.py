@@ -15,6 +15,7 @@ from consensus.scheduler.failover.obstacles import (
     excluded_volumes,
     node_names,
 )
+from consensus.scheduler.failover.owner_health import OwnerHealth
 from consensus.scheduler.failover.volumes import FailoverProject, failover_projects
 from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
@@ -82,6 +83,7 @@ class _GroupStatus:
         self._reports, self._name = self._evidence.reports, self._evidence.owner_name
         self._owner = working_owner(group, self._evidence)
         self._following = following_standbys(group, self._reports)
+        self._health = OwnerHealth(situation, project, group, self._reports)
 
     def complete(self, view: FailoverView) -> FailoverView:
         """Add all that depends on the group."""
@@ -149,6 +151,8 @@ class _GroupStatus:
         group, owner = self._group, self._owner
         if owner is None or group.phase is FailoverPhase.ELECTING or (owner.problem and owner.fault is CopyFault.NONE):
             return False
+        if self._health.reason_to_stay():
+            return False
         return group.is_asynchronous or any(node in self._following for node in group.synchronous)
 
     def _state_without_volumes(self, view: FailoverView) -> tuple[FailoverState, str]:
@@ -175,6 +179,11 @@ class _GroupStatus:
             return FailoverState.PREPARING, ""
         if self._owner is None or group.phase is FailoverPhase.ELECTING:
             return self._outage()
+        if reason_to_stay := self._health.reason_to_stay():
+            return (
+                FailoverState.DOWN,
+                f"it does not work on the owner {self._name}: {self._health.fault()}. {reason_to_stay}",
+            )
         if not self._can_confirm():
             return FailoverState.DOWN, f"responses to modifying requests cannot be confirmed: {self._why_unconfirmed()}"
         if can_fail_over(group, self._reports):
@@ -208,7 +217,7 @@ class _GroupStatus:
             return "it is unreachable"
         if own is None:
             return "it reports nothing about its pool"
-        return _describe_fault(own) or "its container engine is down"
+        return _describe_fault(own) or self._health.fault()
 
     def _why_unconfirmed(self) -> str:
         if self._owner is not None and self._owner.problem and self._owner.fault is CopyFault.NONE:
@@ -265,7 +274,7 @@ class _GroupStatus:
             view.pending or self._project.unwanted(group) or is_pausing(group, self._evidence.now_ms)
         ):
             yield f"on {self._name}, {group.failure}"
-        if self._owner is not None and (fault := _describe_fault(self._owner)):
+        if self._owner is not None and (fault := _describe_fault(self._owner) or self._health.fault()):
             yield f"the owner {self._name}: {fault}"
         if self._owner is not None and self._owner.warning:
             yield self._owner.warning

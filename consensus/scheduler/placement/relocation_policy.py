@@ -19,7 +19,7 @@ An allocation whose GPU has failed leaves even if no other node could take it, b
 
 When a live node loses its engine, its containers may or may not still run, and nothing can stop them. After
 `RESTART_GRACE_MS`, those that can safely exist twice are *stranded*: they leave if another node could take them, and
-their replacement does not wait for them to stop.
+their replacement does not wait for them to stop. The same goes for a node that is sick (`node.core.sick_nodes`).
 """
 
 import enum
@@ -132,7 +132,7 @@ class NodeAvailabilityView(msgspec.Struct, frozen=True, kw_only=True):
         if self._has_failed_gpu(record, one):
             return "its GPU has failed"
         if self.is_stranded(record, one):
-            return "the node's runtime is down"
+            return site.facts.refusal or "the node's runtime is down"
         return misplacement(record.spec, site) or ("another node suits it better" if one.moves_to is not None else "")
 
     def _has_failed_gpu(self, record: ServiceRecord, one: Allocation) -> bool:

@@ -28,7 +28,7 @@ from orca.model.allocation import Allocation, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId
 from orca.model.postgres import PostgresRole, Priority
-from orca.model.spec import ServiceSpec
+from orca.model.spec import RuntimeKind, ServiceSpec
 
 
 def reconcile_postgres(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -> ReconcileResult:
@@ -144,6 +144,7 @@ class _Members:
             reports=self._reports,
             now_ms=situation.now_ms,
             is_primary_lost=is_lost,
+            is_primary_sick=(group.primary, RuntimeKind.DOCKER) in situation.places.runtime_outages,
             leaving=self._leaving,
             prefers_availability=_prefers_availability(self._spec) or self._is_seeding(),
         )

@@ -27,7 +27,9 @@ def describe_problem(state: ClusterState, service: ServiceId, reports: Reports) 
         if primary.fault is not MemberFault.NONE:
             return _describe_fault(state, group, reports)
         if not accepts_writes(group, reports):
-            return f"writes wait until a standby streams from the primary on {_names(state, [group.primary])}"
+            wait = f"writes wait until a standby streams from the primary on {_names(state, [group.primary])}"
+            has_moved = group.epoch > 1 and not group.is_protected
+            return f"{wait}. It stays there, because none has since it took over" if has_moved else wait
         return "" if can_fail_over(group, reports) else f"cannot fail over: {_lacking_proof(state, group, reports)}"
     return _describe_outage(state, service, reports)
 

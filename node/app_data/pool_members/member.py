@@ -91,7 +91,7 @@ class Member:
             own = self.ownership.report(own, now)
         if self.sender is not None:
             own = self.sender.shipping.report(own, self._context.clock.wall())
-            own = replace(own, delay=self._delays.worst(now))
+            own = replace(own, delay=self._delays.worst(now), is_stuck=self.sender.shipping.is_stuck(now))
             if self.sender.has_nested_subvolumes:
                 own = replace(own, problem=NESTED)
         return own

@@ -389,6 +389,7 @@ class Member:
             fault=fault,
             has_reserve=fault is MemberFault.DISK_FULL and seen.files is not None and seen.files.has_reserve,
             primary=self._watch.state,
+            is_starved=self._watch.is_starved,
             position=position if is_cut_off else None,
             lacks_standbys=self._leads(group) and self._startup.lacks_standbys(seen, now),
             configuration=seen.files.configuration if seen.files is not None and seen.copy else "",

@@ -13,6 +13,9 @@ from orca.model.postgres import PrimaryState, WalPosition
 QUIET_S: Final = 3.0
 STALLED_S: Final = 1.5
 STUCK_S: Final = 18.0
+STARVED_S: Final = 16.0
+STARVED_PROBES: Final = 6
+"""Time alone is not enough, because a standby that was paused or cut off has missed WAL through its own fault."""
 OVERDUE_S: Final = 6.0
 PROBE_S_MIN: Final = 0.25
 PROBE_S_MAX: Final = 2.0
@@ -27,6 +30,9 @@ class PrimaryWatch:
         """The latest probe succeeded."""
         self.is_stream_stalled = False
         """A probe has just committed, but no WAL arrives. After an outage, TCP takes seconds to resend."""
+        self.is_starved = False
+        """Probes have reached the primary for a long time, and no WAL has followed."""
+        self._fruitless_probes: list[float] = []
         self._created_at = self._alive_at = self._observed_at = self._received_at = now
         self._position: WalPosition | None = None
         self._probe: PrimaryProbe | None = None
@@ -41,10 +47,14 @@ class PrimaryWatch:
             if is_streaming and seen.position != self._position:
                 self._note_life(self._observed_at)
                 self._received_at = now
+            if seen.position != self._position:
+                self.is_starved = False
+                self._fruitless_probes = []
             self._position, self._observed_at = seen.position, now
         self.is_stream_stalled = False
         if (probe := seen.primary_probe) is not None and probe != self._probe and probe.started_at >= self._created_at:
             self._note_probe(probe, is_streaming=is_streaming)
+            self._note_starvation(seen, probe)
             is_silent = seen.contact is Contact.RESPONDS and now - self._received_at >= STALLED_S
             if self.accepts_commits and is_streaming and is_silent:
                 self.is_stream_stalled, self._received_at = True, now + STUCK_S  # a slow disk must not repeat this
@@ -69,6 +79,19 @@ class PrimaryWatch:
         if self._doubted_since is None or self.state is not PrimaryState.UNREACHABLE:
             return PROBE_S_MAX if self._doubted_since is None else 1.0
         return PROBE_S_MIN if now - self._doubted_since < 10 else PROBE_S_MAX
+
+    def _note_starvation(self, seen: Observation, probe: PrimaryProbe) -> None:
+        """A probe's commit waits for no standby, so it succeeds even while those of all other clients hang."""
+        expects_wal = seen.contact is Contact.RESPONDS and bool(seen.settings.upstream)
+        if self.is_starved or not expects_wal or probe.contact not in {Contact.RESPONDS, Contact.REJECTS}:
+            return
+        # A primary that rejects Orca may just have nothing to send.
+        if probe.contact is Contact.REJECTS and seen.server is not None and seen.server.is_streaming:
+            return
+
+        probes = self._fruitless_probes
+        probes.append(probe.started_at)
+        self.is_starved = len(probes) >= STARVED_PROBES and probes[-1] - probes[0] >= STARVED_S
 
     def _note_life(self, at: float) -> None:
         has_failed_since = self._probe is not None and not self.accepts_commits and self._probe.started_at > at

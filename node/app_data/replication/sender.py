@@ -289,6 +289,7 @@ class Sender:
         try:
             with self._reading(snapshot):
                 await self._send(stream, lane, snapshot, parent, is_extended=is_extended)
+            lane.is_delivered = True
             inventory = read_inventory(await stream.receive(), node)
             wants_data = self.shipping.on_inventory(node, inventory, trio.current_time())
             if wants_data:

@@ -55,6 +55,10 @@ RETRY_MAX_S: Final = 2.0
 HOPELESS_AFTER_FAILURES: Final = 3
 """After so many failures in a row, data that reaches a standby no longer counts as progress."""
 BEHIND_MS: Final = 5_000
+STILL_S: Final = 5.0
+"""An offer stands still after this time without progress."""
+ROUND_STILL_S: Final = 15.0
+"""A round shows no progress, and may have gigabytes to flush."""
 
 
 class Round(NamedTuple):
@@ -92,6 +96,8 @@ class Lane:
     heard_at: float = -math.inf
     progress_at: float = -math.inf
     """When it last took a part of a stream."""
+    is_delivered: bool = False
+    """Whether it has taken the whole stream of the last offer. Its own node notices if storing that hangs."""
     retry_at: float = -math.inf
     failures: int = 0
     failure: str = ""
@@ -103,6 +109,12 @@ class Lane:
     def has_journal(self) -> bool:
         """Whether it may confirm writes from its journal."""
         return self.is_journal_open and self.has_applied_increment
+
+    def is_stuck(self, now: float) -> bool:
+        """Return whether its offers fail or stand still. A retry proves itself by succeeding, or by going on."""
+        if self.sending is None or now - self.offered_at < STILL_S:
+            return self.failures > 0
+        return not self.is_delivered and now - self.progress_at >= STILL_S
 
     def acknowledge(self, offered: Round, lease_s: float) -> None:
         """Record that it has the snapshot of the last offer, and the lease that it has granted with its response."""
@@ -154,6 +166,7 @@ class Shipping:
         self._fastest: NodeId | None = None
         """The standby whose response last confirmed tickets."""
         self._began_at = -math.inf
+        self._is_in_round = False
         self._created_at = now
         self._waiting_since: list[float] = []
         """When the first and the last ticket since the last round began were taken."""
@@ -242,6 +255,7 @@ class Shipping:
         has_journal = any(lane.has_journal for lane in self.lanes.values())
         self.wants_increment = is_only_for_responses and has_journal and not self.needs_snapshot
         self._began_at = now
+        self._is_in_round = True
         self._waiting_since = []
         return self._tickets
 
@@ -249,6 +263,7 @@ class Shipping:
         """Record a round whose snapshot is on disk. `keeps_previous` says that the history keeps the one before it."""
         previous = self.latest
         self.latest = ended
+        self._is_in_round = False
         self._has_changed = previous is None or previous.snapshot != ended.snapshot
         if not self._has_changed:
             if not self.wants_increment:
@@ -342,6 +357,7 @@ class Shipping:
         assert milestone is not None, "the first round is a milestone"
         lane = self.lanes[node]
         lane.offered_at = now
+        lane.is_delivered = False
         lane.needs_renewal = False
         lane.sending = latest
         lane.may_journal = lane.has_journal and lane.has_stored(milestone)
@@ -440,6 +456,12 @@ class Shipping:
         """Return for how long no standby has accepted anything."""
         heard_at = [lane.heard_at for lane in self.lanes.values()]
         return now - max([self._created_at, *heard_at])
+
+    def is_stuck(self, now: float) -> bool:
+        """Return whether no write could reach a standby, because the round or every lane has stopped."""
+        if self._is_in_round and now - self._began_at >= ROUND_STILL_S:
+            return True
+        return bool(self.lanes) and all(lane.is_stuck(now) for lane in self.lanes.values())
 
     def report(self, own: CopyReport, now_ms: WallMs) -> CopyReport:
         """Add what only the owner knows to its report."""

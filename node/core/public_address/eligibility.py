@@ -40,7 +40,7 @@ def candidates(state: ClusterState, nodes: Mapping[NodeId, NodeFacts]) -> dict[N
             continue
         if facts.is_stopping:
             rank = Rank.STOPPING
-        elif facts.route_problem:
+        elif facts.route_problem or not nodes[node].accepts_work:
             rank = Rank.IMPAIRED
         else:
             rank = Rank.DRAINING if record.availability is NodeAvailability.DRAINING else Rank.HEALTHY

@@ -13,13 +13,13 @@ class Heartbeat:
     def __init__(self, limits: Limits, now: Instant) -> None:
         self.round_trip_s: float | None = None
         self._limits = limits
-        self._began_at = self._heard_at = self._measured_at = now
+        self._began_at = self.heard_at = self._measured_at = now
         self._ping_at: Instant | None = None
         self._pings = 0
 
     def on_received(self, now: Instant) -> None:
         """Record that data was received."""
-        self._heard_at = now
+        self.heard_at = now
 
     def ping(self, now: Instant) -> bytes:
         """Return the payload for a new ping, or empty if one is outstanding."""
@@ -48,11 +48,11 @@ class Heartbeat:
         if self._ping_at is not None:
             return None
         interval_s = self._limits.ping_interval_s
-        return Instant(min(self._heard_at + interval_s, self._measured_at + _MEASURED_TIMES * interval_s))
+        return Instant(min(self.heard_at + interval_s, self._measured_at + _MEASURED_TIMES * interval_s))
 
     def death_deadline(self) -> Instant | None:
         """Return the time at which the peer is considered dead, or None if no ping is outstanding."""
         if self._ping_at is None:
             return None
-        silent_since = max(self._heard_at, self._ping_at)
+        silent_since = max(self.heard_at, self._ping_at)
         return Instant(silent_since + self._limits.silence_s - self._limits.ping_interval_s)

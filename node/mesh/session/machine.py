@@ -99,6 +99,11 @@ class Session:
         return self._pulse.round_trip_s
 
     @property
+    def heard_at(self) -> Instant:
+        """When data last arrived."""
+        return self._pulse.heard_at
+
+    @property
     def is_established(self) -> bool:
         """Whether HELLO was exchanged and the session is still open."""
         return self._theirs is not None and not self.is_closed

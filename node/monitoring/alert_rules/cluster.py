@@ -9,6 +9,7 @@ from orca.model.event import EventKind, Severity
 
 TUNNEL_DOWN: Final = "tunnel_down"
 TUNNEL_UNDERSIZED: Final = "tunnel_undersized"
+LINK_FAILED: Final = "link_failed"
 CLUSTER_CA_LEFT: Final = "cluster_ca_left_s"
 INGRESS_CA_LEFT: Final = "ingress_ca_left_s"
 CA_WARNING_S: Final = 180 * DAY
@@ -25,10 +26,11 @@ RULES: Final = (
             for figure, text in (
                 (TUNNEL_DOWN, "no response through the tunnel to {peer}"),
                 (TUNNEL_UNDERSIZED, "full-size packets are lost in the tunnel to {peer}"),
+                (LINK_FAILED, "no data passes through the mesh connection to {peer}"),
             )
         ),
         host_fault=CauseKind.NETWORK_BLOCKED,
-        fires="when the tunnel to a live node has lost all packets, or all large ones, for 10s",
+        fires="when the tunnel or the mesh connection to a live node has lost all packets, or all large ones, for 10s",
         headline="A tunnel between live nodes drops traffic; reported by {where}.",
         causes=(("a firewall blocks the tunnel's UDP port", "the nodes still exchange gossip", "orca doctor"),),
     ),

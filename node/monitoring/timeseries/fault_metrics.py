@@ -5,7 +5,13 @@ from collections.abc import Collection, Iterator
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
 from node.core.observed_state_watch import WatchedObservedTable
-from node.monitoring.alert_rules.cluster import CLUSTER_CA_LEFT, INGRESS_CA_LEFT, TUNNEL_DOWN, TUNNEL_UNDERSIZED
+from node.monitoring.alert_rules.cluster import (
+    CLUSTER_CA_LEFT,
+    INGRESS_CA_LEFT,
+    LINK_FAILED,
+    TUNNEL_DOWN,
+    TUNNEL_UNDERSIZED,
+)
 from node.monitoring.alert_rules.nodes import FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
 from node.monitoring.alert_rules.services import SERVICE_BLOCKED
 from node.monitoring.timeseries.series_names import NODE, peer_subject, service_subject
@@ -39,6 +45,7 @@ class FaultMetrics:
             INGRESS_CA_LEFT: self._left_s(ends.ingress_ms),
             TUNNEL_DOWN: self._alive(self._tunnels.silent()),
             TUNNEL_UNDERSIZED: self._alive(self._tunnels.undersized()),
+            LINK_FAILED: self._alive(facts.failed_links),
             SERVICE_BLOCKED: dict(self._blocked()),
         }
 

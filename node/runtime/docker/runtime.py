@@ -19,7 +19,11 @@ from node.runtime.docker.container.external_stop_detection import ExitHistory
 from node.runtime.docker.container.files import ContainerFiles
 from node.runtime.docker.container.hooks import POST_START_S, run_hooks
 from node.runtime.docker.container.kernel_oom_log import KernelOomLog
-from node.runtime.docker.container.leftover_processes import kill_leftover_processes
+from node.runtime.docker.container.leftover_processes import (
+    LiveContainer,
+    find_live_containers,
+    kill_leftover_processes,
+)
 from node.runtime.docker.container.mount_space import read_mount_space
 from node.runtime.docker.container.sandbox import Sandbox
 from node.runtime.docker.container.static_addresses import StaticAddresses
@@ -49,7 +53,7 @@ from node.runtime.docker.network.listening_sockets import read_listeners
 from node.runtime.docker.network.networks import Networks
 from node.runtime.docker.network.request import resolver_body
 from node.runtime.docker.network.resolv_conf import ResolvConfFiles
-from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP
+from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
 from node.runtime.docker.running_containers import published_ports
 from node.runtime.docker.streams.attach import open_attachment
 from node.runtime.docker.streams.client_session import client_session
@@ -88,7 +92,7 @@ from orca.errors import (
 )
 from orca.model.allocation import Endpoint
 from orca.model.core_api_view import ImageBuild, MountSpace
-from orca.model.ids import AllocationId, ClusterId, NodeId
+from orca.model.ids import AllocationId, ClusterId, NodeId, ServiceId
 from orca.model.image_pin import image_of, pin_of
 from orca.model.listener import Listener
 from orca.model.node import RuntimeState
@@ -370,6 +374,14 @@ class DockerRuntime:
     def state(self) -> RuntimeState:
         """Return the runtime's availability."""
         return self._state
+
+    async def live_containers(self) -> list[LiveContainer]:
+        """Return the containers that have processes on this host. It works without the engine."""
+        known = {}
+        for record in self._records.values():
+            service = ServiceId(record.labels.get(LABEL_SERVICE, ""))
+            known[record.container] = LiveContainer(record.container, record.allocation, service)
+        return await trio.to_thread.run_sync(find_live_containers, self._node, known, abandon_on_cancel=True)
 
     # ---- changes
 

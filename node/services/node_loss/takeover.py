@@ -4,9 +4,9 @@ import math
 from typing import Final
 
 from consensus.scheduler.data_controller import WriteOutage
-from consensus.scheduler.failover.controller import TAKEOVER_AFTER_MS
 from consensus.scheduler.failover.members import URGENT_REBUILD_MS
 from consensus.scheduler.failover.obstacles import node_names
+from consensus.scheduler.failover.owner_health import TAKEOVER_AFTER_MS
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import groups_failing_over
 from node.services.node_loss.recovery_time import detection_s, start_s

@@ -183,7 +183,7 @@ class ReconcilerDriver:
             why = f"{order.action.value} was cancelled" + (
                 f": it did not finish within {deadline_s:g} s" if trio.current_time() >= scope.deadline else ""
             )
-            ended = ActionEnded(allocation=order.allocation, action=order.action, error=why)
+            ended = ActionEnded(allocation=order.allocation, action=order.action, error=why, is_runtime_fault=True)
         end = "given_up" if scope.cancelled_caught else "failed" if ended.error else "done"
         self.counts[order.kind.value, order.action.value, end] += 1
         self.post(ended)
@@ -199,6 +199,7 @@ class ReconcilerDriver:
                 error=with_hint(error.message or type(error).__name__, error.hint),
                 is_unavailable=isinstance(error, RuntimeUnavailableError),
                 is_missing=isinstance(error, InstanceNotFoundError),
+                is_runtime_fault=isinstance(error, RuntimeFailedError),
             )
         except Exception:  # noqa: BLE001 - see below
             # A bug in a runtime must fail one attempt, not the whole node.

@@ -93,6 +93,7 @@ class ActionEnded(_Value, frozen=True):
     `is_unavailable`: the engine did not respond, so the outcome is unknown. `is_missing`: the instance does not exist.
     `has_ended`: the action succeeded, but the workload has already exited. `is_interrupted`: the exit that
     `EXPLAIN_EXIT` examined was caused from outside. `is_final`: the failed launch must not be retried.
+    `is_runtime_fault`: the error is the runtime's, and not from one of Orca's own checks.
     """
 
     allocation: AllocationId
@@ -102,6 +103,7 @@ class ActionEnded(_Value, frozen=True):
     is_missing: bool = False
     has_ended: bool = False
     is_final: bool = False
+    is_runtime_fault: bool = False
     is_interrupted: bool = False
     endpoints: tuple[Endpoint, ...] = ()
 

@@ -469,6 +469,7 @@ class Reconciler:
                 self._failures.fail(replica, event.error)
                 return
             replica.deaths += 1
+            self._table.report(replica, has_failed_to_start=event.is_runtime_fault)
             first_s = self._config.backoff_first_s
             self._failures.back_off(replica, event.error, EventKind.ALLOCATION_START_FAILED, at_least_s=first_s)
         elif event.action is Action.DRAIN:
@@ -484,6 +485,7 @@ class Reconciler:
         replica.launched_at = self._table.now
         replica.is_drained = replica.is_exit_unexplained = False
         mark_running(replica, is_new_run=event.action is Action.LAUNCH)
+        self._table.report(replica, has_failed_to_start=False)
         if replica.early_exit or event.has_ended:
             # The exit may belong to this run or the previous one. Send no traffic until a listing confirms.
             replica.is_unsure = True

@@ -1,0 +1,157 @@
+"""Decide when a project gives up its owner. No I/O.
+
+An owner that gossip has lost is *dead*. One that is alive is given up once the project has not worked there for
+`GIVE_UP_MS`, whatever the cause. There are two kinds of evidence:
+
+- An *outage* is the node's own: it has lost its engine, or is sick (`node.core.sick_nodes`).
+- A *stall* is seen only in the project: no standby gets its writes, or a replica that used to run cannot be started.
+  The cause may travel with the project, so it does not move again for a stall until it has worked.
+
+Neither counts unless a standby is better off. An app that starts and then fails is no evidence about its node.
+Whether a standby may take over, and which, is for the election to decide (`consensus.failover`).
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from consensus.failover.reports import Reports, can_fail_over, owner_report
+from consensus.scheduler.context import SchedulingContext, earliest
+from consensus.scheduler.failover.volumes import FailoverProject
+from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
+from consensus.state.backup_queries import running_restore
+from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_groups import allocations_using
+from orca.model.allocation import AllocationStatus, DesiredStatus
+from orca.model.core_api_view import RolloutState
+from orca.model.failover import CopyFault
+from orca.model.ids import NodeId, display_name
+from orca.model.units import WallMs
+
+TAKEOVER_AFTER_MS: Final = 5_000
+"""How long the owner's host must have been given up by gossip. A takeover restarts the app, which a blip must not."""
+GIVE_UP_MS: Final = RESTART_GRACE_MS
+
+
+class OwnerHealth:
+    """Judges the owner of one group at one moment."""
+
+    def __init__(
+        self, situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, reports: Reports
+    ) -> None:
+        self._situation = situation
+        self._group = group
+        self._reports = reports
+        self._runtimes = {spec.runtime for spec in project.users(group.volume_ids)}
+
+    def lost_at_ms(self) -> WallMs | None:
+        """Return when the owner counts as failed; None if nothing leads to that."""
+        situation = self._situation
+        places = situation.places
+        group = self._group
+        if group.owner not in situation.state.nodes:
+            return situation.now_ms
+
+        away_since_ms = places.away.get(group.owner)
+        if away_since_ms is not None:
+            # Containers outlive their daemon, so a host that still responds gets the time for a restart.
+            responded_at_ms = max(away_since_ms, places.host_responses.get(group.owner, away_since_ms))
+            return WallMs(min(responded_at_ms + TAKEOVER_AFTER_MS, away_since_ms + RESTART_GRACE_MS))
+
+        since_ms = earliest(self.outage_since_ms(group.owner), None if group.is_on_trial else group.stalled_since_ms)
+        if since_ms is None:
+            return None
+        if not can_fail_over(group, self._reports):
+            # An owner that can run its replicas at all remains the project's best chance.
+            return WallMs(since_ms + GIVE_UP_MS) if self._has_lost_engine() else None
+
+        # After a fault that every node had, the owner may be just a little slower to recover than a standby.
+        stable_since = situation.observed.stable_since
+        healthy_since_ms = earliest(*(stable_since.get(node, since_ms) for node in self._successors()))
+        return None if healthy_since_ms is None else WallMs(max(since_ms, healthy_since_ms) + GIVE_UP_MS)
+
+    def outage_since_ms(self, node: NodeId) -> WallMs | None:
+        """Return since when a live node has been unable to run the project's replicas; None if it can."""
+        outages = self._situation.places.runtime_outages
+        return earliest(*(outages.get((node, runtime)) for runtime in self._runtimes))
+
+    def could_move(self) -> bool:
+        """Return whether a stall would move the project: a standby is ready, and two other nodes are healthy."""
+        group = self._group
+        if self._situation.state.schema < SchemaGate.SICK_NODES or not can_fail_over(group, self._reports):
+            return False
+        healthy = [node for node in self._situation.places.sites if node != group.owner and self._is_healthy(node)]
+        return not group.is_on_trial and len(healthy) >= 2 and bool(self._successors())
+
+    def with_stall(self) -> FailoverGroup:
+        """Return the group after recording that a stall has begun or ended, or that its trial is over."""
+        group = self._group
+        now_ms = self._situation.now_ms
+        if group.phase is FailoverPhase.ELECTING:
+            return group  # an owner sends nothing in an election, so it would seem to have recovered
+
+        if self._stall() and (group.is_on_trial or self.could_move()):
+            return replace(group, stalled_since_ms=earliest(group.stalled_since_ms, now_ms))
+        return replace(group, stalled_since_ms=None, is_on_trial=group.is_on_trial and not self._has_worked())
+
+    def fault(self) -> str:
+        """Return what is wrong with an owner that is alive; empty if nothing is known."""
+        group = self._group
+        if self._has_lost_engine():
+            return "its container engine is down"
+        if self.outage_since_ms(group.owner) is not None:
+            return self._situation.observed.nodes[group.owner].refusal
+        return "" if group.stalled_since_ms is None else self._stall() or "the project has stalled there"
+
+    def reason_to_stay(self) -> str:
+        """Return why a project that does not work is not moved; empty if it works or will move."""
+        group = self._group
+        if self._has_lost_engine() and self.lost_at_ms() is None:
+            return "It stays there, because no standby is in better shape"
+        if group.is_on_trial and group.stalled_since_ms is not None and group.takeover is not None:
+            return f"It stays there, because the move from {group.takeover.source_name} has not helped"
+        return ""
+
+    def _has_lost_engine(self) -> bool:
+        facts = self._situation.observed.nodes.get(self._group.owner)
+        runtimes = () if facts is None else facts.runtimes
+        return any(runtime.kind in self._runtimes and not runtime.is_available for runtime in runtimes)
+
+    def _is_healthy(self, node: NodeId) -> bool:
+        report = self._reports.get(node)
+        return self.outage_since_ms(node) is None and (report is None or report.fault is CopyFault.NONE)
+
+    def _successors(self) -> list[NodeId]:
+        return [node for node in self._group.witnesses if self.outage_since_ms(node) is None]
+
+    def _stall(self) -> str:
+        """Return the present sign of a stall; empty if there is none."""
+        group = self._group
+        owner = owner_report(group, self._reports)
+        if owner is not None and owner.is_stuck and not group.is_asynchronous:
+            return "no standby receives its writes"
+        if running_restore(self._situation.state, group.project) is None:
+            for status in self._proven_replicas():
+                if status is not None and status.has_failed_to_start:
+                    return f"{display_name(status.service)} cannot be started"
+        return ""
+
+    def _has_worked(self) -> bool:
+        """Return whether the owner has started every replica, and a standby has confirmed its writes."""
+        owner = owner_report(self._group, self._reports)
+        if owner is None or owner.version != self._group.version or not owner.is_confirmed:
+            return False
+        return all(status is not None and status.started_at_ms is not None for status in self._proven_replicas())
+
+    def _proven_replicas(self) -> list[AllocationStatus | None]:
+        """Return the statuses of the owner's replicas whose revision has worked. Another may just be a bad deploy."""
+        state = self._situation.state
+        statuses = []
+        for replica in allocations_using(state, self._group.owner, self._group.volume_ids):
+            record = state.services.get(replica.service)
+            if record is None or record.spec.is_job or replica.desired is not DesiredStatus.RUNNING:
+                continue
+            if record.rollout.state is RolloutState.COMPLETED or replica.template != record.current.template:
+                statuses.append(self._situation.statuses.get(replica.id))
+        return statuses

@@ -1,0 +1,69 @@
+"""Find the nodes that gossip has as alive, but that cannot do their work. No I/O.
+
+A node is *sick* if it cannot exchange data with its peers, or cannot write to its own disk. Every node reaches this
+verdict from the same facts, and needs no word from a node whose links have failed. Work can only move to a node that is
+better off, so a fault that half of the nodes have makes none of them sick.
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from orca.model.ids import NodeId
+from orca.model.node import NodeFacts
+
+LINK_FAILED_S: Final = 12.0
+"""How long a link has failed when a node reports it."""
+
+
+class Sickness(NamedTuple):
+    """What is wrong with a node. The fault had lasted for `unreported_s` before it appeared in any facts."""
+
+    reason: str
+    unreported_s: float = 0.0
+
+
+def symptoms_of(facts: NodeFacts) -> object:
+    """Return the facts whose change calls for a new verdict."""
+    return facts.failed_links, facts.store_problem, facts.disk_problem
+
+
+def sick_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
+    """Return the sick ones among the nodes that are `alive`."""
+    cut_off = _cut_off_nodes(alive)
+    unwritable = {}
+    for node, facts in alive.items():
+        if facts.store_problem:
+            unwritable[node] = Sickness(f"its store rejects writes: {facts.store_problem}")
+        elif facts.disk_problem:
+            unwritable[node] = Sickness(facts.disk_problem)
+
+    for sick in (unwritable | cut_off, cut_off):
+        if 2 * len(sick) < len(alive):
+            return sick
+    return {}
+
+
+def _cut_off_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
+    """Return few nodes without which all the others reach each other.
+
+    A failed link does not show which of its ends is at fault. So the node with the most such links is given up first,
+    and among equals, the one that is missed least.
+    """
+    links: set[frozenset[NodeId]] = set()
+    for node, facts in alive.items():
+        links.update(frozenset((node, peer)) for peer in facts.failed_links if peer in alive)
+
+    cut_off = {}
+    while links:
+        counts = Counter(node for link in links for node in link)
+        worst = min(counts, key=lambda node: (-counts[node], _importance(alive[node]), node))
+        cut_off[worst] = Sickness("its connections to other nodes fail; see `orca doctor`", LINK_FAILED_S)
+        links = {link for link in links if worst not in link}
+    return cut_off
+
+
+def _importance(facts: NodeFacts) -> tuple[int, bool]:
+    """Return how many projects a node sends to standbys, and whether it is the leader."""
+    reports = () if facts.pool is None else facts.pool.copies.values()
+    return sum(bool(report.following or report.failures) for report in reports), bool(facts.voters)
