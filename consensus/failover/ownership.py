@@ -10,7 +10,7 @@ from consensus.owner_election import FinalReport, elect_owner
 from consensus.state.failover_records import FailoverGroup, FailoverPhase, Takeover
 from orca.model.failover import NO_SNAPSHOT, CopyFault, CopyReport, FailoverSpec, SnapshotId
 from orca.model.ids import NodeId
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 
 PATIENCE_MS: Final = 5_000
 """Time for a fault of the owner to pass, for a standby to follow it, and for the witnesses to report."""
@@ -77,8 +77,9 @@ def wake_at_ms(group: FailoverGroup, now_ms: WallMs) -> WallMs | None:
 
 def is_pausing(group: FailoverGroup, now_ms: WallMs) -> bool:
     """Return whether a recent failure keeps the replicas from being stopped again."""
-    # A later time comes from a clock that was ahead.
-    return group.retry_at_ms is not None and 0 < group.retry_at_ms - now_ms <= RETRY_MS + SILENCE_MS
+    if group.retry_at_ms is None or is_in_future(group.retry_at_ms - RETRY_MS, now_ms):
+        return False
+    return now_ms < group.retry_at_ms
 
 
 def in_quorum(group: FailoverGroup, quorum_epoch: int, now_ms: WallMs) -> FailoverGroup:

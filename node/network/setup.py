@@ -94,6 +94,7 @@ class Network:
         self._subnets = SubnetAllocator(node, whole, cluster.proposer, self._stale.drop_everywhere)
         self._subnets.shortage_changed.subscribe(lambda problem: cluster.local_node.update(subnet_problem=problem))
         self.tunnels = Tunnels(context, cluster, self._subnets, None if docker is None else self._firewall_backend)
+        cluster.links.lossy_tunnels = self.tunnels.undersized
         self._kernel: Kernel | None = None
         self._client_addresses = ClientAddresses()
         self.port_restrictions = PortRestrictions(

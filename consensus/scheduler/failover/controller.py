@@ -161,6 +161,13 @@ def _step(
         return with_settings(group, project.settings)
     if (judged := OwnerHealth(situation, project, group, evidence.reports).with_stall()) != group:
         return judged
+    return _step_ownership(situation, project, group, evidence, ids)
+
+
+def _step_ownership(
+    situation: SchedulingContext, project: FailoverProject, group: FailoverGroup, evidence: Evidence, ids: IdSource
+) -> FailoverGroup:
+    """Return the group after the next change of its volumes, its owner or its members."""
     change = group.change if group.phase is FailoverPhase.SERVING else None
     if change is not None and (changed := advance_change(group, change, evidence)) != group:
         return changed

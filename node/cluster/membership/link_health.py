@@ -2,7 +2,7 @@
 
 Gossip needs only small datagrams, and passes them around a broken link. So a peer can be alive although no data reaches
 it: large packets are dropped, one direction is blocked, or a certificate is rejected. A *check* sends data both ways
-over the mesh, and does not ask why that fails. Only a link that is in doubt is checked, so a healthy cluster sends none.
+over the mesh, and does not ask why that fails. Only a doubtful link is checked, so a healthy cluster sends none.
 """
 
 import math

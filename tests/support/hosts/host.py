@@ -327,6 +327,11 @@ class Host:
         _signal_below(self._engine_process, signal.SIGTERM)
         self._engine_process.wait(WAIT_S)
 
+    def kill_engine(self):
+        """End the engine as a crash does. Its containers keep running."""
+        _signal_below(self._engine_process, signal.SIGKILL)
+        self._engine_process.wait(WAIT_S)
+
     def start_engine(self):
         self._start_engine()
         self.wait_engine()

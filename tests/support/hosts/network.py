@@ -66,6 +66,15 @@ class Namespace:
         _run("ip", "-n", self.name, "link", "set", "eth0", "up")
         _run("ip", "-n", self.name, "route", "replace", "default", "dev", "eth0", is_checked=False)
 
+    def change_address(self):
+        """Move to another address of the same subnet, as after a new DHCP lease."""
+        subnet, _, number = self.address.rpartition(".")
+        address = f"{subnet}.{(int(number) + 10) % 250}"
+        self.run("ip", "addr", "del", f"{self.address}/24", "dev", "eth0")
+        self.run("ip", "addr", "add", f"{address}/24", "dev", "eth0")
+        object.__setattr__(self, "address", address)
+        self.plug()
+
     def remove_container_links(self):
         """As a reboot does.
 

@@ -31,8 +31,11 @@ def parse_arguments():
     ):
         text = f"aim every episode at {description}"
         aims.add_argument(option, dest="only", action="store_const", const=subject, default="", help=text)
+    aims.add_argument("--busy", action="store_true", help="write heavily for --minutes, with no fault and no takeover")
     parser.add_argument("--list", action="store_true", help="print the episodes of --seed and run nothing")
     arguments = parser.parse_args()
+    if arguments.busy and not arguments.minutes:
+        parser.error("--busy needs --minutes")
     if arguments.list and arguments.seed is None:
         parser.error("--list needs --seed")
     if arguments.only == REPLICATED and not has_replication(arguments.commit):
@@ -50,6 +53,8 @@ def passes(seed, arguments, ends_at):
     ):
         try:
             run.start()
+            if arguments.busy:
+                run.stay_busy(time.monotonic() + 60 * arguments.minutes)
             while run.played < arguments.episodes and time.monotonic() < ends_at:
                 run.play_episode()
         except Exception:  # noqa: BLE001 - the hosts' logs are gone once the block ends

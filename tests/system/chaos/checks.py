@@ -11,6 +11,8 @@ from pathlib import Path
 from tests.support.hosts.registry import PGDATA
 from tests.system.chaos.workload import ALL_DATABASES, REPLICATED, protocols_of, role_of
 
+RESUMES_S = 45
+"""With two healthy hosts, writes must resume in this time."""
 UNRESPONSIVE_S = 30
 """How long a node may call a service healthy that its own host cannot reach. Detecting a failure takes time."""
 

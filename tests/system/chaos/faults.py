@@ -6,19 +6,22 @@ import signal
 import time
 from pathlib import Path
 
+from tests.support.hosts.wall_clock import set_wall_clock
 from tests.support.waiting import pause
 
 GOSSIP_PORT = "7946"
+MESH_PORT = "6881"
+LARGE = ("-m", "length", "--length", "1401:65535")
 
 
-def _postgres_processes(host):
-    """Return the processes named postgres below the host's init."""
+def processes_named(host, name):
+    """Return the processes of that name below the host's init."""
     parents, found = {}, []
     for stat in Path("/proc").glob("[0-9]*/stat"):
         with contextlib.suppress(OSError):
             head, _, tail = stat.read_text().rpartition(") ")
             parents[pid := int(stat.parent.name)] = int(tail.split()[1])
-            found += [pid] if head.endswith("(postgres") else []
+            found += [pid] if head.endswith(f"({name}") else []
 
     def is_on_host(pid):
         return pid == host.init or (pid in parents and is_on_host(parents[pid]))
@@ -41,14 +44,21 @@ class Faults:
         self._snapshot_at = 0
         self.affected = set()
         self.hung = set()
+        self.helpless = set()
+        """The hosts whose daemon cannot stop a container."""
+        self.struck_at = 0
         self._cluster = cluster
         self._history = history
         self._undo = []
+        self._kept_full = set()
         self._may_have_ended = set()
 
     def inject(self, host, step):
         self._history.note(f"fault: {step.kind} ({step.variant}) on {host.name}")
         self.affected.add(host)
+        self.struck_at = time.time()
+        if step.kind in {"power", "daemon", "hung_daemon", "hung_disk"}:
+            self.helpless.add(host)
         getattr(self, step.kind)(host, step.variant)
 
     def power(self, host, variant):
@@ -72,14 +82,35 @@ class Faults:
             host.freeze_engine()
             self._undo.append(host.thaw_engine)
         else:
-            host.stop_engine()
+            (host.kill_engine if variant == "killed" else host.stop_engine)()
             self._undo.append(host.start_engine)
 
     def partition(self, host, variant):
         for other in self._cluster.others(host):
-            host.network.block("-s", other.address)
-            if variant == "both ways":
+            if variant != "the other way":
+                host.network.block("-s", other.address)
+            if variant != "one way":
                 other.network.block("-s", host.address)
+
+    def large_packets(self, host, variant):
+        for sender in self._cluster.live:  # a virtual link would otherwise carry many segments as one packet
+            sender.network.run("ip", "link", "set", "eth0", "gso_max_segs", "1")
+        for other in self._cluster.others(host):
+            if variant != "outgoing":
+                host.network.block("-s", other.address, *LARGE)
+            if variant != "incoming":
+                other.network.block("-s", host.address, *LARGE)
+
+    def dead_mesh(self, host, _):
+        """Gossip goes on but no connection works, as with a certificate that the peers reject."""
+        host.network.block("-p", "tcp", "-m", "multiport", "--ports", MESH_PORT)
+
+    def clock_step(self, host, days):
+        set_wall_clock(host, int(days) * 86_400)
+        self._undo.append(lambda: set_wall_clock(host, 0))
+
+    def new_address(self, host, _):
+        host.network.change_address()
 
     def late_gossip(self, host, _):
         for protocol in ("tcp", "udp"):
@@ -88,9 +119,16 @@ class Faults:
                 host.network.block("-s", other.address, *match)
                 other.network.block("-s", host.address, *match)
 
-    def full_disk(self, host, _):
+    def full_disk(self, host, variant):
         host.disk.fill()
         self._undo.append(host.disk.free)
+        if variant == "kept full":
+            self._kept_full.add(host)
+
+    def maintain(self):
+        """Take the space that a pool has given back to a disk that is kept full, as a runaway log would."""
+        for host in self._kept_full:
+            host.disk.refill()
 
     def hung_disk(self, host, _):
         self.hung.add(host)
@@ -99,9 +137,9 @@ class Faults:
 
     def hung_databases(self, host, _):
         self.hung.add(host)
-        processes = _postgres_processes(host)
+        processes = processes_named(host, "postgres")
         _signal(processes, signal.SIGSTOP)
-        self._undo.append(lambda: _signal(_postgres_processes(host), signal.SIGCONT))
+        self._undo.append(lambda: _signal(processes_named(host, "postgres"), signal.SIGCONT))
 
     def blip(self, host, seconds):
         host.network.unplug()
@@ -128,6 +166,8 @@ class Faults:
         while self._undo:
             self._undo.pop()()
         self.hung.clear()
+        self.helpless.clear()
+        self._kept_full.clear()
         for host in self._may_have_ended:
             if host.has_ended:
                 host.spawn("up")

@@ -8,15 +8,25 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.support.apps.failover import failover_view, start_write
 from tests.support.hosts.cluster import powered_off_cluster
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.host import WAIT_S
 from tests.support.hosts.releases import export_commit
+from tests.support.hosts.wall_clock import install_wall_clock
 from tests.support.paths import ROOT
 from tests.support.waiting import pause
 from tests.system.chaos.actions import Operator
-from tests.system.chaos.checks import Health, JobRuns, Responses, Rows, check_one_server_per_volume, is_healthy
-from tests.system.chaos.faults import Faults
+from tests.system.chaos.checks import (
+    RESUMES_S,
+    Health,
+    JobRuns,
+    Responses,
+    Rows,
+    check_one_server_per_volume,
+    is_healthy,
+)
+from tests.system.chaos.faults import Faults, processes_named
 from tests.system.chaos.going_back import GoingBack
 from tests.system.chaos.history import History
 from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, GOING_BACK, RESTORES, episodes
@@ -25,12 +35,18 @@ from tests.system.chaos.traffic import REPORT_PORT, Traffic
 from tests.system.chaos.uploads import Uploads
 from tests.system.chaos.workload import CLIENT, DATABASES, PRESS, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
 
+BALLAST = "DROP TABLE IF EXISTS ballast; CREATE TABLE ballast AS SELECT md5(n::text) FROM generate_series(1, 500000) n"
+SHOWS_WITHIN_S = 30
+"""Some faults let writes succeed at first, and the takeover interrupts them."""
+
 
 @contextlib.contextmanager
 def chaos_cluster(commit=""):
     """Yield three hosts, each with a disk of its own, that run `commit` or else the working tree."""
     with powered_off_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as cluster:
         cluster.provision(cluster.hosts, export_commit(commit) if commit else None)
+        for host in cluster.hosts:
+            install_wall_clock(host)
         cluster.form()
         cluster.create_recovery_key()
         yield cluster
@@ -125,8 +141,31 @@ class Run:
             if self._streams:
                 self._streams.start()
 
-    def play_episode(self):
-        episode = next(self._episodes)
+    def move_primary_to_owner(self):
+        homes = self._operator.homes
+        if homes[REPLICATED] is not homes[PRESS]:
+            self._cluster.orca("switchover", self._workload.services[REPLICATED].id, "--to", homes[PRESS].name)
+            self._converge()
+
+    def stay_busy(self, ends_at):
+        """Add heavy writes to the traffic until that time, without any fault. Nothing may change its owner."""
+        site = self._uploads.site
+        database = self._workload.services[REPLICATED].id
+
+        def epochs():
+            return failover_view(site)["epoch"], self._cluster.service(database)["postgres"]["epoch"]
+
+        before = epochs()
+        with self._reporting():
+            while time.monotonic() < ends_at:
+                site.execute("db", "head -c 300M /dev/urandom > /var/lib/mysql/ballast")
+                self._cluster.database(database).sql(BALLAST)
+                self._history.check()
+                assert epochs() == before, "a healthy owner or primary was replaced"
+            self._converge()
+
+    def play_episode(self, episode=None):
+        episode = episode or next(self._episodes)
         self.played += 1
         with self._reporting():
             self._history.note(f"episode {self.played}: {'; '.join(map(str, episode.steps))}")
@@ -177,6 +216,32 @@ class Run:
         for role in DATABASES:
             if self._operator.homes[role] is host:
                 self._rows.announce_loss(role, since, until)
+
+    def _resumes(self, _):
+        """After the fault of one host, both others must get writes acknowledged in time, and without a command."""
+        (sick,) = self._faults.affected
+        hosts = [host for host in self._cluster.hosts if host is not sick]
+        struck_at = self._faults.struck_at
+        self._wait(lambda: time.time() > struck_at + SHOWS_WITHIN_S, "the fault has shown")
+        uploads = {host.name: [] for host in hosts if self._uploads}
+
+        def has_resumed():
+            rows = self._rows.acknowledged[REPLICATED]
+            writers = {row.host for row in rows if row.sent_at > struck_at + SHOWS_WITHIN_S}
+            missing = [f"{REPLICATED} on {host.name}" for host in hosts if host.name not in writers]
+            # New visitors keep arriving, because a request that went to the sick host may wait for long.
+            for host in hosts if self._uploads else ():
+                if not any(upload.is_set() for upload in uploads[host.name]):
+                    missing.append(f"{PRESS} on {host.name}")
+                    uploads[host.name].append(start_write(self._uploads.site, host))
+            if missing and time.time() > struck_at + RESUMES_S:
+                self._history.violate(f"no writes {RESUMES_S} s after the fault of {sick.name}: {', '.join(missing)}")
+            return not missing
+
+        self._wait(has_resumed, "writes resume", interval_s=1)
+        self._history.note(f"writes succeed {time.time() - struck_at:.0f} s after the fault")
+        if self._uploads and sick not in self._faults.helpless and self._uploads.owner_seen_by(hosts[0]) is not sick:
+            self._wait(lambda: not processes_named(sick, "mariadbd"), f"{sick.name} has stopped its copy of {PRESS}")
 
     def _fails_over(self, service):
         hosts = [one for one in self._cluster.hosts if one not in self._faults.affected]
@@ -333,6 +398,7 @@ class Run:
         ends_at = time.monotonic() + WAIT_S
         while True:
             self._history.check()
+            self._faults.maintain()
             if result := condition():
                 return result
             if time.monotonic() > ends_at:

@@ -11,15 +11,33 @@ FAULTS = {
     "power": ("off", "reboot", "clean reboot"),
     "daemon": ("killed",),
     "hung_daemon": ("stopped",),
-    "dockerd": ("stopped", "frozen"),
-    "partition": ("both ways", "one way"),
+    "dockerd": ("stopped", "frozen", "killed"),
+    "partition": ("both ways", "one way", "the other way"),
+    "large_packets": ("both ways", "incoming", "outgoing"),
+    "dead_mesh": ("blocked",),
+    "clock_step": ("365", "1", "-365"),
+    "new_address": ("leased",),
     "late_gossip": ("dropped",),
-    "full_disk": ("full",),
+    "full_disk": ("full", "kept full"),
     "hung_disk": ("frozen",),
     "hung_databases": ("stopped",),
     "blip": ("2", "5", "8"),
 }
 """The variants of each fault."""
+SICKNESSES = (
+    ("large_packets", "both ways"),
+    ("dockerd", "killed"),
+    ("full_disk", "kept full"),
+    ("dead_mesh", "blocked"),
+    ("clock_step", "365"),
+    ("new_address", "leased"),
+    ("partition", "one way"),
+    ("partition", "the other way"),
+    ("large_packets", "incoming"),
+    ("large_packets", "outgoing"),
+    ("clock_step", "-365"),
+)
+"""The faults of a host that keeps running."""
 FAULT_KINDS = (*FAULTS, "snapshot", "restored_disk")
 """The last two occur only together."""
 ACTIONS = {
@@ -55,6 +73,7 @@ GOING_BACK = (*MISTAKES, "mark", "prune_images", "delete_project", "go_back", "u
 RESTORES = "restores"
 EXPECTATIONS = (
     "fails_over", "keeps_routing", "spreads_again", "accepts_writes", "replaces_primary", "rejoins", "accepts_uploads",
+    "resumes",
 )  # fmt: skip
 """Steps that wait for Orca to do something by itself."""
 HOLDS_S = (2, 2, 2, 5, 5, 10, 25, 45)
@@ -88,9 +107,9 @@ class Episode:
 
 
 def episodes(seed, *, has_replication=True, has_failover=True, has_restores=True, only=""):
-    """Yield episodes without end. Every fourth is a restore or a preview, unless `only` aims all at something.
+    """Yield episodes without end. Of every four, one has a sick host and one a restore or a preview.
 
-    `only` is `REPLICATED`, `PRESS` or `RESTORES`.
+    `only` aims all at something instead. It is `REPLICATED`, `PRESS` or `RESTORES`.
     """
     others = _other_episodes(seed, has_replication=has_replication, has_failover=has_failover, only=only)
     for number in itertools.count():
@@ -98,6 +117,10 @@ def episodes(seed, *, has_replication=True, has_failover=True, has_restores=True
             rng = random.Random(f"{seed}/restore/{number}")
             patterns, weights = zip(*_RESTORE_PATTERNS.items(), strict=True)
             yield Episode(tuple(rng.choices(patterns, weights)[0](rng)), rng.choice(HOLDS_S))
+        elif has_restores and not only and number % 4 == 1:
+            rng = random.Random(f"{seed}/sick/{number}")
+            kind, variant = rng.choice(SICKNESSES)
+            yield Episode((Step(kind, rng.choice((PRESS, REPLICATED)), variant, rng.choice((0, 0, 0, 1))), _RESUMES), 0)
         else:
             yield next(others)
 
@@ -234,7 +257,8 @@ def _member_fails(rng, hosts=(0, 0, 0, 1)):
     fault = _fault(rng, REPLICATED, hosts=hosts)
     # Small writes succeed for a while on a full disk.
     is_replaced = (fault.kind, fault.host) == ("full_disk", 0)
-    return [fault, Step("replaces_primary", REPLICATED), _WRITES] if is_replaced else [fault, _WRITES]
+    replacement = [Step("replaces_primary", REPLICATED)] if is_replaced else []
+    return [fault, _RESUMES, *replacement, _WRITES]
 
 
 def _member_is_restored(rng):
@@ -282,7 +306,7 @@ def _press_action(rng):
 
 
 def _copy_fails(rng, hosts=(0, 0, 0, 1)):
-    return [_fault(rng, PRESS, hosts=hosts), _UPLOADS]
+    return [_fault(rng, PRESS, hosts=hosts), _RESUMES, _UPLOADS]
 
 
 def _copy_is_restored(rng):
@@ -349,6 +373,7 @@ _RESTORE_PATTERNS = {
     _deleted_project_is_restored: 1,
     _preview: 3,
 }
+_RESUMES = Step("resumes", PRESS)
 _UPLOADS = Step("accepts_uploads", PRESS)
 _PRESS_PATTERNS = {_copy_fails: 4, _copy_is_restored: 1, _next_owner_fails_too: 1, _press_action_and_fault: 3}
 _WRITES = Step("accepts_writes", REPLICATED)

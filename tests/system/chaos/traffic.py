@@ -37,7 +37,6 @@ class Traffic:
         self.latest = {}
         self._cluster = cluster
         self._judge = judge
-        self._names = {host.address: host.name for host in cluster.hosts}
         self._reports = socket_in(f"/run/netns/{cluster.client.name}", socket.SOCK_DGRAM)
         self._reports.bind((cluster.client.address, REPORT_PORT))
         self._reports.settimeout(0.5)
@@ -50,8 +49,9 @@ class Traffic:
             report, (address, _) = self._reports.recvfrom(4096)
         except TimeoutError:
             return
-        if address in self._names:  # without Docker's NAT rules, as while its engine restarts, the host is unknown
-            self._add(self._names[address], **json.loads(report))
+        names = {host.address: host.name for host in self._cluster.hosts}
+        if address in names:  # without Docker's NAT rules, as while its engine restarts, the host is unknown
+            self._add(names[address], **json.loads(report))
 
     def request_domains(self, host):
         for name, domain in DOMAINS.items():

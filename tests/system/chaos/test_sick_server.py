@@ -1,0 +1,22 @@
+"""Each fault of a server that keeps running, on the owner of WordPress and the primary of a replicated Postgres."""
+
+import pytest
+
+from tests.system.chaos.run import Run, chaos_cluster
+from tests.system.chaos.schedule import SICKNESSES, Episode, Step
+from tests.system.chaos.workload import PRESS
+
+pytestmark = [pytest.mark.steps, pytest.mark.alone]
+
+
+@pytest.fixture(scope="module")
+def run():
+    with chaos_cluster() as cluster, Run(cluster, seed=0, echo=print) as running:
+        running.start()
+        yield running
+
+
+@pytest.mark.parametrize(("kind", "variant"), SICKNESSES)
+def test_writes_resume_without_a_command_and_none_is_lost(run, kind, variant):
+    run.move_primary_to_owner()
+    run.play_episode(Episode((Step(kind, PRESS, variant), Step("resumes", PRESS)), hold_s=0))
