@@ -33,5 +33,6 @@ A project that only keeps history holds no responses, so nothing takes over from
 standby only for that. While it has none, its owner serves without waiting for the election of rule 4.
 
 `ownership` has these rules. `volume_changes` moves volumes into the pool and out of it, and `reports` reads what the
-members say. The scheduler's `failover.controller` chooses the nodes and stops the replicas.
+members say. The scheduler's `failover.owner_health` decides when an owner is given up, and its `failover.controller`
+chooses the nodes and stops the replicas.
 """

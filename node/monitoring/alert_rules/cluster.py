@@ -32,7 +32,14 @@ RULES: Final = (
         host_fault=CauseKind.NETWORK_BLOCKED,
         fires="when the tunnel or the mesh connection to a live node has lost all packets, or all large ones, for 10s",
         headline="A tunnel between live nodes drops traffic; reported by {where}.",
-        causes=(("a firewall blocks the tunnel's UDP port", "the nodes still exchange gossip", "orca doctor"),),
+        causes=(
+            ("a firewall blocks the tunnel's UDP port", "the nodes still exchange gossip", "orca doctor"),
+            (
+                "the mesh port is blocked, or a certificate is rejected",
+                "the nodes still exchange gossip",
+                "orca doctor",
+            ),
+        ),
     ),
     RuleSpec(
         rule=AlertRule.CA_EXPIRES,

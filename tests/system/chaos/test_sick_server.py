@@ -12,8 +12,11 @@ pytestmark = [pytest.mark.steps, pytest.mark.alone]
 @pytest.fixture(scope="module")
 def run():
     with chaos_cluster() as cluster, Run(cluster, seed=0, echo=print) as running:
-        running.start()
         yield running
+
+
+def test_workload_starts_and_responds_on_every_host(run):
+    run.start()
 
 
 @pytest.mark.parametrize(("kind", "variant"), SICKNESSES)

@@ -19,7 +19,7 @@ def outcome(at=0, **fields):
 
 
 def test_steps_follow_from_the_seed_and_include_every_action_and_fault():
-    first, again, other = (list(itertools.islice(episodes(seed), 533)) for seed in (1, 1, 2))
+    first, again, other = (list(itertools.islice(episodes(seed), 2000)) for seed in (1, 1, 2))
     assert first == again != other
     assert {step.kind for one in first for step in one.steps} >= {*ACTIONS, *EXPECTATIONS, *FAULTS, *GOING_BACK}
     aimed = {step.kind for one in first for step in one.steps if step.subject == "ledger"}

@@ -3,7 +3,7 @@
 import pytest
 
 from node.app_data.postgres.primary_watch import PrimaryWatch
-from node.app_data.postgres.protocol import Action, Contact, Observation, PrimaryProbe, Server
+from node.app_data.postgres.protocol import Action, Contact, Observation, PrimaryProbe, Server, Settings
 from orca.model.postgres import PrimaryState, WalPosition
 
 
@@ -47,3 +47,28 @@ def test_standby_reconnects_if_its_own_commit_does_not_arrive(lsn_afterwards, is
         seen = Observation(contact=Contact.RESPONDS, server=server, position=WalPosition(1, lsn), primary_probe=probe)
         watcher.update(seen, now, is_away=False)
     assert watcher.is_stream_stalled is is_stalled
+
+
+@pytest.mark.parametrize(
+    ("times", "bytes_per_s", "response", "upstream", "is_starved"),
+    [
+        pytest.param(range(20), 0, Contact.RESPONDS, "primary", True, id="commits that never arrive"),
+        pytest.param(range(12), 0, Contact.RESPONDS, "primary", False, id="a short stall"),
+        pytest.param(range(60), 1, Contact.RESPONDS, "primary", False, id="a slow link"),
+        pytest.param((0, 1, 60, 61), 0, Contact.RESPONDS, "primary", False, id="a paused standby"),
+        pytest.param(range(60), 0, Contact.REJECTS, "primary", False, id="an idle primary that rejects Orca"),
+        pytest.param(range(60), 0, Contact.RESPONDS, "", False, id="an election"),
+    ],
+)
+def test_standby_is_starved_only_if_wal_is_due(times, bytes_per_s, response, upstream, is_starved):
+    watcher = PrimaryWatch(0)
+    for now in times:
+        seen = Observation(
+            contact=Contact.RESPONDS,
+            settings=Settings(upstream=upstream),
+            server=Server(in_recovery=True, is_streaming=True),
+            position=WalPosition(1, bytes_per_s * now),
+            primary_probe=PrimaryProbe(now, response),
+        )
+        watcher.update(seen, now, is_away=False)
+    assert watcher.is_starved is is_starved

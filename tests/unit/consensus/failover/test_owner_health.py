@@ -1,0 +1,106 @@
+"""When a project leaves an owner that is alive, and when it stays."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.app_data.failover_events import FailoverEvents
+from node.runtime.docker.container.leftover_processes import LiveContainer
+from node.workloads.replaced_containers import is_replaced
+from orca.model.allocation import Phase
+from orca.model.event import EventKind
+from orca.model.failover import CopyFault
+from tests.support.consensus.scheduler.failover_world import ALONE, SETTING, FailoverWorld, app
+
+STUCK = {"is_stuck": True, "following": (), "is_confirmed": False}
+
+
+class FailingWorld(FailoverWorld):
+    """The replicas on the nodes in `failing` have the `failure` in their status."""
+
+    failing = ()
+    failure = None
+
+    def report_pools(self):
+        super().report_pools()
+        for allocation, status in list(self.statuses.items()):
+            if status.node in self.failing and status.phase is Phase.RUNNING:
+                self.statuses[allocation] = replace(status, phase=Phase.BACKOFF, is_ready=False, **self.failure)
+
+
+def running(failover=SETTING, schema=6):
+    world = FailingWorld.running(app(failover=failover), schema=schema)
+    world.run(30)
+    return world, world.group.owner, world.view().owner_name
+
+
+@pytest.mark.parametrize("failover", [SETTING, ALONE])
+def test_owner_whose_writes_reach_no_standby_is_replaced_after_twenty_seconds(failover):
+    world, owner, name = running(failover)
+    (replica,) = world.state.allocations.values()
+    container = LiveContainer("c", replica.id, replica.service)
+    world.faults = {name: STUCK}
+    world.run(19)
+    assert world.group.owner == owner
+    assert not is_replaced(world.state, owner, (), container)
+
+    world.run(2)
+    assert world.group.owner != owner
+    assert is_replaced(world.state, owner, (), container)
+    assert not is_replaced(world.state, owner, (), container._replace(service="plain/db"))
+
+
+def test_stuck_owner_stays_unless_two_other_nodes_are_healthy():
+    world, owner, name = running()
+    world.faults = {name: STUCK, world.view().standbys[0].node_name: {"fault": CopyFault.FULL}}
+    world.run(60)
+    assert world.group.owner == owner
+
+
+def test_cluster_with_an_earlier_release_records_no_stall():
+    world, owner, name = running(schema=5)
+    world.faults = {name: STUCK}
+    world.run(30)
+    assert (world.group.owner, world.group.stalled_since_ms) == (owner, None)
+
+
+@pytest.mark.parametrize(("failure", "moves"), [({"has_failed_to_start": True}, True), ({"exit_code": 1}, False)])
+def test_project_moves_for_a_failed_start_but_not_for_its_own_crash(failure, moves):
+    world, owner, _ = running()
+    world.failing, world.failure = (owner,), failure
+    world.run(25)
+    assert (world.group.owner != owner) is moves
+
+
+def test_revision_that_has_never_started_moves_nothing():
+    world, owner, _ = running()
+    world.put(app(env={"NEW": "1"}))
+    world.plan_once()
+    world.failing, world.failure = (owner,), {"has_failed_to_start": True}
+    world.run(60)
+    assert world.group.owner == owner
+
+
+def test_project_that_is_no_better_after_a_move_stays_with_one_alert():
+    world, owner, name = running()
+    world.faults = dict.fromkeys("abc", STUCK)
+    world.run(21)
+    epoch = world.group.epoch
+    assert world.group.owner != owner
+
+    events = FailoverEvents()
+    recorded = []
+    for now in range(0, 120, 10):
+        world.run(10)
+        recorded += events.step(world.state, [world.view()], now, is_leader=True)
+    assert world.group.epoch == epoch
+    assert [event.kind for event in recorded] == [EventKind.FAILOVER_DOWN]
+    assert f"the move from {name} has not helped" in recorded[0].message
+
+
+def test_waits_that_began_on_a_clock_that_was_ahead_still_end():
+    world, owner, name = running()
+    tomorrow = world.at_ms + 86_400_000
+    world.state.failover["shop"] = replace(world.group, since_ms=tomorrow, stalled_since_ms=tomorrow)
+    world.faults = {name: STUCK}
+    world.run(21)
+    assert world.group.owner != owner

@@ -1,0 +1,89 @@
+"""Which live nodes are given up, and how a node finds out that a link has failed."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.cluster.membership.link_health import LinkHealth
+from node.core.observed_state import ObservedTable
+from node.core.public_address.eligibility import Rank, candidates
+from node.core.sick_nodes import sick_nodes
+from orca.model.failover import CopyReport, PoolReport
+from orca.model.node import IngressFacts
+from orca.model.spec import RuntimeKind
+from simulations.control_plane import ControlPlane, facts_of
+from simulations.world import World
+
+
+def cluster(names="abc", full="", **failed_links):
+    return {
+        name: replace(
+            facts_of(name), failed_links=tuple(failed_links.get(name, "")), disk_problem="full" * (name in full)
+        )
+        for name in names
+    }
+
+
+@pytest.mark.parametrize(
+    ("nodes", "expected"),
+    [
+        pytest.param(cluster(), "", id="healthy"),
+        pytest.param(cluster(a="c", b="c"), "c", id="its own report does not arrive"),
+        pytest.param(cluster(c="ab"), "c", id="it blames the others"),
+        pytest.param(cluster(a="bc", b="c"), "", id="every link fails"),
+        pytest.param(cluster("ab", a="b"), "", id="two nodes"),
+        pytest.param(cluster(a="z", b="z"), "", id="a dead peer"),
+        pytest.param(cluster("abcde", d="abc", e="abc"), "de", id="a rack"),
+        pytest.param(cluster(full="b"), "b", id="one full disk"),
+        pytest.param(cluster(full="ab"), "", id="most disks full"),
+        pytest.param(cluster(full="abc", c="ab"), "c", id="cut off among full disks"),
+        pytest.param(cluster("a", full="a"), "", id="a lone node"),
+    ],
+)
+def test_only_a_minority_is_given_up(nodes, expected):
+    assert sorted(sick_nodes(nodes)) == list(expected)
+
+
+@pytest.mark.parametrize(("owner", "other"), ["ab", "ba"])
+def test_one_failed_link_costs_the_end_that_owns_nothing(owner, other):
+    nodes = cluster(a="b")
+    nodes[owner] = replace(nodes[owner], pool=PoolReport(copies={"shop": CopyReport(group="g", following=("c",))}))
+    assert list(sick_nodes(nodes)) == [other]
+
+
+def test_sick_node_loses_its_work_and_the_public_address_until_its_links_work():
+    state = ControlPlane(World(1), 3).state
+    table = ObservedTable(lambda: 100_000)
+    healthy = {node: replace(facts_of(node), ingress=IngressFacts()) for node in state.nodes}
+    for node, facts in healthy.items():
+        table.put_node(replace(facts, failed_links=() if node == "n3" else ("n3",)))
+
+    assert [node for node, facts in table.nodes.items() if not facts.accepts_work] == ["n3"]
+    assert table.view().runtime_outages == {("n3", kind): 88_000 for kind in RuntimeKind}
+    assert candidates(state, table.nodes)["n3"].rank is Rank.IMPAIRED
+
+    for facts in healthy.values():
+        table.put_node(facts)
+    assert table.nodes == healthy
+    assert not table.view().runtime_outages
+
+
+def test_link_is_reported_only_while_it_has_failed_for_long():
+    health = LinkHealth("a")
+    assert not health.due(cluster(), {}, 0)
+
+    health.record(health.due(cluster(), {"b": 0, "c": 0}, 0), frozenset(), 5)
+    assert not health.failed
+    health.record(health.due(cluster(), {}, 7), frozenset(), 12)
+    assert (health.failed, health.cut_off_s(3, 30)) == (("b", "c"), 30)
+
+    health.record(health.due(cluster(), {}, 30), frozenset("b"), 30)
+    assert (health.failed, health.cut_off_s(3, 30)) == (("c",), 0)
+    health.record(health.due(cluster("ab"), {}, 32), frozenset(), 32)
+    assert not health.failed, "a node that is gone starts afresh when it returns"
+
+
+def test_third_node_checks_both_ends_but_not_everyone_whom_a_sick_node_blames():
+    assert list(LinkHealth("a").due(cluster("abcde", b="c"), {}, 0)) == ["b", "c"]
+    nodes = cluster("abcde", b="acde")
+    nodes["b"] = replace(nodes["b"], accepts_work=False)
+    assert list(LinkHealth("a").due(nodes, {}, 0)) == ["b"]
