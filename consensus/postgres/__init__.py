@@ -14,7 +14,7 @@ they all leave the group, which then has no protection until a new standby strea
 standby can commit on the primary again, which is safe at any time before a promotion.
 
 An election begins when a new client cannot commit: the primary's node reports so, or it cannot tell and no standby can
-commit either. It also begins when healthy standbys get no WAL, so that no commit is confirmed. A new primary has no
+commit either. It also begins when healthy standbys get no WAL, or the primary's node stays sick. A new primary has no
 protection until WAL flows again, so a database that is no better off stays where it is. So does a primary that Orca
 merely cannot see.
 

@@ -25,13 +25,14 @@ Reports = Mapping[NodeId, PostgresReport]
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """What the leader knows. `reports` are from reachable members, and may be late. `leaving` members are to go.
 
-    `is_primary_sick` means that its node cannot run replicas as it should, although its server may still work.
+    `primary_given_up_at_ms` is set while the primary's node is sick and a witness's is not. Its server may still
+    confirm small commits, but clients on other nodes cannot rely on it.
     """
 
     reports: Reports
     now_ms: WallMs
     is_primary_lost: bool = False
-    is_primary_sick: bool = False
+    primary_given_up_at_ms: WallMs | None = None
     leaving: frozenset[NodeId] = frozenset()
     prefers_availability: bool = False
 
@@ -208,14 +209,13 @@ def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
     """Believe the primary's node if it can see the server, and otherwise the standbys, which are its clients."""
     own, standbys = evidence.reports.get(group.primary), _witness_reports(group, evidence.reports)
     findings = {report.primary for report in standbys}
-    if (own is not None and own.fault is MemberFault.FAILED) or _starves_standbys(group, evidence):
+    if (own is not None and own.fault is MemberFault.FAILED) or _is_given_up(group, evidence):
         return _Verdict.FAILED
     if (primary := primary_report(group, evidence.reports)) is not None and primary.fault is not MemberFault.UNSEEN:
         if primary.fault is MemberFault.DISK_FULL and any(report.fault is MemberFault.NONE for report in standbys):
             return _Verdict.SUSPECT  # the standbys' disks often fill up at the same time
-        # Cut off from it, a single standby could not commit either. A sick node's last report may be outdated.
-        has_no_standby = evidence.is_primary_sick or (len(standbys) > 1 and not primary.lags)
-        is_cut_off = has_no_standby and findings == {PrimaryState.UNREACHABLE}
+        # Cut off from it, a single standby could not commit either.
+        is_cut_off = len(standbys) > 1 and not primary.lags and findings == {PrimaryState.UNREACHABLE}
         return _Verdict.SUSPECT if is_cut_off else _Verdict.WORKS
     if standbys_see_commits(group, evidence.reports):
         return _Verdict.WORKS
@@ -231,15 +231,20 @@ def _outvotes_primary(group: PostgresGroup, evidence: Evidence) -> bool:
     standbys = _witness_reports(group, evidence.reports)
     if not can_fail_over(group, evidence.reports) or any(report.fault is not MemberFault.NONE for report in standbys):
         return False
-    return len(standbys) >= (1 if evidence.is_primary_sick else 2)
+    return len(standbys) >= (2 if evidence.primary_given_up_at_ms is None else 1)
 
 
-def _starves_standbys(group: PostgresGroup, evidence: Evidence) -> bool:
-    """Return whether a primary that responds has long been unable to get a commit confirmed, for whatever reason."""
+def _is_given_up(group: PostgresGroup, evidence: Evidence) -> bool:
+    """Return whether a primary that may still respond has long been on a sick node, or has had no commit confirmed."""
+    if not _outvotes_primary(group, evidence):
+        return False
+    if evidence.primary_given_up_at_ms is not None and evidence.now_ms >= evidence.primary_given_up_at_ms:
+        return True
+
     standbys = _witness_reports(group, evidence.reports)
     is_any_starved = any(report.is_starved for report in standbys)
     is_any_fed = any(not report.is_starved and report.primary is not PrimaryState.UNREACHABLE for report in standbys)
-    return is_any_starved and not is_any_fed and _outvotes_primary(group, evidence)
+    return is_any_starved and not is_any_fed
 
 
 def _witness_reports(group: PostgresGroup, reports: Reports) -> list[PostgresReport]:
@@ -255,7 +260,7 @@ def _has_recovered(group: PostgresGroup, reports: Reports) -> bool:
         return False
     if own is not None and own.fault in {MemberFault.FAILED, MemberFault.DISK_FULL}:
         return False
-    standbys = [report for report in _witness_reports(group, reports) if not report.is_starved]
+    standbys = _witness_reports(group, reports)
     return any((report.version, report.primary) == (group.version, PrimaryState.WORKS) for report in standbys)
 
 
@@ -267,7 +272,7 @@ def _await_shutdown(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
 
 
 def _elect(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
-    if _has_recovered(group, evidence.reports):
+    if _has_recovered(group, evidence.reports) and not _is_given_up(group, evidence):
         return _revised(group, phase=GroupPhase.SERVING, since_ms=None)
     elected = _revised(group, phase=GroupPhase.PROMOTING, epoch=group.epoch + 1, successor=None, since_ms=None)
     if (winner := _winner(group, evidence)) is not None:

@@ -14,10 +14,12 @@ from orca.model.node import NodeFacts
 
 LINK_FAILED_S: Final = 12.0
 """How long a link has failed when a node reports it."""
+DISK_CHECK_S: Final = 4.0
+"""How often a node looks at its disks."""
 
 
 class Sickness(NamedTuple):
-    """What is wrong with a node. The fault had lasted for `unreported_s` before it appeared in any facts."""
+    """What is wrong with a node. The fault may have lasted for `unreported_s` before it appeared in any facts."""
 
     reason: str
     unreported_s: float = 0.0
@@ -36,7 +38,7 @@ def sick_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
         if facts.store_problem:
             unwritable[node] = Sickness(f"its store rejects writes: {facts.store_problem}")
         elif facts.disk_problem:
-            unwritable[node] = Sickness(facts.disk_problem)
+            unwritable[node] = Sickness(facts.disk_problem, DISK_CHECK_S)
 
     for sick in (unwritable | cut_off, cut_off):
         if 2 * len(sick) < len(alive):

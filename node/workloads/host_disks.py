@@ -11,9 +11,9 @@ from typing import Final
 import trio
 
 from node.cluster.fact_publisher import LocalNode
+from node.core.sick_nodes import DISK_CHECK_S
 from node.runtime.docker.runtime import DockerRuntime
 
-INTERVAL_S: Final = 4.0
 FULL_BYTES: Final = 16 * 2**20
 FULL_INODES: Final = 64
 RECOVERY_FACTOR: Final = 8
@@ -24,7 +24,7 @@ async def watch_host_disks(node: LocalNode, data_path: Path, docker: DockerRunti
     """Keep the node's `disk_problem` current until cancelled."""
     engine_root = ""
     while True:
-        await trio.sleep(INTERVAL_S)
+        await trio.sleep(DISK_CHECK_S)
         if not engine_root and docker.state().is_available:
             engine_root = await docker.data_root()
 

@@ -10,6 +10,7 @@ from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.placement.feasible import AllowedNodes, misplacement
 from consensus.scheduler.placement.rank import choose_nodes
+from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
 from consensus.state.postgres_deploy_checks import machine_of
 from consensus.state.replicated_data.postgres import lost_members
 from consensus.state.volume_groups import owners
@@ -85,6 +86,19 @@ def rebuild_times(
             yield node, situation.now_ms  # its fault has lasted a while, and writes wait for it
         elif since_ms is not None:
             yield node, WallMs(since_ms + (wait_ms if streaming else min(wait_ms, URGENT_REBUILD_MS)))
+
+
+def primary_given_up_at_ms(situation: SchedulingContext, group: PostgresGroup) -> WallMs | None:
+    """Return when a primary on a sick node is replaced; None if its node is not sick, or no witness's is healthy."""
+    since_ms = situation.places.runtime_outages.get((group.primary, RuntimeKind.DOCKER))
+    site = situation.places.sites.get(group.primary)
+    # A node that has only lost its engine still accepts work, and its server runs on.
+    if since_ms is None or site is None or site.facts.accepts_work:
+        return None
+
+    stable_since = situation.observed.stable_since
+    healthy = [stable_since.get(node, since_ms) for node in group.witnesses.values() if is_usable(situation, node)]
+    return WallMs(max(since_ms, min(healthy)) + RESTART_GRACE_MS) if healthy else None
 
 
 def is_usable(situation: SchedulingContext, node: NodeId) -> bool:

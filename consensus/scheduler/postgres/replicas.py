@@ -12,6 +12,7 @@ from consensus.scheduler.postgres.members import (
     is_usable,
     leaving_members,
     new_group,
+    primary_given_up_at_ms,
     rebuild_times,
 )
 from consensus.scheduler.reconciliation.allocation_health import is_healthy, is_terminal, next_healthy_at
@@ -28,7 +29,7 @@ from orca.model.allocation import Allocation, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId
 from orca.model.postgres import PostgresRole, Priority
-from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.spec import ServiceSpec
 
 
 def reconcile_postgres(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -> ReconcileResult:
@@ -112,7 +113,9 @@ class _Members:
         healthy = len(self._healthy.difference(self._outdated)) if is_current else 0
         is_writable = accepts_writes(group, self._reports)
         is_safe = failover.can_fail_over(group, self._reports) or not self._streaming
-        rebuilds = (at for _, at in rebuild_times(situation, self._spec, group, self._reports) if at > situation.now_ms)
+        deadlines = [primary_given_up_at_ms(situation, group)]
+        deadlines += (at_ms for _, at_ms in rebuild_times(situation, self._spec, group, self._reports))
+        upcoming = [at_ms for at_ms in deadlines if at_ms is not None and at_ms > situation.now_ms]
         is_stuck = not (is_writable or slots) and self._is_started()
         return ReconcileResult(
             group=None if is_steady else group,
@@ -128,7 +131,7 @@ class _Members:
             blocked=describe_problem(situation.state, record.id, self._reports) if is_stuck else "",
             matures_at_ms=next_healthy_at(situation, record, list(self._replicas.values()), self._spec),
             changes_at_ms=earliest(
-                failover.wake_at_ms(group, situation.now_ms), next_change(situation, record), *rebuilds
+                failover.wake_at_ms(group, situation.now_ms), next_change(situation, record), *upcoming
             ),
         )
 
@@ -144,7 +147,7 @@ class _Members:
             reports=self._reports,
             now_ms=situation.now_ms,
             is_primary_lost=is_lost,
-            is_primary_sick=(group.primary, RuntimeKind.DOCKER) in situation.places.runtime_outages,
+            primary_given_up_at_ms=primary_given_up_at_ms(situation, group),
             leaving=self._leaving,
             prefers_availability=_prefers_availability(self._spec) or self._is_seeding(),
         )

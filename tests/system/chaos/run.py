@@ -36,6 +36,7 @@ from tests.system.chaos.uploads import Uploads
 from tests.system.chaos.workload import CLIENT, DATABASES, PRESS, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
 
 BALLAST = "DROP TABLE IF EXISTS ballast; CREATE TABLE ballast AS SELECT md5(n::text) FROM generate_series(1, 500000) n"
+VISITOR_EVERY_S = 4
 SHOWS_WITHIN_S = 30
 """Some faults let writes succeed at first, and the takeover interrupts them."""
 
@@ -224,6 +225,7 @@ class Run:
         struck_at = self._faults.struck_at
         self._wait(lambda: time.time() > struck_at + SHOWS_WITHIN_S, "the fault has shown")
         uploads = {host.name: [] for host in hosts if self._uploads}
+        waited_for = ["nothing"]
 
         def has_resumed():
             rows = self._rows.acknowledged[REPLICATED]
@@ -233,13 +235,15 @@ class Run:
             for host in hosts if self._uploads else ():
                 if not any(upload.is_set() for upload in uploads[host.name]):
                     missing.append(f"{PRESS} on {host.name}")
-                    uploads[host.name].append(start_write(self._uploads.site, host))
+                    if len(uploads[host.name]) * VISITOR_EVERY_S <= time.time() - struck_at - SHOWS_WITHIN_S:
+                        uploads[host.name].append(start_write(self._uploads.site, host))
+            waited_for[:] = missing or waited_for
             if missing and time.time() > struck_at + RESUMES_S:
                 self._history.violate(f"no writes {RESUMES_S} s after the fault of {sick.name}: {', '.join(missing)}")
             return not missing
 
-        self._wait(has_resumed, "writes resume", interval_s=1)
-        self._history.note(f"writes succeed {time.time() - struck_at:.0f} s after the fault")
+        self._wait(has_resumed, "writes resume")
+        self._history.note(f"writes succeed {time.time() - struck_at:.0f} s after the fault, last {waited_for[0]}")
         if self._uploads and sick not in self._faults.helpless and self._uploads.owner_seen_by(hosts[0]) is not sick:
             self._wait(lambda: not processes_named(sick, "mariadbd"), f"{sick.name} has stopped its copy of {PRESS}")
 
