@@ -12,10 +12,8 @@ def test_links_and_tunnels_follow_the_new_address(transport):
     with running_cluster([None] * 3, configure=lambda host: host.use_transport(transport)) as cluster:
         moved, other, _ = cluster.hosts
         wait_for_tunnels(cluster.hosts)
-        new = moved.address.rpartition(".")[0] + ".101"
-        moved.network.run("ip", "addr", "del", f"{moved.address}/24", "dev", "eth0")
-        moved.network.run("ip", "addr", "add", f"{new}/24", "dev", "eth0")
-        moved.network.plug()
+        moved.network.change_address()
+        new = moved.address
 
         def is_adopted():
             reply = doctor(other)
