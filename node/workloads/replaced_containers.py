@@ -4,7 +4,7 @@ Containers outlive an engine that dies or hangs. A former owner's workers would 
 every mail twice.
 """
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from typing import Final
 
 import trio
@@ -14,26 +14,12 @@ from node.app_data.pool_members.start_gate import StartGate
 from node.feature import NodeContext
 from node.runtime.docker.container.leftover_processes import LiveContainer, kill_leftover_processes
 from node.runtime.docker.runtime import DockerRuntime
-from orca.model.allocation import DesiredStatus
 from orca.model.event import EventKind, Severity
-from orca.model.ids import NodeId, ProjectName, display_name, split_service_id
+from orca.model.ids import display_name
 
 INTERVAL_S: Final = 2.0
 RESTART_S: Final = 10.0
 """The time for an engine to return, and stop its containers gracefully."""
-
-
-def is_replaced(state: ClusterState, node: NodeId, isolated: Container[ProjectName], container: LiveContainer) -> bool:
-    """Return whether a container on `node` is of a project that fails over, and that goes on without it."""
-    project = split_service_id(container.service)[0]
-    group = state.failover.get(project)
-    if group is None or not group.holds_responses:
-        return False
-    if group.owner == node:
-        # Nothing could start in the place of the owner's containers, so they serve for as long as they can.
-        return project in isolated
-    allocation = state.allocations.get(container.allocation)
-    return allocation is None or allocation.desired is DesiredStatus.STOPPED
 
 
 async def kill_replaced_containers(
@@ -48,7 +34,7 @@ async def kill_replaced_containers(
         await trio.sleep(RESTART_S)
         while state().failover and not docker.state().is_available:
             for container in await docker.live_containers():
-                if is_replaced(state(), context.identity.node, gate.isolated, container):
+                if gate.is_replaced(state(), container.service, container.allocation):
                     await _kill(context, container)
             await trio.sleep(INTERVAL_S)
 

@@ -10,8 +10,6 @@ from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
 from node.cluster.membership.link_health import LinkHealth
-from node.runtime.docker.container.leftover_processes import LiveContainer
-from node.workloads.replaced_containers import is_replaced
 from orca.model.allocation import AllocationStatus
 from orca.model.failover import CopyFault, CopyReport, PoolReport
 from orca.model.ids import AllocationId
@@ -114,8 +112,7 @@ class Host:
 
     def _kill_replaced_containers(self) -> None:
         for allocation in list(self.containers.running):
-            container = LiveContainer(allocation, allocation, DATABASE)
-            if is_replaced(self.machine.state, self.machine.node, self._gate.isolated, container):
+            if self._gate.is_replaced(self.machine.state, DATABASE, allocation):
                 self.containers.kill(allocation)
 
     def _unstored_allocations(self) -> list[AllocationId]:

@@ -9,7 +9,8 @@ from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import UNATTACHED, FailoverGroup
 from consensus.state.volume_groups import allocations_using
 from node.core.permit import NO_PERMIT, Permit
-from orca.model.ids import AllocationId, NodeId, ProjectName
+from orca.model.allocation import DesiredStatus
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, split_service_id
 from orca.model.storage import local_volumes
 
 ISOLATION_S: Final = 30.0
@@ -90,6 +91,18 @@ class StartGate:
                     if reason:
                         restricted[allocation.id] = replace(permit, must_wait=True, why=reason)
         return restricted
+
+    def is_replaced(self, state: ClusterState, service: ServiceId, replica: AllocationId) -> bool:
+        """Return whether a replica on this node is of a project that fails over, and that goes on without it."""
+        project = split_service_id(service)[0]
+        group = state.failover.get(project)
+        if group is None or not group.holds_responses:
+            return False
+        if group.owner == self._node:
+            # Nothing could start in the place of the owner's replicas, so they serve for as long as they can.
+            return project in self.isolated
+        allocation = state.allocations.get(replica)
+        return allocation is None or allocation.desired is DesiredStatus.STOPPED
 
     def _reason(self, state: ClusterState, group: FailoverGroup, volumes: set[str]) -> str:
         """Return why a replica that mounts `volumes` must wait; empty if it may start."""

@@ -4,8 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.app_data.failover_events import FailoverEvents
-from node.runtime.docker.container.leftover_processes import LiveContainer
-from node.workloads.replaced_containers import is_replaced
+from node.app_data.pool_members.start_gate import StartGate
 from orca.model.allocation import Phase
 from orca.model.event import EventKind
 from orca.model.failover import CopyFault
@@ -37,16 +36,16 @@ def running(failover=SETTING, schema=6):
 def test_owner_whose_writes_reach_no_standby_is_replaced_after_twenty_seconds(failover):
     world, owner, name = running(failover)
     (replica,) = world.state.allocations.values()
-    container = LiveContainer("c", replica.id, replica.service)
+    gate = StartGate(owner)
     world.faults = {name: STUCK}
     world.run(19)
     assert world.group.owner == owner
-    assert not is_replaced(world.state, owner, (), container)
+    assert not gate.is_replaced(world.state, replica.service, replica.id)
 
     world.run(2)
     assert world.group.owner != owner
-    assert is_replaced(world.state, owner, (), container)
-    assert not is_replaced(world.state, owner, (), container._replace(service="plain/db"))
+    assert gate.is_replaced(world.state, replica.service, replica.id)
+    assert not gate.is_replaced(world.state, "plain/db", "other")
 
 
 def test_stuck_owner_stays_unless_two_other_nodes_are_healthy():
