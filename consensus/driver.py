@@ -72,6 +72,7 @@ RETRY_S = 1.0
 RELOAD_S_MAX = 4.0
 """Upper bound of the backoff, starting at `RETRY_S`, between attempts to use a failed disk."""
 _STALL_S = 0.1
+_STALL_MEMORY_S = 20.0
 _LONG_PLAN_S = 0.005
 _FAILED = (StoreCorruptError, StoreStalledError)
 MESSAGES_MAX = 4096
@@ -125,6 +126,7 @@ class ReplicaDriver(RequestDriver):
         self.dropped_messages = 0
         self.verdicts = VerdictDriver(self.situation)
         self._pause_until = clock.now()
+        self._slow_applies: deque[tuple[Instant, float]] = deque(maxlen=64)
         self._is_compacting = False
         self._reloading = trio.CancelScope()
         self._reloaded: LoadedLog | None = None
@@ -406,9 +408,24 @@ class ReplicaDriver(RequestDriver):
         deadline = self._replica.deadline()
         if deadline is None or self._clock.now() < deadline:
             return
-        if self._clock.now() >= deadline + _STALL_S:
-            await self._step(Stalled())
+        stall_s = max(self._clock.now() - deadline, self._slowest_apply_s())
+        if stall_s >= _STALL_S:
+            await self._step(Stalled(duration_s=stall_s))
         await self._step(Tick())
+
+    def _slowest_apply_s(self) -> float:
+        oldest = self._clock.now() - _STALL_MEMORY_S
+        return max((took_s for ended_at, took_s in self._slow_applies if ended_at > oldest), default=0.0)
+
+    async def _apply_and_yield(self, effect: Apply) -> None:
+        self._transport.flush()  # peers need not wait for the local apply
+        began_at = self._clock.now()
+        self._perform(effect)
+        # A long log is applied in batches so that other tasks can run. Their turn shows how busy the node is.
+        await trio.lowlevel.cancel_shielded_checkpoint()
+        took_s = self._clock.now() - began_at
+        if took_s >= _STALL_S:
+            self._slow_applies.append((self._clock.now(), took_s))
 
     def _plan(self) -> Proposed | None:
         """Plan, then leave the other tasks three times as long, or each of their steps would wait for a plan."""
@@ -461,11 +478,9 @@ class ReplicaDriver(RequestDriver):
                 raise
         for effect in rest:
             if isinstance(effect, Apply):
-                self._transport.flush()  # peers need not wait for the local apply
-            self._perform(effect)
-            if isinstance(effect, Apply):
-                # A long log is applied in batches so that other tasks can run.
-                await trio.lowlevel.cancel_shielded_checkpoint()
+                await self._apply_and_yield(effect)
+            else:
+                self._perform(effect)
         if full is not None and self._needs_outage(event):
             self._begin_outage(full)
             if isinstance(event, EntriesLearned | SnapshotLearned):

@@ -58,7 +58,7 @@ Event: TypeAlias = RaftEvent
 Effect: TypeAlias = RaftEffect
 
 
-REVIEWS_MAX: Final = 50
+REVIEWS_MAX: Final = 32
 """Services per plan. The node does nothing else while it plans, and these take some tens of milliseconds."""
 _SNAPSHOT_SHARE: Final = 4
 """Compaction waits until the log reaches a quarter of the snapshot's size, to limit write amplification."""

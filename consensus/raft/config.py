@@ -20,8 +20,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     7 messages per second plus replies, which is most of an idle group's cost, and let the leader be 0.45 s late. They
     do not affect how fast a dead leader is detected.
 
-    Stalls. A node that was too busy to listen gives its peers another chance, unless they have been silent for
-    `stall_s_max`. All nodes apply a large command at the same time, and would otherwise blame each other.
+    Stalls. A node that has stalled waits `stall_factor` times that long for silent peers, up to `stall_s_max` in all.
+    They apply the same commands, so they probably stall too, and an election would only add to their work.
 
     Restarts. A restarted voter waits up to `restart_wait_s` for voters that do not respond before it trusts its disk
     (`rollback_recovery`). That covers a few attempts to connect, and delays only a group that has lost another voter.
@@ -41,7 +41,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     heartbeat_s: float = 0.3
     election_timeout_s: float = 0.75
-    stall_s_max: float = 5.0
+    stall_factor: float = 4.0
+    stall_s_max: float = 10.0
     restart_wait_s: float = 5.0
     append_entries_max: int = 1024
     append_bytes_max: int = 512 * 2**10

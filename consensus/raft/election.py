@@ -149,9 +149,10 @@ class Elections(MembershipChanges):
             return False
         return self._now - self._leader_contact_at < self.config.election_timeout_s
 
-    def _on_stalled(self) -> None:
+    def _on_stalled(self, duration_s: float) -> None:
         """Put off the verdict on silent peers. Safety never depends on these timers."""
-        oldest = self._now - self.config.stall_s_max
+        patience_s = 2 * self.config.election_timeout_s + self.config.stall_factor * duration_s
+        oldest = self._now - min(patience_s, self.config.stall_s_max)
         if self.is_leader:
             if reached_by_quorum([self._contact_at(voter) for voter in self.membership.voters]) > oldest:
                 self._excused_until = Instant(self._now + self.config.election_timeout_s)

@@ -24,7 +24,9 @@ class Restarted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Stalled(msgspec.Struct, frozen=True, kw_only=True):
-    """The node was too busy to meet its deadline, so it has neither sent nor read messages. Precedes the late Tick."""
+    """The node has recently been too busy for `duration_s` to send or read messages. Precedes a Tick."""
+
+    duration_s: float
 
 
 class MessageReceived(msgspec.Struct, frozen=True, kw_only=True):

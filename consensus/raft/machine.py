@@ -116,7 +116,7 @@ class RaftMachine(FeedCatchup):
             case Tick():
                 self._on_tick()
             case Stalled():
-                self._on_stalled()
+                self._on_stalled(event.duration_s)
             case Restarted():
                 self._on_restarted(event.nodes)
             case ReadRequested():

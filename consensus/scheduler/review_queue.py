@@ -13,8 +13,8 @@ from consensus.scheduler.placement.service_groups import may_have_groups
 from consensus.scheduler.serving_revision import serving_revision
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.records import ServiceRecord
-from consensus.state.tracked_table import ChangeReader, TrackedTable
-from orca.model.ids import ProjectName, ServiceId, service_id, split_service_id
+from consensus.state.tracked_table import ChangeReader, K, TrackedTable, V
+from orca.model.ids import NodeId, ProjectName, ServiceId, service_id, split_service_id
 from orca.model.units import WallMs
 
 
@@ -34,6 +34,7 @@ class ReviewQueue:
         self._replicas = ChangeReader[ServiceId]()
         self._shared_inputs: object = None
         self._failover: dict[ProjectName, FailoverGroup] = {}
+        self._host_responses: dict[NodeId, WallMs] = {}
 
     def due(self, situation: SchedulingContext, only: Collection[str] | None, limit: int | None) -> list[ServiceRecord]:
         """Return up to `limit` services to review, in planning order, of all projects or `only` of those named."""
@@ -74,14 +75,15 @@ class ReviewQueue:
         replicas = self._replicas.read(state.allocation_table.versions, situation.observed.status_versions)
         inputs_before, self._shared_inputs = self._shared_inputs, _shared_inputs(situation)
         groups_before, self._failover = self._failover, dict(state.failover)
+        responses_before, self._host_responses = self._host_responses, dict(situation.observed.host_responses)
         if records is None or replicas is None or inputs_before != self._shared_inputs:
             return self.restless.union(services, self._due, self.wakes)
 
         changed = records | replicas
+        for node in _differing_keys(responses_before, self._host_responses):
+            changed.update(replica.service for replica in state.allocation_table.of_node(node).values())
         affected = services.find(_dependencies, changed)
-        for project in groups_before | state.failover:
-            if groups_before.get(project) != state.failover.get(project):
-                affected += services.of_projects(project)
+        affected += services.of_projects(*_differing_keys(groups_before, self._failover))
 
         # One service's new spec can tie the others to a host.
         for project in sorted({split_service_id(service)[0] for service in records}):
@@ -106,7 +108,6 @@ def _shared_inputs(situation: SchedulingContext) -> object:
         situation.leads_since_ms,
         situation.switching,
         dict(situation.places.away),
-        dict(observed.host_responses),
         dict(observed.runtime_outages),
         state.schema,
         state.settings.rebalancing,
@@ -114,6 +115,10 @@ def _shared_inputs(situation: SchedulingContext) -> object:
         dict(state.restores),
         dict(state.project_copies),
     )
+
+
+def _differing_keys(before: dict[K, V], after: dict[K, V]) -> list[K]:
+    return [key for key in before | after if before.get(key) != after.get(key)]
 
 
 def _dependencies(record: ServiceRecord) -> Iterator[ServiceId]:

@@ -18,9 +18,10 @@ from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId
 from orca.model.route_view import RouteView
 
-_REST_FACTOR: Final = 5
-"""Routes that follow statuses take at most a fifth of the node's time, measured over `_BURST_S`."""
-_BURST_S: Final = 0.25
+_REST_FACTOR: Final = 10
+"""Routes that follow statuses take about a tenth of the node's time, measured over `_BURST_S`."""
+_BURST_S: Final = 0.5
+_REST_S_MAX: Final = 2.0
 _STRETCH_MAX: Final = 10
 
 
@@ -64,7 +65,7 @@ class RoutePublisher:
         # A busy host stretches the work. But a small table must not wait because the process was paused once.
         cpu_s = time.thread_time() - began_s
         took_s = min(max(cpu_s, trio.current_time() - now), cpu_s * _STRETCH_MAX)
-        self._rested_at = max(self._rested_at, now) + took_s * _REST_FACTOR
+        self._rested_at = max(self._rested_at, trio.current_time()) + min(took_s * _REST_FACTOR, _REST_S_MAX)
 
     async def follow(self) -> None:
         """Publish what `publish_statuses` left, and switch between the tunnel and the mesh as tunnels come and go."""

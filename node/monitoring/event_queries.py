@@ -107,7 +107,8 @@ class EventQueries:
             nursery.start_soon(own)
             for node in self.peers.others_for(caller):
                 nursery.start_soon(other, self.peers, node)
-        merged = merge_pages(pages.values(), cursor, query.limit)
+        # In a thread: thirty nodes can send 30,000 events.
+        merged = await trio.to_thread.run_sync(merge_pages, pages.values(), cursor, query.limit)
         return EventsReply(
             observation=observation,
             # An older node ignores the project filter of a token.

@@ -23,6 +23,7 @@ class EventRecorder:
         self._events = events
         self._clock = clock
         self._schema = schema
+        self._log = _log.bind()  # otherwise it is set up again for each line, and a deploy can have thousands
 
     def __call__(
         self,
@@ -67,4 +68,4 @@ class EventRecorder:
             cut_off_observer=draft.cut_off_observer,
             fingerprint=shared_fingerprint(draft, text.identity),
         )
-        _log.log(_LEVELS[draft.severity], text.message, kind=draft.kind.value)
+        self._log.log(_LEVELS[draft.severity], text.message, kind=draft.kind.value)

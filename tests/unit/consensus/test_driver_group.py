@@ -226,3 +226,18 @@ async def test_sole_voter_commits_again_after_its_disk_recovers(autojump_clock: 
         await until(lambda: only.driver.is_leader, "it leads again")
         assert await made.leader() is only
         assert only.names == {"before", "unknown"}, "that write was on the disk"
+
+
+async def test_command_that_is_slow_to_apply_causes_no_election(autojump_clock, monkeypatch) -> None:
+    async with group() as (made, peers):
+        leader = await made.leader()
+        await leader.admit("before")
+        await trio.sleep(1)
+        term = leader.driver.raft.term
+        for peer in peers:
+            monkeypatch.setattr(peer, "applied", lambda _commands: autojump_clock.jump(2))
+
+        await leader.admit("slow")
+        await trio.sleep(10)
+
+        assert [peer.driver.raft.term for peer in peers] == [term] * 3

@@ -101,7 +101,7 @@ def idle_bytes_per_s(orca, watch_s):
     def sent_bytes():
         return int(Path("/proc/net/dev").read_text().partition("lo:")[2].split()[0])
 
-    time.sleep(SETTLE_S)
+    time.sleep(3 * SETTLE_S)  # gossip slows down gradually after the last join
     before = sent_bytes()
     time.sleep(watch_s)
     return (sent_bytes() - before) / watch_s / len(orca.pids)
@@ -141,6 +141,11 @@ def grow(results, orca, options):
 def drill(results, orca, options):
     """Deploy everything in one request, update one service, and kill the leader."""
     cluster = orca.cluster
+    if options.favor_voters:
+        for name in cluster.voters(orca.leader):
+            (voter,) = (node for node in cluster.nodes if node.name == name)
+            for thread in Path(f"/proc/{voter.pid}/task").iterdir():
+                os.setpriority(os.PRIO_PROCESS, int(thread.name), -10)
     first_term = orca.client.call("GET", "/v1/quorum")["term"]
 
     began_at = time.monotonic()
@@ -172,10 +177,13 @@ def wait_all_ready(cluster, count):
     def sees_all(node):
         replicas = client_of(node).call("GET", "/v1/allocations")["allocations"]
         wanted = [replica for replica in replicas if replica["desired"] == "running" and replica["node"] in alive]
-        return sum(replica["is_ready"] for replica in wanted) == count
+        ready = sum(replica["is_ready"] for replica in wanted)
+        if ready != count:
+            print_progress(f"{node.name} sees {ready} of {count} replicas as ready")
+        return ready == count
 
     for node in reversed(cluster.running):
-        until(lambda node=node: sees_all(node), f"{node.name} sees {count} replicas", timeout_s=PATIENCE_S, pause_s=2)
+        until(lambda node=node: sees_all(node), f"{node.name} sees {count} replicas", timeout_s=PATIENCE_S, pause_s=4)
 
 
 def run(results, options):
@@ -210,6 +218,7 @@ def main():
     parser.add_argument("--replicas", type=int, default=3, help="of each service in the drill")
     parser.add_argument("--watch", type=float, default=20.0, help="the seconds for which an idle cluster is measured")
     parser.add_argument("--nomad", default=shutil.which("nomad"), help="the program to compare with")
+    parser.add_argument("--favor-voters", action="store_true", help="raise their CPU priority, if cores are few")
     options = parser.parse_args()
 
     # In namespaces of its own, all traffic is the cluster's, and no process or mount outlives the run.

@@ -7,7 +7,7 @@ from tests.unit.consensus.raft.machine_harness import B, Bench, heartbeat, sent
 
 def stall(bench, seconds):
     bench.now += seconds
-    bench.step(Stalled())
+    bench.step(Stalled(duration_s=seconds))
     return bench.step(Tick())
 
 
@@ -25,7 +25,7 @@ def test_stalls_do_not_keep_a_leader_without_a_quorum():
     bench = Bench()
     bench.lead()
     for _ in range(3):
-        stall(bench, 2)
+        stall(bench, 4)
     assert not bench.machine.is_leader
 
 
