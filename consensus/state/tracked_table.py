@@ -15,12 +15,12 @@ CHANGES_KEPT: Final = 16_384
 class ItemwiseDict(dict[K, V]):
     """A dict whose every modification goes through `__setitem__` or `__delitem__`."""
 
-    def pop(self, key: K, *default: Any) -> Any:
+    def pop(self, name: K, *default: Any) -> Any:
         """Like `dict.pop`."""
-        if key not in self:
-            return super().pop(key, *default)
-        value = self[key]
-        del self[key]
+        if name not in self:
+            return super().pop(name, *default)
+        value = self[name]
+        del self[name]
         return value
 
     def clear(self) -> None:

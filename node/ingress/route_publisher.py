@@ -43,6 +43,7 @@ class RoutePublisher:
         self._proxy = proxy
         self._routing = RouteCache(node)
         self._rested_at = -math.inf
+        self._is_followed = False
         self._is_behind = False
         self.on_ingress_ports = Hook[[dict[str, int]]]()
 
@@ -67,8 +68,16 @@ class RoutePublisher:
         took_s = min(max(cpu_s, trio.current_time() - now), cpu_s * _STRETCH_MAX)
         self._rested_at = max(self._rested_at, trio.current_time()) + min(took_s * _REST_FACTOR, _REST_S_MAX)
 
+    def peers_changed(self) -> None:
+        """Let `follow` publish in its next turn, because one gossip message can have hundreds of statuses."""
+        if self._is_followed:
+            self._is_behind = True
+        else:
+            self.publish_statuses()
+
     async def follow(self) -> None:
-        """Publish what `publish_statuses` left, and switch between the tunnel and the mesh as tunnels come and go."""
+        """Publish what was put off, and switch between the tunnel and the mesh as tunnels come and go."""
+        self._is_followed = True
         while True:
             reachable = self._reachable()
             self.publish_statuses()

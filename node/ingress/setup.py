@@ -85,7 +85,7 @@ class Ingress:
         proxy.set_secret_reader(secrets.named_by_ingress)
         proxy.set_auth_access(network.auth_services)
         cluster.peer_facts.on_rates.subscribe(proxy.demand.update_peer)
-        cluster.on_peers.subscribe(self.routes.publish_statuses)
+        cluster.on_peers.subscribe(self.routes.peers_changed)
 
     def feature(self) -> Feature:
         """Return the routes, mesh handlers and tasks."""

@@ -6,12 +6,13 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from orca.model.rollout_settings import DeploySpec
 from orca.model.spec import ContainerImage, PortSpec, PullPolicy, ServiceSpec
 from simulations.bench.docker_sandbox import until
 from simulations.bench.node_process import NodeProcess, free_port, route_of
 from tests.support.local_cluster import Cluster
 
-PATIENCE_S = 300.0
+PATIENCE_S = 600.0
 SERVICES_PER_PROJECT = 10
 
 
@@ -22,6 +23,7 @@ def spec_of(number, replicas, version=1):
         name=name,
         source=ContainerImage(image=f"app:{version}", pull=PullPolicy.NEVER),
         replicas=replicas,
+        deploy=DeploySpec(deadline_s=PATIENCE_S),  # all daemons share one host, so a large deploy takes minutes
         ports=(PortSpec(port=80),),
         routes=route_of(name) if replicas else (),
     )

@@ -29,3 +29,11 @@ async def test_flood_of_statuses_builds_few_tables_and_the_last_has_them_all(nur
     await trio.sleep(1)
 
     assert [len(table.targets()) for table in tables] == [0, 1, 2, 3, 40]
+
+    tables.clear()
+    for allocation in node.world.statuses:
+        observed.drop_status(allocation)
+        publisher.peers_changed()
+    await trio.sleep(1)
+
+    assert [table.targets() for table in tables] == [()]
