@@ -1,8 +1,14 @@
 """The `orca` command, with the tests' fake runtime in place of Docker."""
 
+# ruff: noqa: E402
 import math
 import runpy
 import time
+
+from orca.cli.up_and_join import import_structlog_without_rich
+
+# As `orca up` does before it imports the node. Otherwise this daemon takes more memory than a real one.
+import_structlog_without_rich()
 
 from node.agent import agent
 from node.workloads.runtime_factory import Runtimes
