@@ -75,6 +75,7 @@ nav:
       - container-engines.md
       - egress.md
       - serf.md
+      - older-upgrades.md
       - glossary.md
   - Internals:
       - architecture.md
