@@ -175,7 +175,7 @@ def _run(
     # would scan them again and again. Freezing them also shortens every later full collection, which blocks the node.
     gc.disable()
     try:
-        import_structlog_without_rich()
+        _import_structlog_without_rich()
         from node.agent.main import run_node
 
         gc.freeze()
@@ -196,7 +196,7 @@ def _run(
     return 0
 
 
-def import_structlog_without_rich() -> None:
+def _import_structlog_without_rich() -> None:
     """Import structlog, which would otherwise load Rich and Pygments wherever another package has installed them.
 
     structlog uses them only to decorate tracebacks, and a node logs plain ones.

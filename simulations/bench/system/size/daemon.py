@@ -1,14 +1,13 @@
 """The `orca` command, with the tests' fake runtime in place of Docker."""
 
-# ruff: noqa: E402
 import math
 import runpy
+import sys
 import time
 
-from orca.cli.up_and_join import import_structlog_without_rich
-
-# As `orca up` does before it imports the node. Otherwise this daemon takes more memory than a real one.
-import_structlog_without_rich()
+if __name__ == "__main__":
+    # `orca up` keeps structlog from loading Rich, but the imports below come first. It would add to the idle memory.
+    sys.modules["rich"] = None
 
 from node.agent import agent
 from node.workloads.runtime_factory import Runtimes
