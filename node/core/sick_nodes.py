@@ -52,16 +52,17 @@ def _cut_off_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
     A failed link does not show which of its ends is at fault. So the node with the most such links is given up first,
     and among equals, the one that is missed least.
     """
-    links: set[frozenset[NodeId]] = set()
+    reported: set[tuple[NodeId, NodeId]] = set()
     for node, facts in alive.items():
-        links.update(frozenset((node, peer)) for peer in facts.failed_links if peer in alive)
+        reported.update((min(node, peer), max(node, peer)) for peer in facts.failed_links if peer in alive)
 
+    links = sorted(reported)
     cut_off = {}
     while links:
         counts = Counter(node for link in links for node in link)
         worst = min(counts, key=lambda node: (-counts[node], _importance(alive[node]), node))
         cut_off[worst] = Sickness("its connections to other nodes fail; see `orca doctor`", LINK_FAILED_S)
-        links = {link for link in links if worst not in link}
+        links = [link for link in links if worst not in link]
     return cut_off
 
 

@@ -10,6 +10,7 @@ from consensus.failover import ownership
 from consensus.failover.ownership import Evidence, _check_owner, _supervise, _without_standby
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover import controller as failover_controller
+from consensus.scheduler.failover import owner_health
 from consensus.scheduler.failover.controller import _stops
 from consensus.scheduler.failover.volumes import FailoverProject
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
@@ -239,7 +240,7 @@ BUGS: Final = (
     NodeBug(part=KeepsTheFrontends, place=failover_controller, name="_stops", put=KeepsTheFrontends.put),
     NodeBug(part=StartsBeforeTheMount, place=StartGate, name="_reason", put=StartsBeforeTheMount.put),
     NodeBug(part=StartsInAReplayedState, place=OwnershipFence, name="_reasons", put=StartsInAReplayedState.put),
-    NodeBug(part=TakesOverAtOnce, place=failover_controller, name="TAKEOVER_AFTER_MS", put=0),
+    NodeBug(part=TakesOverAtOnce, place=owner_health, name="TAKEOVER_AFTER_MS", put=0),
     NodeBug(part=DropsTheParent, place=record_changes, name="with_received", put=DropsTheParent.put),
     NodeBug(part=KeepsEverySnapshot, place=MemberRecord, name="thinned", put=KeepsEverySnapshot.put),
     NodeBug(part=ReportsBeforeTheReplay, place=Journal, name="report", put=ReportsBeforeTheReplay.put),

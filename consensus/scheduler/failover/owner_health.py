@@ -43,7 +43,7 @@ class OwnerHealth:
         self._situation = situation
         self._group = group
         self._reports = reports
-        self._runtimes = {spec.runtime for spec in project.users(group.volume_ids)}
+        self._runtimes = [spec.runtime for spec in project.users(group.volume_ids)]
 
     def lost_at_ms(self) -> WallMs | None:
         """Return when the owner counts as failed; None if nothing leads to that."""

@@ -14,13 +14,12 @@ from tests.unit.simulations.test_mutations import search
 
 SEEDS = range(1, 25)
 FIRST_SEEDS = {
-    "ResumesAfterReboot": 2,
-    "ConfirmsUnchangedAlone": 29,
-    "LeasesDespiteFrontends": 29,
-    "OutlastsItsLease": 4,
-    "ForgetsAWitness": 21,
-    "FailsOverAfterGoingAlone": 2,
-    "StartsInAReplayedState": 18,
+    "ReceivesWhileElecting": 13,
+    "ResumesAfterReboot": 8,
+    "OutlastsItsLease": 3,
+    "ForgetsAWitness": 2,
+    "FailsOverAfterGoingAlone": 4,
+    "StartsInAReplayedState": 5,
     "ReportsBeforeTheReplay": 3,
     "GivesUpAFailedReplay": 3,
     "ForgetsAnUnrecordedSnapshot": 3,
