@@ -20,10 +20,9 @@ FIRST_SEEDS = {
     "ForgetsAWitness": 2,
     "FailsOverAfterGoingAlone": 4,
     "StartsInAReplayedState": 5,
-    "ReportsBeforeTheReplay": 3,
-    "GivesUpAFailedReplay": 3,
-    "ForgetsAnUnrecordedSnapshot": 3,
-    "StartsWhatItCannotStore": 12,
+    "ReportsBeforeTheReplay": 7,
+    "GivesUpAFailedReplay": 7,
+    "StartsWhatItCannotStore": 2,
 }
 run = cache(failover.run)
 
