@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import assert_never
 
 import trio
+from msgspec.structs import replace
 
 from consensus.commit_index_sync import LEADERLESS_START_S, CommitAnnouncements, PersistedCommitIndex, is_ready_to_start
 from consensus.driver_interfaces import Listener, LogReplacement, NullTransport, Offload, Transport
@@ -430,7 +431,8 @@ class ReplicaDriver(RequestDriver):
     def _plan(self) -> Proposed | None:
         """Plan, then leave the other tasks three times as long, or each of their steps would wait for a plan."""
         began_at = self._clock.now()
-        plan = self._replica.plan(self._observed_state(), self._clock.wall())
+        observed = replace(self._observed_state(), clock_jump_ms=self._replica.clock_jump_ms())
+        plan = self._replica.plan(observed, self._clock.wall())
         took_s = self._clock.now() - began_at
         if took_s > _LONG_PLAN_S:
             self._pause_until = Instant(self._clock.now() + min(3 * took_s, RETRY_S))

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.log_store_interface import Entry, EntryKind, LoadedLog, Snapshot
 from consensus.periodic_leader_tasks import LeaderTasks
@@ -48,6 +49,7 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import Command, decode_command, encode_command
 from consensus.state.commands.spec_credentials import EncryptRevisions
+from consensus.state.schema_gates import SchemaGate
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from orca import compat
 from orca.clock_rng_ids import IdSource, Rng
@@ -106,6 +108,8 @@ class Replica:
         self._log_bytes_kept = log_bytes_kept
         self._changes_max = changes_max
         self._next_proposal = 0
+        self.clock_jump_ms: Callable[[], int] = lambda: 0
+        """Returns the jump of this node's time that is still in doubt."""
         self._plan_in_flight: ProposalId | None = None
         self._duties = LeaderTasks(ids)
         self._duty_in_flight: ProposalId | None = None
@@ -129,6 +133,9 @@ class Replica:
 
     def propose(self, command: Command) -> Proposed:
         """Return the event that proposes `command`; its ID identifies the response."""
+        jump_ms = self.clock_jump_ms()
+        if jump_ms > 0 and self.state.schema >= SchemaGate.FUTURE_TIMES:
+            command = replace(command, doubted_ms=jump_ms)
         return Proposed(proposal_id=self.fresh_proposal_id(), payload=encode_command(command))
 
     def fresh_proposal_id(self) -> ProposalId:

@@ -19,6 +19,7 @@ class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
     statuses do; only a `TrackedTable` saves work. `runtime_outages` holds the time since which a live node's
     runtime has been unavailable, and `stable_since` when a live node last returned, restarted or recovered.
     `last_facts` are those that the `departed` nodes last reported.
+    `clock_jump_ms` is a jump of the planner's time that is still in doubt.
     """
 
     nodes: dict[NodeId, NodeFacts] = {}
@@ -29,3 +30,4 @@ class ObservedState(msgspec.Struct, frozen=True, kw_only=True):
     runtime_outages: dict[tuple[NodeId, RuntimeKind], WallMs] = {}
     stable_since: dict[NodeId, WallMs] = {}
     last_facts: dict[NodeId, NodeFacts] = {}
+    clock_jump_ms: int = 0

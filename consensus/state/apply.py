@@ -201,7 +201,7 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
     if state.project_copies:
         settle_previews(state, at, command)
     if state.former_services and state.plan_revision == at:
-        expire_former_services(state, command.at_ms)
+        expire_former_services(state, command.earliest_ms)
     settle_secret_versions(state, at, command)
     settle_restores(state, command)
     return done

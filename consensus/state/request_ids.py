@@ -5,6 +5,7 @@ for the request. Only a true retry therefore finds an earlier outcome, and a kno
 """
 
 import hashlib
+import hmac
 import re
 from itertools import chain
 from typing import Final
@@ -21,11 +22,11 @@ def owner_of(actor: str) -> str:
     return actor if actor.startswith(("token:", "sso:")) else "local"
 
 
-def bound_id(actor: str, given: RequestId, request: bytes) -> RequestId:
-    """Return the bound ID. The given one is not stored, so a random one keeps secrets in `request` from a guess."""
+def bound_id(actor: str, given: RequestId, request: bytes, secret: bytes) -> RequestId:
+    """Return the bound ID. Without `secret`, it cannot confirm a guess at a password in `request`."""
     identity = f"{owner_of(actor)}\0{given}\0".encode()
     key = hashlib.sha256(identity).hexdigest()[:16]
-    digest = hashlib.sha256(identity + request).hexdigest()[:12]
+    digest = hmac.new(secret, identity + request, "sha256").hexdigest()[:12]
     return RequestId(f"{key}-{digest}")
 
 

@@ -55,7 +55,7 @@ class SchemaGate:
     ARCHITECTURES: Final = 5  # a pin lists the architectures of its image, and a spec may ask for one
     SWITCHOVER_SUBJECTS: Final = 5  # the audit log names the project of a switchover, and not only its node
 
-    FUTURE_TIMES: Final = 6  # a time from a clock that was ahead holds up neither a backup nor a new CA
+    FUTURE_TIMES: Final = 6  # a time from a clock that was ahead neither holds up work nor deletes records
     SSO_SUBJECTS: Final = 6  # a user of single sign-on is identified by the provider's subject, and not by a name
     BOUND_REQUESTS: Final = 6  # a request ID belongs to its caller, and to one request
     FINISHED_REPLICAS: Final = 6  # a replica that has finished does not keep its node from being removed

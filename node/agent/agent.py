@@ -145,6 +145,7 @@ class Agent:
             trail,
             cluster.peers,
             check_member=cluster.removal.check,
+            digest_keys=cluster.secrets.credentials.request_keys,
             tracer=monitoring.telemetry.tracer,
         )
         self._features.append(Feature(tasks={"audit": trail.run}, counters={"api_requests": dispatcher.counts}))

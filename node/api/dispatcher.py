@@ -16,7 +16,7 @@ from node.api.older_clients import for_client
 from node.api.peer_client import PeerClients
 from node.api.permissions import Permission, authorize, narrowed_caller, subject_of
 from node.api.query_param_types import Consistency, ReadQuery
-from node.api.request_binding import RequestBinder
+from node.api.request_binding import DigestKeys, RequestBinder
 from node.api.routing import (
     JSON,
     BodyKind,
@@ -61,11 +61,12 @@ class Dispatcher:
         *,
         check_member: Callable[[], None],
         tracer: Tracer | None = None,
+        digest_keys: DigestKeys | None = None,
     ) -> None:
         """`check_member` raises RemovedError on a node that was removed from its cluster."""
         self.routes = MetaEndpoints(routes).routes
         self.reader = reader
-        self._binder = RequestBinder(reader)
+        self._binder = RequestBinder(reader, digest_keys)
         self._trail = trail
         self._peers = peers
         self._check_member = check_member

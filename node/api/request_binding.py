@@ -4,8 +4,11 @@ Nodes of earlier releases look for the ID as it was given. While the cluster has
 the first caller that uses it, so that a retry works on any node.
 """
 
+import hashlib
+import os
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -19,13 +22,17 @@ from orca.http import Request
 from orca.model.ids import RequestId
 
 S = TypeVar("S", bound=msgspec.Struct)
+DigestKeys: TypeAlias = Callable[[], Awaitable[list[bytes]]]
 
 
 class RequestBinder:
     """Chooses the ID under which a request is applied."""
 
-    def __init__(self, reader: StateReader) -> None:
+    def __init__(self, reader: StateReader, keys: DigestKeys | None = None) -> None:
         self._reader = reader
+        self._keys = keys
+        self._own_key = os.urandom(32)
+        """Stands in while this node has no key of the cluster. Only this node then recognizes a retry."""
         self._served: dict[str, str] = {}
         """The digests of this node's requests, while the state cannot store them."""
 
@@ -38,8 +45,18 @@ class RequestBinder:
         if self._reader.current_state().schema < SchemaGate.BOUND_REQUESTS:
             # Another caller may just have used the ID on another node.
             await self._reader.catch_up_if_possible()
-        bound = bound_id(actor, given, _canonical(request, content))
+        bound = await self._bound_id(actor, given, hashlib.sha256(_canonical(request, content)).digest())
         return msgspec.structs.replace(values, request_id=self._choose(actor, given, bound))
+
+    async def _bound_id(self, actor: str, given: RequestId, request: bytes) -> RequestId:
+        """Bind with the newest key, unless this is a retry of a request that was bound with another."""
+        keys = [] if self._keys is None else await self._keys()
+        candidates = [bound_id(actor, given, request, key) for key in (*keys, self._own_key)]
+        state = self._reader.current_state()
+        applied = [bound for bound in candidates if bound in state.requests]
+        digests = self._served if given in state.requests else state.request_digests
+        fitting = [bound for bound in candidates if not is_reused(digests, bound)]
+        return (applied or fitting or candidates)[0]
 
     def _choose(self, actor: str, given: RequestId, bound: RequestId) -> RequestId:
         state = self._reader.current_state()

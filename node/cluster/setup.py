@@ -51,6 +51,7 @@ from node.cluster.sso.operations import SingleSignOn
 from node.cluster.store_monitor import monitor_store
 from node.core.callback_hooks import Hook
 from node.core.listen_addresses import join_host_port
+from node.core.node_clock import doubted_jump_ms
 from node.core.proposer import Proposer
 from node.core.service_lookup import referenced_blobs
 from node.core.state_freshness import StateReader
@@ -347,6 +348,7 @@ class ClusterServices:
             log_entries_kept=context.config.store.log_entries_kept,
             changes_max=context.config.scheduler.allocations_per_plan,
         )
+        machine.clock_jump_ms = lambda: doubted_jump_ms(context.clock)
         return ReplicaDriver(
             machine,
             context.clock,

@@ -93,10 +93,14 @@ def is_in_doubt(clock: Clock) -> bool:
     return isinstance(clock, NodeClock) and clock.jumps.is_in_doubt
 
 
+def doubted_jump_ms(clock: Clock) -> int:
+    """Return the jump that the node has followed and still doubts. It is negative if it led back."""
+    return clock.jumps.node_ms - clock.jumps.former_ms if isinstance(clock, NodeClock) else 0
+
+
 def earliest_time(clock: Clock) -> WallMs:
     """Return the time without a jump ahead that is still in doubt."""
-    jump_ms = clock.jumps.node_ms - clock.jumps.former_ms if isinstance(clock, NodeClock) else 0
-    return WallMs(clock.wall() - max(0, jump_ms))
+    return WallMs(clock.wall() - max(0, doubted_jump_ms(clock)))
 
 
 def time_for_token(clock: Clock, token: TokenId) -> WallMs:

@@ -7,6 +7,8 @@ they wait while the volume is closed.
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from consensus.failover.ownership import (
     Evidence,
     advance,
@@ -44,7 +46,7 @@ from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.failover import CopyFault, FailoverSpec
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId
 from orca.model.replication import replicates_itself
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 
 
 class FailoverPlan(NamedTuple):
@@ -75,6 +77,8 @@ def plan_failover(situation: SchedulingContext, ids: IdSource, only: Collection[
                 OwnerHealth(situation, project, before, evidence.reports).lost_at_ms(),
             ]
             wakes.append(None if before.deletion is None else before.deletion.until_ms)
+            if before.deletion is not None and situation.observed.clock_jump_ms:
+                wakes.append(WallMs(now_ms + 60_000))  # nothing announces the end of the doubt
             wakes += [at_ms for _, at_ms in rebuild_times(situation, before, evidence.reports)]
         if after != before:
             groups[name] = after
@@ -157,6 +161,13 @@ def _step(
         return recovered
     if _is_over(situation, project, group, evidence):
         return None
+
+    # If it is this clock that is behind, the dates of the deletion are right.
+    deletion = group.deletion
+    if deletion and is_in_future(deletion.recorded_at_ms, situation.now_ms) and not situation.observed.clock_jump_ms:
+        until_ms = WallMs(situation.now_ms + deletion.until_ms - deletion.recorded_at_ms)
+        return group.revised(deletion=replace(deletion, recorded_at_ms=situation.now_ms, until_ms=until_ms))
+
     if project.settings is not None and project.settings != group.settings:
         return with_settings(group, project.settings)
     if (judged := OwnerHealth(situation, project, group, evidence.reports).with_stall()) != group:
@@ -206,7 +217,8 @@ def _keeps_history(situation: SchedulingContext, group: FailoverGroup) -> bool:
     if group.deletion is None:
         return False
     is_restoring = running_restore(situation.state, group.project) is not None
-    return is_restoring or group.recent_deletion(situation.now_ms) is not None
+    earliest_ms = WallMs(situation.now_ms - max(0, situation.observed.clock_jump_ms))
+    return is_restoring or group.recent_deletion(earliest_ms) is not None
 
 
 def _begin_return(

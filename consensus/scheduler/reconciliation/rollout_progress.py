@@ -21,7 +21,7 @@ from orca.model.ids import display_name
 from orca.model.job_derivation import is_healthy_on_completion, is_run
 from orca.model.replication import replication_refusal
 from orca.model.spec import DependencyCondition, RestartPolicy
-from orca.model.units import WallMs, format_duration
+from orca.model.units import WallMs, format_duration, is_in_future
 
 CRASH_LOOP_RESTARTS: Final = 5
 """Restarts after which a new allocation that was never healthy fails the rollout.
@@ -81,6 +81,8 @@ def _evaluate_blocked(
         return None, None
     if record.is_stopped and deploy.auto_rollback and situation.state.schema < SchemaGate.STOPPED_BASE:
         return None, None  # the rollback would start it again
+    if situation.state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(rollout.started_at_ms, situation.now_ms):
+        return _update(record, RolloutState.PROGRESSING, 0, rollout.deadline_at_ms, ""), None  # dates its start again
     at_ms = WallMs(rollout.started_at_ms + round(deploy.before_timeout_s * 1000))
     if situation.now_ms < at_ms:
         return None, at_ms
@@ -114,6 +116,8 @@ def _evaluate_awaiting_promotion(
     at_ms = promotes_at_ms(record)
     if at_ms is None:
         return None, None
+    if is_in_future(record.rollout.ended_at_ms or 0, situation.now_ms):  # the update restarts the timer
+        return _update(record, RolloutState.AWAITING, 0, record.rollout.deadline_at_ms, describe(record)), None
     if situation.now_ms < at_ms:
         return None, at_ms
     if not need.is_awaiting:
@@ -127,7 +131,8 @@ def _evaluate_progress(
 ) -> tuple[RolloutUpdate | None, WallMs | None]:
     rollout, now_ms = record.rollout, situation.now_ms
     extension = WallMs(now_ms + progress_deadline_ms(record))
-    if need.healthy > rollout.healthy and not (need.is_between_steps and rollout.healthy):
+    is_misdated = is_in_future(rollout.deadline_at_ms, extension + healthy_after_ms(record.spec))
+    if is_misdated or (need.healthy > rollout.healthy and not (need.is_between_steps and rollout.healthy)):
         return _update(record, RolloutState.PROGRESSING, need.healthy, extension, ""), extension
     # Time without a leader (a restart, an election) does not count against the deadline.
     deadline_at_ms = max(rollout.deadline_at_ms, WallMs(situation.leads_since_ms + progress_deadline_ms(record)))

@@ -24,6 +24,13 @@ class CommandStruct(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     fields_since: ClassVar[dict[str, int]] = {}
 
     at_ms: WallMs
+    doubted_ms: int = 0
+    """How much of `at_ms` is a recent jump ahead of the proposer's clock. `Replica.propose` sets it, since schema 6."""
+
+    @property
+    def earliest_ms(self) -> WallMs:
+        """The time by which to delete what has expired."""
+        return WallMs(self.at_ms - self.doubted_ms)
 
 
 class Change(CommandStruct, frozen=True, kw_only=True):

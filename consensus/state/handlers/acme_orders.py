@@ -18,10 +18,12 @@ from consensus.state.handlers.results_and_validation import (
     check_capacity,
     check_text,
     check_time,
+    is_claim_held,
     touch,
 )
 from consensus.state.handlers.secrets import apply_secret
 from consensus.state.records import IssuerRecord, OrderClaim, OrderRecord
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import RequestId, StateRevision
 from orca.model.secrets import certificate_secret
 from orca.model.units import WallMs
@@ -58,9 +60,10 @@ def apply_order(state: ClusterState, at: StateRevision, command: OrderCommand) -
     return NOTHING
 
 
-def is_claimed(order: OrderRecord | None, now_ms: int) -> bool:
+def is_claimed(order: OrderRecord | None, now_ms: int, schema: int = SchemaGate.FUTURE_TIMES) -> bool:
     """Return whether the order has an unexpired claim at `now_ms`."""
-    return order is not None and order.claim is not None and now_ms < order.claim.at_ms + CLAIM_MS
+    claim = None if order is None else order.claim
+    return claim is not None and is_claim_held(claim.at_ms, CLAIM_MS, now_ms, schema)
 
 
 def _put_issuer(state: ClusterState, command: PutIssuer) -> None:
@@ -106,7 +109,7 @@ def _claim(state: ClusterState, command: ClaimOrder) -> None:
     if known is None:
         check_capacity("certificates", len(state.orders), ORDERS_MAX, "use a wildcard to cover several domains")
         known = OrderRecord(domain=command.domain, next_at_ms=command.at_ms)
-    elif known.claim is not None and known.claim.node != command.node and is_claimed(known, command.at_ms):
+    elif known.claim and known.claim.node != command.node and is_claimed(known, command.at_ms, state.schema):
         raise CommandRejected(
             "conflict", f"{known.claim.node} is already ordering the certificate for {command.domain}"
         )

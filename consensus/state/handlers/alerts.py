@@ -147,7 +147,7 @@ def _silence(state: ClusterState, command: SilenceAlerts) -> None:
         )
     if command.silence in state.silences:
         raise CommandRejected("conflict", f"silence {command.silence} already exists")
-    kept = {name: one for name, one in state.silences.items() if one.ends_at_ms > command.at_ms}
+    kept = {name: one for name, one in state.silences.items() if one.ends_at_ms > command.earliest_ms}
     check_capacity("silences", len(kept), SILENCES_MAX, "end some")
     kept[command.silence] = SilenceRecord(
         id=command.silence,

@@ -17,6 +17,7 @@ from consensus.state.handlers.results_and_validation import (
     HandlerResult,
     check_text,
     check_time,
+    is_claim_held,
     touch,
 )
 from consensus.state.records import BackupClaim, BackupRecord, BackupsRecord, SavedVolume
@@ -75,8 +76,7 @@ def _planned(state: ClusterState, command: PlanBackups) -> BackupsRecord:
 
 def _claimed(state: ClusterState, command: ClaimBackup) -> BackupsRecord:
     def must_wait(until_ms: int, longest_ms: int) -> bool:
-        is_misdated = state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(until_ms - longest_ms, command.at_ms)
-        return command.at_ms < until_ms and not is_misdated
+        return is_claim_held(until_ms - longest_ms, longest_ms, command.at_ms, state.schema)
 
     known = state.known_backups
     if command.node not in known.plans or known.due_at_ms is None:
@@ -95,11 +95,11 @@ def _claimed(state: ClusterState, command: ClaimBackup) -> BackupsRecord:
     if command.volume:
         saved = known.volumes.get(command.volume)
         due_at_ms = 0 if saved is None or saved.made is None else saved.made.at_ms + (known.every_ms or 0)
-    if must_wait(due_at_ms, known.every_ms or 0) and not is_same:
-        raise CommandRejected("conflict", "no backup is due yet")
-    claim = BackupClaim(node=command.node, began_ms=command.began_ms, seen_ms=command.at_ms, volume=command.volume)
     if state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(known.since_ms, command.at_ms):
         known = msgspec.structs.replace(known, since_ms=command.at_ms)
+    elif must_wait(due_at_ms, known.every_ms or 0) and not is_same:
+        raise CommandRejected("conflict", "no backup is due yet")
+    claim = BackupClaim(node=command.node, began_ms=command.began_ms, seen_ms=command.at_ms, volume=command.volume)
     return msgspec.structs.replace(known, claim=claim)
 
 

@@ -25,6 +25,7 @@ from consensus.state.handlers.results_and_validation import (
     check_capacity,
     check_text,
     check_time,
+    is_claim_held,
     touch,
 )
 from consensus.state.records import (
@@ -34,6 +35,7 @@ from consensus.state.records import (
     NotificationState,
     notification_key,
 )
+from consensus.state.schema_gates import SchemaGate
 from orca.model.ids import StateRevision
 from orca.model.notification_channel_view import CHANNEL_NAME
 
@@ -65,9 +67,9 @@ def apply_notification(state: ClusterState, at: StateRevision, command: Notifica
     return NOTHING
 
 
-def is_fresh(claim: NotificationClaim, now_ms: int) -> bool:
+def is_fresh(claim: NotificationClaim, now_ms: int, schema: int = SchemaGate.FUTURE_TIMES) -> bool:
     """Return whether `claim` is still exclusive at `now_ms`."""
-    return now_ms < claim.at_ms + CLAIM_MS
+    return is_claim_held(claim.at_ms, CLAIM_MS, now_ms, schema)
 
 
 def _put(state: ClusterState, command: PutChannel) -> None:
@@ -124,7 +126,7 @@ def _check_entry(state: ClusterState, command: ClaimNotifications, entry: Notifi
     check_time("since_ms", entry.since_ms)
     known = state.notices.get(notification_key(command.channel, entry.alert))
     claim = None if known is None else known.claim
-    if claim is not None and claim.node != command.node and is_fresh(claim, command.at_ms):
+    if claim is not None and claim.node != command.node and is_fresh(claim, command.at_ms, state.schema):
         raise CommandRejected("conflict", f"{claim.node} is already notifying {command.channel} of {entry.alert}")
     return known is None
 

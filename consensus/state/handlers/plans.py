@@ -21,7 +21,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import StateRevision
 from orca.model.rebalance_view import Rebalancing
 from orca.model.storage import local_volumes
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 
 
 def apply_plan(state: ClusterState, at: StateRevision, plan: CommitPlan) -> HandlerResult:
@@ -152,6 +152,8 @@ def _update_rollout(state: ClusterState, update: RolloutUpdate, at_ms: WallMs) -
         is_paused=record.rollout.is_paused and not is_complete,
         upcoming=record.rollout.upcoming if update.state is RolloutState.PROGRESSING else (),
     )
+    if state.schema >= SchemaGate.FUTURE_TIMES and is_in_future(rollout.started_at_ms, at_ms):
+        rollout = msgspec.structs.replace(rollout, started_at_ms=at_ms)
     changed = msgspec.structs.replace(record, rollout=rollout)
     changed = state.services[record.id] = with_completed_release(changed, at_ms) if is_complete else changed
     settle_rollout(state, changed, at_ms)

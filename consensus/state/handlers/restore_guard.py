@@ -41,7 +41,7 @@ def settle_restores(state: ClusterState, command: Command) -> None:
         replaced = tuple(
             replace(data, services={name: goal for name, goal in data.services.items() if name in known})
             for data in restore.replaced
-            if command.at_ms < data.until_ms
+            if command.earliest_ms < data.until_ms
         )
         # The restore of a removed project has no services until it ends.
         is_bringing_back = not (restore.phase.has_ended or restore.is_copy)

@@ -134,7 +134,7 @@ def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> N
     else:
         before = {record.id: _present_goal(state, record) for record in services_of(state, project)}
         replaced = () if earlier is None else earlier.replaced
-    replaced = tuple(data for data in replaced if command.at_ms < data.until_ms)
+    replaced = tuple(data for data in replaced if command.earliest_ms < data.until_ms)
     if len(replaced) >= REPLACED_MAX:
         raise CommandRejected(
             "conflict", f"{project} keeps the data of {REPLACED_MAX} restores; see `orca restore {project} --forget`"

@@ -6,8 +6,10 @@ import msgspec
 
 from consensus.state.cluster import ClusterState
 from consensus.state.records import LeaseRecord
+from consensus.state.schema_gates import SchemaGate
 from orca.model.core_api_view import ServiceChange
 from orca.model.ids import SecretId, StateRevision
+from orca.model.units import is_in_future
 
 TIME_MS_MAX: Final = 2**53
 """The latest accepted time, so that sums of times remain integers that every decoder can read."""
@@ -68,6 +70,12 @@ def check_capacity(what: str, present: int, most: int, remedy: str) -> None:
     """Reject an addition to a collection that is at its limit."""
     if present >= most:
         raise CommandRejected("conflict", f"there are already {present} {what} and the limit is {most}; {remedy}")
+
+
+def is_claim_held(since_ms: int, duration_ms: int, now_ms: int, schema: int) -> bool:
+    """Return whether a claim still lasts. One that a wrong clock has dated in the future does not."""
+    is_misdated = schema >= SchemaGate.FUTURE_TIMES and is_in_future(since_ms, now_ms)
+    return now_ms < since_ms + duration_ms and not is_misdated
 
 
 def check_time(what: str, at_ms: int) -> None:

@@ -55,7 +55,7 @@ def apply_sso(state: ClusterState, at: StateRevision, command: SsoCommand) -> Ha
         case _:
             assert_never(command)
 
-    _withdraw_lost_access(state, command.at_ms)
+    _withdraw_lost_access(state, command.earliest_ms)
     prune_former_users(state)
     touch(state, at)
     return NOTHING

@@ -93,7 +93,7 @@ def _create_join_token(state: ClusterState, command: CreateJoinToken) -> None:
         raise CommandRejected(
             "invalid_request", f"invalid number of uses {command.uses} for a join token: must be 1 to {USES_MAX}"
         )
-    limit = command.at_ms - EXPIRED_KEPT_MS
+    limit = command.earliest_ms - EXPIRED_KEPT_MS
     kept = {name: one for name, one in state.join_tokens.items() if one.expires_at_ms > limit}
     check_capacity("join tokens", len(kept), TOKENS_MAX, "revoke some")
     kept[command.token] = JoinTokenRecord(
@@ -121,7 +121,7 @@ def _create_api_token(state: ClusterState, command: CreateApiToken) -> None:
         raise CommandRejected(
             "invalid_request", "an admin token covers the whole cluster; omit the projects, or use the deployer role"
         )
-    limit = command.at_ms - EXPIRED_KEPT_MS
+    limit = command.earliest_ms - EXPIRED_KEPT_MS
     kept = {
         name: one for name, one in state.api_tokens.items() if one.expires_at_ms is None or one.expires_at_ms > limit
     }

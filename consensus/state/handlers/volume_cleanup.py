@@ -133,7 +133,7 @@ def _deletion(state: ClusterState, group: FailoverGroup, command: RemoveVolume) 
         return None
 
     # A project's volumes are removed one by one, and only the snapshot from before the first has them all.
-    earlier = group.recent_deletion(command.at_ms)
+    earlier = group.recent_deletion(command.earliest_ms)
     last_removal_ms = max((former.removed_at_ms for former in former_services_of(state, group.project)), default=0)
     at_ms = command.snapshot_at_ms or command.at_ms
     if earlier is not None and not services_of(state, group.project) and last_removal_ms <= earlier.recorded_at_ms:

@@ -33,7 +33,7 @@ def file_jobs(state: ClusterState) -> list[Job]:
         # The first backup waits for the rollout: until then the volume may not exist, or `before` cannot run.
         is_starting = service.rollout.state is RolloutState.PROGRESSING
         first_at_ms = service.rollout.deadline_at_ms if is_starting else service.current.at_ms
-        jobs.append(replace(job, since_ms=max(known.since_ms, first_at_ms)))
+        jobs.append(replace(job, since_ms=max(known.since_ms, first_at_ms), awaits_rollout=is_starting))
     return jobs
 
 

@@ -30,6 +30,7 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     failure: str = ""
     is_outdated: bool = False
     is_held: bool = False
+    awaits_rollout: bool = False
 
 
 def deadline_ms(job: Job) -> float:
@@ -74,7 +75,8 @@ def verification_due_ms(record: RepositoryRecord) -> float:
 def is_due(job: Job, now_ms: int) -> bool:
     """Return whether to attempt a backup now. One that a wrong clock has dated in the future does not postpone it."""
     at_ms = due_ms(job)
-    last_ms = job.tried_at_ms or job.complete_at_ms or 0
+    created_ms = 0 if job.awaits_rollout else job.since_ms  # a rollout's deadline is rightly in the future
+    last_ms = job.tried_at_ms or max(job.complete_at_ms or 0, created_ms)
     return now_ms >= at_ms or (at_ms < math.inf and is_in_future(last_ms, now_ms))
 
 

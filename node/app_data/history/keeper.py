@@ -152,10 +152,13 @@ class HistoryKeeper:
         # If it is this clock that is behind, the stored dates are right and will be needed again.
         if not is_in_doubt(self._context.clock):
             await self._change(self._redated)
+        else:
+            await self._change(lambda history: history.with_reading(self._context.clock.wall()))
         await self._change(lambda history: thinned(history.with_pins(renewed), now_ms, keep_s, earliest_ms))
 
     def _redated(self, history: History) -> History:
-        return history.redated(self._context.clock.wall())
+        now_ms = self._context.clock.wall()
+        return history.with_reading(now_ms).redated(now_ms)
 
     async def _pin_for_release(self, taker: SnapshotTaker) -> None:
         entry = await self._pin_present(taker, BRIEF_PIN_MS)
@@ -178,7 +181,9 @@ class HistoryKeeper:
         path = self._store.path_of(entry.snapshot)
         names = await on_disk(lambda: sorted(child.name for child in path.iterdir()))
         at_ms = entry.at_ms if query.at_ms is None else entry.instant(query.at_ms)
-        return FoundSnapshot(snapshot=entry.snapshot, at_ms=at_ms, entries=tuple(names))
+        history = self._redated(self._store.record.history)
+        is_ambiguous = query.snapshot is None and history.is_ambiguous(query.at_ms or at_ms)
+        return FoundSnapshot(snapshot=entry.snapshot, at_ms=at_ms, entries=tuple(names), is_ambiguous=is_ambiguous)
 
     async def _pin_present(self, taker: SnapshotTaker, duration_ms: int) -> Entry:
         with trio.move_on_after(SNAPSHOT_TIMEOUT_S) as waiting:

@@ -47,6 +47,8 @@ def thinned(history: History, now_ms: WallMs, keep_s: float, earliest_ms: WallMs
             is_first = entry is history.entries[0]
             if (ends_period or is_first) and age_ms < keep_s * 1000:
                 kept.add(entry.snapshot)
+            if following.clock_until_ms and not entry.clock_until_ms and age_ms < keep_s * 1000:
+                kept.add(following.snapshot)  # it marks where the clock was set back
 
     return History(entries=tuple(entry for entry in history.entries if entry.snapshot in kept), pins=pins)
 

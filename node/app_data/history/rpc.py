@@ -50,6 +50,7 @@ class FoundSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     snapshot: SnapshotId
     at_ms: WallMs
     entries: tuple[str, ...]
+    is_ambiguous: bool = False
 
 
 class HistoryReply(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from node.core.clock_jumps import PATIENCE_MS
 from orca.model.failover import SnapshotId
 from orca.model.units import WallMs
 
@@ -14,26 +15,37 @@ RELEASE_PINS_MAX: Final = 10
 PINS_MAX: Final = 150
 SKEW_MS: Final = 10_000
 """An entry may be this far in the future only because the clocks of the members differ."""
+READING_MS: Final = 60_000
+"""A reading of the clock also vouches for this much time after it."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
     """A kept `snapshot`. It has nothing from after `at_ms`, and nothing else was written until `current_until_ms`.
 
     Entries are dated in order. If that made `at_ms` differ from what the clock said, that is in `clock_ms`.
+    A clock that was set back was then seen to run on until `clock_until_ms`.
     """
 
     snapshot: SnapshotId
     at_ms: WallMs
     current_until_ms: WallMs
     clock_ms: WallMs | None = None
+    clock_until_ms: WallMs | None = None
 
     @property
     def taken_ms(self) -> WallMs:
         """What the owner's clock said when it took the snapshot."""
         return self.at_ms if self.clock_ms is None else self.clock_ms
 
+    def precedes(self, wanted_ms: WallMs) -> bool:
+        """Return whether it was taken by the last moment at which the clock said `wanted_ms`."""
+        is_repeated = self.clock_until_ms is not None and wanted_ms <= self.clock_until_ms + READING_MS
+        return self.at_ms <= wanted_ms or (is_repeated and self.taken_ms <= wanted_ms)
+
     def instant(self, wanted_ms: WallMs) -> WallMs:
         """Return the latest time up to `wanted_ms` at which the data is known to have been just this."""
+        if wanted_ms < self.at_ms and self.precedes(wanted_ms):
+            return self.taken_ms
         return max(self.at_ms, min(wanted_ms, self.current_until_ms))
 
 
@@ -62,7 +74,21 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def at(self, at_ms: WallMs) -> Entry | None:
         """Return the latest entry that has nothing from after `at_ms`."""
-        return next((entry for entry in reversed(self.entries) if entry.at_ms <= at_ms), None)
+        return next((entry for entry in reversed(self.entries) if entry.precedes(at_ms)), None)
+
+    def is_ambiguous(self, at_ms: WallMs) -> bool:
+        """Return whether the clock was set back over `at_ms`. The host's may have been, before the node followed it."""
+        return any(
+            entry.clock_until_ms and entry.taken_ms - PATIENCE_MS <= at_ms < entry.at_ms for entry in self.entries
+        )
+
+    def with_reading(self, now_ms: WallMs) -> "History":
+        """Record how far a clock that was set back has come. If that was a mistake, other times keep their meaning."""
+        entries = list(self.entries)
+        for position, entry in enumerate(entries):
+            if entry.at_ms > now_ms + SKEW_MS and (entry.taken_ms <= now_ms or entry is entries[-1]):
+                entries[position] = replace(entry, clock_ms=min(entry.taken_ms, now_ms), clock_until_ms=now_ms)
+        return replace(self, entries=tuple(entries))
 
     def before_release(self, release: int) -> Entry | None:
         """Return the entry that was pinned for `release`."""
@@ -90,7 +116,7 @@ class History(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         at_ms = now_ms
         for entry in reversed(self.entries[len(past) :]):
             at_ms = max(earliest_ms, min(at_ms, entry.taken_ms))
-            moved.append(Entry(entry.snapshot, at_ms, at_ms, entry.taken_ms))
+            moved.append(Entry(entry.snapshot, at_ms, at_ms, entry.taken_ms, entry.clock_until_ms))
         return replace(self, entries=(*past, *reversed(moved)))
 
     def with_current(self, snapshot: SnapshotId | None, until_ms: WallMs | None) -> "History":

@@ -1,7 +1,8 @@
 """Find, keep and write the volumes of a project's restore that are in the backup repository. Raises OrcaError."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import Final
 
 from consensus.state.backup_queries import primary_of
 from node.app_data.backups.coverage import mounts_by_volume
@@ -18,6 +19,8 @@ from orca.errors import NotFoundError, OrcaError
 from orca.model.ids import NodeId, ProjectName
 from orca.model.restore import RestorePhase, RestorePoint, SourceKind, VolumeSource
 from orca.model.units import WallMs
+
+AMBIGUOUS_TIME: Final = "a clock was set back over this time, so the data may be older or newer than it says; check it"
 
 
 class RepositorySources:
@@ -37,7 +40,9 @@ class RepositorySources:
             return None if repository.runner == runner.node else repository.runner
         return next(iter(runner.secrets.sealers()), None)
 
-    async def find(self, wanted: Sequence[WantedVolume], at_ms: WallMs) -> list[VolumeSource]:
+    async def find(
+        self, wanted: Sequence[WantedVolume], at_ms: WallMs, warn: Callable[[str], None]
+    ) -> list[VolumeSource]:
         """Return the latest data of each volume that has nothing from after `at_ms`, if there is any."""
         session = self._runner.shared_session()
         await self._runner.wal.catch_up(session, {volume.origin for volume in wanted}, at_ms)
@@ -50,6 +55,8 @@ class RepositorySources:
         sources = []
         for volume in wanted:
             items = {bundle.copy for bundle in archive.bundles(writers, volume.origin)}
+            if archive.is_ambiguous(writers, volume.origin, at_ms):
+                warn(AMBIGUOUS_TIME)
             is_only_item = volume.node is None and len(items) == 1
             point = archive.find(writers, volume.origin, "" if is_only_item else volume.item, at_ms)
             source = later_source(session.state, volume, latest_part(backups, volume, at_ms), point)

@@ -15,7 +15,7 @@ from consensus.state.volume_queries import slots_of
 from node.app_data.backups.coverage import holders, specs_in_use
 from node.app_data.backups.repository.stored_volumes import WantedVolume
 from node.app_data.history.rpc import FindSnapshot, FoundSnapshot, HistoryRpc, PinForRelease
-from node.app_data.restores.repository_sources import RepositorySources
+from node.app_data.restores.repository_sources import AMBIGUOUS_TIME, RepositorySources
 from orca.clock_rng_ids import Clock
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.ids import ProjectName
@@ -96,39 +96,32 @@ class SourceFinder:
         wanted_ms = self.clock.wall() if at_ms is None else at_ms
 
         best: dict[WantedVolume, VolumeSource] = {}
+        warnings: list[str] = []
         group = state.failover.get(origin)
         if group is not None and group.has_snapshots and only != REPOSITORY:
             snapshot = await self.ask_owner(group, FindSnapshot(group=group.id, at_ms=at_ms, release=release))
             if snapshot is not None:
                 best = _sources_in_snapshot(state, group, snapshot, wanted)
+                if snapshot.is_ambiguous:
+                    warnings.append(AMBIGUOUS_TIME)
 
         # Only a snapshot brings back a volume that was removed.
         existing = (volume for volume in wanted if volume.origin in state.volumes)
         improvable = [volume for volume in existing if _improves_on(best.get(volume), wanted_ms)]
-        warnings: tuple[str, ...] = ()
+        if warnings:  # a backup with a later date may be from before the clock was set back
+            improvable = [volume for volume in improvable if volume not in best]
         if improvable and state.known_backups.repository is not None and only != SNAPSHOTS:
             try:
-                best |= await self._later_in_repository(improvable, wanted_ms, best)
+                stored = await self.repository.find(improvable, wanted_ms, warnings.append)
+                best |= _later_in_repository(improvable, stored, best)
             except OrcaError as error:
                 if any(volume not in best for volume in improvable):
                     raise
-                warnings = (f"the repository may have later data, but cannot be read: {error.message}",)
+                warnings.append(f"the repository may have later data, but cannot be read: {error.message}")
 
         sources = tuple(best[volume] for volume in wanted if volume in best)
         missing = tuple(volume for volume in wanted if volume not in best)
-        return FoundSources(sources, missing, warnings)
-
-    async def _later_in_repository(
-        self, wanted: Sequence[WantedVolume], at_ms: WallMs, in_snapshot: Mapping[WantedVolume, VolumeSource]
-    ) -> dict[WantedVolume, VolumeSource]:
-        """Return the repository's sources that are better than those `in_snapshot`."""
-        stored = {source.key: source for source in await self.repository.find(wanted, at_ms)}
-        later = {}
-        for volume in wanted:
-            source = stored.get(volume.key)
-            if source is not None and _improves_on(in_snapshot.get(volume), source.at_ms):
-                later[volume] = source
-        return later
+        return FoundSources(sources, missing, tuple(dict.fromkeys(warnings)))
 
     async def ask_owner(self, group: FailoverGroup, query: FindSnapshot) -> FoundSnapshot | None:
         """Return the snapshot that the pool's owner finds for `query`, if any. Raises NotAvailableError."""
@@ -157,6 +150,19 @@ class SourceFinder:
                     reason = error.message
             warnings.append(f"no snapshot of {project} was taken before this change: {reason}")
         return tuple(warnings)
+
+
+def _later_in_repository(
+    wanted: Sequence[WantedVolume], sources: Sequence[VolumeSource], in_snapshot: Mapping[WantedVolume, VolumeSource]
+) -> dict[WantedVolume, VolumeSource]:
+    """Return the repository's `sources` that are better than those `in_snapshot`."""
+    stored = {source.key: source for source in sources}
+    later = {}
+    for volume in wanted:
+        source = stored.get(volume.key)
+        if source is not None and _improves_on(in_snapshot.get(volume), source.at_ms):
+            later[volume] = source
+    return later
 
 
 def _improves_on(snapshot: VolumeSource | None, at_ms: WallMs) -> bool:

@@ -8,7 +8,7 @@ import msgspec
 from consensus.scheduler.run_overlap import active_runs, is_finished, may_interrupt
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.preview_queries import is_withheld
-from orca.model.allocation import AllocationStatus, DesiredStatus
+from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus
 from orca.model.ids import AllocationId, RequestId, ServiceId, ServiceName, service_id
 from orca.model.job_derivation import SCHEDULED, job_of
 from orca.model.preview import Allowance
@@ -90,9 +90,18 @@ def blocking_run(state: ClusterState, statuses: Statuses, record: ServiceRecord)
 
 
 def timed_out_runs(
-    state: ClusterState, statuses: Statuses, record: ServiceRecord, now_ms: WallMs
+    state: ClusterState, statuses: Statuses, record: ServiceRecord, now_ms: WallMs, redated: dict[AllocationId, WallMs]
 ) -> list[ServiceRecord]:
-    """Return the runs that were placed longer ago than the schedule's `timeout`."""
+    """Return the runs that were placed longer ago than the schedule's `timeout`.
+
+    One that is dated in the future counts from when that was first noted in `redated`.
+    """
+
+    def placed_at_ms(allocation: Allocation) -> WallMs:
+        if is_in_future(allocation.created_at_ms, now_ms):
+            return redated.setdefault(allocation.id, now_ms)
+        return allocation.created_at_ms
+
     timeout_s = None if record.spec.schedule is None else record.spec.schedule.timeout_s
     if timeout_s is None:
         return []
@@ -102,7 +111,7 @@ def timed_out_runs(
         if not run.is_stopped
         and may_interrupt(run.spec, record.spec)
         and any(
-            one.desired is DesiredStatus.RUNNING and now_ms - one.created_at_ms >= timeout_s * 1000
+            one.desired is DesiredStatus.RUNNING and now_ms - placed_at_ms(one) >= timeout_s * 1000
             for one in state.allocations_of(run.id)
         )
     ]

@@ -15,6 +15,8 @@ from node.services.cron.schedule_policy import Statuses, decide, orphans, schedu
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.errors import OrcaError
+from orca.model.ids import AllocationId
+from orca.model.units import WallMs
 
 PAUSE_S: Final = 0.2
 RETRY_S: Final = 2.0
@@ -39,6 +41,7 @@ class CronScheduler:
         self._replica = replica
         self._runs = RunProposer(clock, replica, events)
         self._statuses = statuses
+        self._redated: dict[AllocationId, WallMs] = {}
         self._changed = changed
 
     async def run(self) -> None:
@@ -58,7 +61,7 @@ class CronScheduler:
             await trio.lowlevel.checkpoint()  # evaluating a schedule takes 1-2 ms
             now_ms = self._clock.wall()
             try:
-                for run in timed_out_runs(self._replica.state, self._statuses(), record, now_ms):
+                for run in timed_out_runs(self._replica.state, self._statuses(), record, now_ms, self._redated):
                     await self._runs.time_out(run)
                 await self._runs.apply(decide(self._replica.state, self._statuses(), record, now_ms))
                 next_ms = wakes_at_ms(record, now_ms)

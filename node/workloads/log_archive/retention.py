@@ -1,12 +1,12 @@
 """Decide how much the log archive may hold, and which segments to delete. No I/O."""
 
-import itertools
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from node.workloads.log_archive.segments import Segment
 from orca.model.ids import ServiceId, split_service_id
+from orca.model.units import is_in_future
 
 RESERVE_BYTES_MAX: Final = 5 * 2**30
 FLOOR_BYTES: Final = 16 * 2**20
@@ -28,13 +28,18 @@ def segment_bytes(budget: int) -> int:
     return max(32 * 1024, min(2**20, budget // 64))
 
 
-def expired(logs: Iterable[Sequence[Segment]], before_ms: int) -> list[Segment]:
+def expired(logs: Iterable[Sequence[Segment]], before_ms: int, now_ms: int) -> list[Segment]:
     """Return the segments that ended before `before_ms`, except the newest of a replica that still exists."""
-    return [
-        one
-        for log in logs
-        for one in itertools.takewhile(lambda one: one.last_ms < before_ms, log if log[-1].is_closed else log[:-1])
-    ]
+    found: list[Segment] = []
+    for log in logs:
+        count = 0
+        for position, segment in enumerate(log, 1):
+            if segment.last_ms < before_ms:
+                count = position
+            elif not is_in_future(segment.last_ms, now_ms):  # a misdated segment expires with the next one
+                break
+        found += log[: count if log[-1].is_closed else min(count, len(log) - 1)]
+    return found
 
 
 def over_budget(logs: Iterable[Sequence[Segment]], excess_bytes: int) -> list[Segment]:

@@ -195,7 +195,7 @@ class LogStore:
         with self._lock:
             now_ms = self._wall()
             before_ms = int(max(0, now_ms - self.config.kept_s * 1000)) if trusts_clock else 0
-            old = retention.expired(self._logs.values(), before_ms)
+            old = retention.expired(self._logs.values(), before_ms, now_ms)
             full = [one for one in self.ledger.disk_full_ms if one[1] >= before_ms]
             forgotten = [at for at in self.ledger.trimmed_ms.values() if at < before_ms]
             if self._disk()[0] < _FULL_BYTES:
@@ -203,7 +203,7 @@ class LogStore:
                 full.append((full.pop()[0] if is_ongoing else now_ms - SWEEP_MS, now_ms + SWEEP_MS))
             self.ledger = msgspec.structs.replace(
                 self.ledger,
-                expired_ms=max([self.ledger.expired_ms, *forgotten, *(one.last_ms for one in old)]),
+                expired_ms=max([self.ledger.expired_ms, *forgotten, *(min(one.last_ms, before_ms) for one in old)]),
                 trimmed_ms={name: at for name, at in self.ledger.trimmed_ms.items() if at >= before_ms},
                 disk_full_ms=tuple(full),
             )

@@ -180,7 +180,11 @@ class RepositoryOperations:
                 raise NotFoundError(message, hint="see `orca backup ls`")
             write = WriteVolume(volume=volume, storage=storage, overwrite=request.overwrite)
             await write_source(session, catalog, chosen, target, write)
-        return VolumeRestored(volume=volume, node=target, made_at_ms=chosen.at_ms, omissions=chosen.omissions)
+
+        omissions = chosen.omissions
+        if at_ms is not None and archive.is_ambiguous(writers, source, chosen.at_ms):
+            omissions += ("some changes, possibly, because the database's clock was set back over this time",)
+        return VolumeRestored(volume=volume, node=target, made_at_ms=chosen.at_ms, omissions=omissions)
 
     def _choose(self, parts: list[Part], volume: str, target: NodeId, item: str) -> Part:
         """Never give one replica the data of another, unless asked to."""

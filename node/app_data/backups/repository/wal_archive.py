@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from consensus.state.cluster import ClusterState
 from consensus.state.repository_records import RepositoryRecord
@@ -10,6 +10,8 @@ from node.app_data.backups.repository.catalog import Base, Bundle, Catalog, Part
 from orca.model.backup_repository import RecoveryPeriodView
 from orca.model.units import WallMs
 
+_ROUND_MS_MAX: Final = 300_000
+"""How far a step of the clock may be from the marks around it."""
 Lineage = Mapping[tuple[str, int], float]
 """The writers whose WAL is a cluster's past, each with the time up to which it is."""
 
@@ -103,11 +105,24 @@ class WalArchive:
     def find(self, writers: Lineage, volume: str, item: str, at_ms: float) -> RecoveryPoint | None:
         """Return the latest point that is not after `at_ms`, in the history that was live then."""
         points = (self.point(one, min(at_ms, writers[one.writer])) for one in self.bundles(writers, volume, item))
-        return max(
-            filter(None, points),
-            key=lambda one: (one.at_ms, self._begins_ms[one.bundle.id], one.bundle.id),
-            default=None,
+        ranked = sorted(
+            filter(None, points), key=lambda one: (one.at_ms, self._begins_ms[one.bundle.id], one.bundle.id)
         )
+        if not ranked:
+            return None
+
+        # After a clock was set back, the history goes on from its latest date with earlier ones.
+        best = ranked[-1]
+        if best.bundle.mark.until_ms < min(at_ms, writers[best.bundle.writer]):
+            for point in reversed(ranked):
+                if point.base.start >= best.bundle.mark.end and best.base in self.bases(point.bundle):
+                    return point
+        return best
+
+    def is_ambiguous(self, writers: Lineage, volume: str, at_ms: float) -> bool:
+        """Return whether the server's clock was set back over `at_ms`. A replay may stop at either occurrence."""
+        steps = (bundle for bundle in self.bundles(writers, volume) if bundle.mark.until_ms < bundle.at_ms)
+        return any(step.mark.until_ms - _ROUND_MS_MAX <= at_ms <= step.at_ms + _ROUND_MS_MAX for step in steps)
 
     def ranges(self, base: Base, bundle: Bundle) -> Iterator[tuple[Bundle, int]]:
         """Yield the bundles from `bundle` back to `base`, each with the LSN up to which it is in that history."""

@@ -174,7 +174,10 @@ class WalShipper:
 def _extended(session: RepositorySession, track: Track, previous: Bundle | None, mark: Mark) -> Bundle:
     """Return the bundle that ends with `mark`: `previous`, its child, or the first of a history."""
     if previous is not None and 0 < track.files < BUNDLE_FILES and previous.mark.end - previous.start < BUNDLE_BYTES:
-        return replace(previous, mark=mark)
+        # A step back of the clock gets a bundle of its own, so that a restore can see it.
+        is_in_order = previous.at_ms <= previous.mark.until_ms <= mark.until_ms
+        if is_in_order:
+            return replace(previous, mark=mark)
     return Bundle(
         id=secrets.token_hex(6),
         cluster=session.cluster,

@@ -31,6 +31,7 @@ from node.app_data.backups.repository.restic import Send
 from node.app_data.backups.repository.retention import expired
 from node.app_data.backups.repository.session import REASON_MAX, RepositorySession, reason_of
 from node.app_data.backups.repository.wal_shipper import WalShipper
+from node.core.node_clock import earliest_time
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.ids import NodeId
 from orca.model.image_pin import image_of
@@ -212,7 +213,7 @@ class BackupWriter:
             if vanished := [earlier.id for earlier in before.backups if catalog.find(earlier.id) is None]:
                 raise NotAvailableError(f"the repository stopped listing backup {vanished[0]} during this backup")
 
-            spared = needed_sources(self._session.state, self._session.now_ms())
+            spared = needed_sources(self._session.state, earliest_time(self._session.proposer.clock))
             if snapshots := expired(catalog, backup, record.settings, record.status.verified_backup, spared):
                 async with self._wal.paused():
                     await self._session.restic.delete(snapshots)

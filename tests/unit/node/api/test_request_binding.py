@@ -1,14 +1,17 @@
 """A request ID belongs to one caller and one request, and a retry is applied once, also beside older nodes."""
 
 import itertools
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
-from consensus.state.commands import AdmitNode, LabelNode
+from consensus.state.commands import AdmitNode, LabelNode, PutDataKey
 from node.api.request_binding import RequestBinder
+from node.cluster.secrets.credential_keys import CredentialKeys
+from node.cluster.secrets.spec_credentials import SpecCredentials
 from orca.errors import ConflictError
 from orca.http import Request
 from orca.model.placement_and_drain_view import LabelRequest
@@ -17,8 +20,12 @@ from orca.model.placement_and_drain_view import LabelRequest
 class Cluster:
     def __init__(self, schema):
         self.state = ClusterState(schema=schema)
+        self.keys = [b"first"]
         self._indexes = itertools.count(1)
         apply(self.state, next(self._indexes), AdmitNode(node="n-1", name="n1", schema=6, at_ms=1))
+
+    async def request_keys(self):
+        return self.keys
 
     def current_state(self):
         return self.state
@@ -29,7 +36,9 @@ class Cluster:
     async def bind(self, actor, value, node=None):
         body = LabelRequest(labels={"key": value}, request_id="build-42")
         request = Request("POST", "/v1/nodes/n1/label", (), "", None)
-        bound = await (node or RequestBinder(self)).bind(actor, request, body, msgspec.json.encode(body))
+        bound = await (node or RequestBinder(self, self.request_keys)).bind(
+            actor, request, body, msgspec.json.encode(body)
+        )
         return bound.request_id
 
     def commit(self, actor, value, request_id):
@@ -60,7 +69,7 @@ async def test_each_caller_of_an_id_is_applied_once_also_across_the_upgrade(sche
 @pytest.mark.parametrize("schema", [5, 6])
 async def test_id_with_another_request_is_an_error(schema):
     cluster = Cluster(schema)
-    node = RequestBinder(cluster) if schema == 5 else None
+    node = RequestBinder(cluster, cluster.request_keys) if schema == 5 else None
     await cluster.write("token:shop", "first", node)
     with pytest.raises(ConflictError, match="another request"):
         await cluster.write("token:shop", "second", node)
@@ -80,3 +89,52 @@ async def test_older_nodes_find_the_given_id_and_nothing_new_in_the_state():
     await cluster.write("token:blog", "blog")
     assert "build-42" in cluster.state.requests
     assert not cluster.state.request_digests
+
+
+@pytest.mark.parametrize("keys", [[b"other"], []])
+async def test_digest_cannot_be_computed_without_the_key(keys):
+    cluster = Cluster(6)
+    stored = await cluster.bind("token:shop", "password")
+    cluster.keys = keys
+    assert await cluster.bind("token:shop", "password") != stored
+
+
+@pytest.mark.parametrize("schema", [5, 6])
+@pytest.mark.parametrize("keys", [[b"first"], []])
+async def test_retry_is_recognized_after_a_new_key(schema, keys):
+    cluster = Cluster(schema)
+    cluster.keys = keys
+    node = RequestBinder(cluster, cluster.request_keys)
+    await cluster.write("token:shop", "shop", node)
+    await cluster.write("token:blog", "blog", node)
+    cluster.commit("unix:0", "later", "later")
+
+    cluster.keys = [b"second", *keys]
+    assert await cluster.write("token:shop", "shop", node) == "later"
+    assert await cluster.write("token:blog", "blog", node) == "later"
+
+
+async def test_member_creates_a_key_and_a_worker_fetches_the_same():
+    cluster = Cluster(6)
+    indexes = itertools.count(2)
+
+    async def commit(command):
+        assert not apply(cluster.state, next(indexes), command).error
+
+    async def fetch(secret):
+        return cluster.state.secrets[secret].ciphertext
+
+    def credentials(*, is_member):
+        data_keys = SimpleNamespace(
+            newest=1,
+            can_open=lambda _version: is_member,
+            seal=lambda _secret, key: (1, key),
+            open=lambda _secret, _version, key: key,
+            wrap_own=lambda key, _version: key,
+        )
+        proposer = SimpleNamespace(state=cluster.state, commit=commit, clock=SimpleNamespace(wall=lambda: 1))
+        return SpecCredentials(cluster.current_state, CredentialKeys(proposer, data_keys, None, fetch))
+
+    await commit(PutDataKey(version=1, wrapped={"n-1": b"w"}, request_id="key", actor="", at_ms=1))
+    (key,) = await credentials(is_member=True).request_keys()
+    assert await credentials(is_member=False).request_keys() == [key]

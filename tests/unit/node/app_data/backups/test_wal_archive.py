@@ -38,6 +38,7 @@ from node.app_data.backups.repository.wal_capture import ServerReport, keep_size
 from node.app_data.backups.repository.wal_positions import Mark, Span, parse_history
 from node.app_data.backups.repository.wal_replay import _LAST_COMMIT
 from node.app_data.backups.repository.wal_servers import archives_wal
+from node.app_data.backups.repository.wal_shipper import _extended
 from node.core.wakeup import Wakeup
 from orca.errors import NotAvailableError
 from orca.model.restore import SourceKind, VolumeSource
@@ -287,3 +288,25 @@ def test_replay_goes_on_after_a_commit_from_a_clock_that_was_ahead():
         lines.append(f"rmgr: Transaction tx: {lsn}, lsn: 0/{lsn}, desc: COMMIT 2026-01-{day} 00:00:00.000000 UTC")
     command = ["awk", "-v", "time=2026-01-03", "-v", "latest=2026-01-05", "-v", "base=0/0", _LAST_COMMIT]
     assert subprocess.check_output(command, input="\n".join(lines), text=True) == "0/4\n"
+
+
+def test_history_goes_on_after_a_true_correction_and_the_repeated_times_are_ambiguous():
+    snapshots = [
+        *bundle("a", 0, 10, bases=[1], times=(9000, 9010)),
+        *bundle("b", 10, 20, "a", times=(9010, 20)),
+        *bundle("c", 20, 30, "b", bases=[21]),
+    ]
+    assert found(snapshots, math.inf) == ("p21", "c", 30)
+    archive = WalArchive(Catalog(snapshots))
+    assert [archive.is_ambiguous(OWN, VOLUME, at_ms) for at_ms in (25, 10**6)] == [True, False]
+
+
+def test_step_back_of_the_clock_keeps_a_bundle_of_its_own():
+    session = SimpleNamespace(cluster="c", since_ms=0)
+    track = SimpleNamespace(files=1, item=SimpleNamespace(volume=VOLUME, name="1"))
+    last = None
+    times = {}
+    for until_ms in (10, 50, 20, 30, 60):
+        last = _extended(session, track, last, replace(MARK, until_ms=until_ms))
+        times[last.id] = (last.at_ms, until_ms)
+    assert list(times.values()) == [(10, 50), (50, 20), (20, 60)]

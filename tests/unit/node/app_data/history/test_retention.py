@@ -149,3 +149,25 @@ def test_doubtful_jump_thins_only_the_snapshots_after_it():
     history = taken_at(MINUTE, 2 * MINUTE, 3 * MINUTE, 9 * DAY, 9 * DAY + MINUTE, 9 * DAY + 2 * MINUTE)
     kept = thinned(history, 9 * DAY + HOUR, 86_400, earliest_ms=4 * MINUTE)
     assert [entry.snapshot.number for entry in kept.entries] == [0, 1, 2, 5]
+
+
+def set_back(history, minutes, writes):
+    for minute in minutes:
+        history = history.with_reading(minute * MINUTE)
+        if minute in writes:
+            history = history.with_entry(snapshot(minute), minute * MINUTE)
+    return history
+
+
+@pytest.mark.parametrize("now", [90, 120, 200])
+def test_time_after_a_true_correction_has_the_data_of_that_time(now):
+    history = set_back(taken_at(10 * MINUTE, 61 * MINUTE, 120 * MINUTE), range(60, now), writes={70, 80})
+    history = thinned(history, now * MINUTE, 86_400).redated(now * MINUTE)
+    assert [history.at(minute * MINUTE).snapshot.number for minute in (30, 65, 75, now)] == [0, 2, 70, 80]
+    assert history.at(75 * MINUTE).instant(75 * MINUTE) == 70 * MINUTE
+    assert [history.is_ambiguous(minute * MINUTE) for minute in (30, 57, 75, 130)] == [False, True, True, False]
+
+
+def test_clock_that_was_behind_for_a_while_hides_no_other_time():
+    history = set_back(taken_at(DAY, DAY + HOUR), range(60, 70), writes={65})
+    assert history.with_reading(2 * DAY).at(DAY + MINUTE).snapshot == snapshot(0)
