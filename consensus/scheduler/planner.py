@@ -87,6 +87,7 @@ class Planner:
         self.fleet = NodeTable()
         self._reviews = ReviewQueue()
         self._reviews_max = reviews_max
+        self._planned_at_ms = WallMs(0)
 
     def plan(
         self,
@@ -100,6 +101,10 @@ class Planner:
         only: Collection[str] | None = None,
     ) -> Plan:
         """Return the next plan; see `make_plan`. A forecast may plan `only` some projects."""
+        if now_ms < self._planned_at_ms:  # the clock was set back, so the times to review services are too far off
+            self._reviews = ReviewQueue()
+        self._planned_at_ms = now_ms
+
         fleet = self.fleet
         fleet.refresh(state, beliefs)
         situation: SchedulingContext = build_context(

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from consensus.state.cluster import FrozenState, ServiceRecord
+from consensus.state.commands.spec_credentials import KEY_PREFIX
 from consensus.state.own_secrets import public_id
 from consensus.state.snapshot import encode_snapshot
 from orca.model.backup import BACKUP_FORMAT, BackupContents, BackupNode, BackupService
@@ -67,7 +68,7 @@ def describe(prepared: PreparedBackup) -> BackupContents:
         epoch=moment.epoch,
         is_confirmed=moment.is_confirmed,
         services=tuple(_service(one) for _, one in sorted(state.services.items())),
-        secrets=tuple(sorted(map(public_id, state.secrets))),
+        secrets=tuple(sorted(public_id(secret) for secret in state.secrets if not secret.startswith(KEY_PREFIX))),
         nodes=tuple(
             BackupNode(name=one.name, labels=one.labels)
             for one in sorted(state.nodes.values(), key=lambda one: one.name)

@@ -19,6 +19,7 @@ import trio
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import Command, DropDataKey, EncryptedEntry, PutAuthority, PutDataKey, ReencryptSecrets
+from consensus.state.commands.spec_credentials import KEY_PREFIX
 from consensus.state.records import SecretRecord
 from node.cluster.pki.data_keys import DataKeys
 from node.cluster.pki.envelope_encryption import DATA_KEY_BYTES
@@ -130,7 +131,9 @@ class KeyRotation:
                     entries=tuple(entries),
                 )
             )
-            count += sum(one.pin.key not in self._state.secret_versions for one in due)
+            count += sum(
+                one.pin.key not in self._state.secret_versions for one in due if not one.id.startswith(KEY_PREFIX)
+            )
         return count
 
     def _stored(self) -> tuple[SecretRecord, ...]:

@@ -98,7 +98,7 @@ class RestoreWorld(FailoverWorld):
     async def _missing_paths(self, paths):
         return [path for path in paths if path in self.lost]
 
-    async def _search_repository(self, wanted, at_ms):
+    async def _search_repository(self, wanted, at_ms, _warn):
         if isinstance(self.stored, Exception):
             raise self.stored
         found = [(one, self.stored[one.origin]) for one in wanted if self.stored.get(one.origin, at_ms + 1) <= at_ms]

@@ -117,3 +117,16 @@ def test_canary_from_the_future_restarts_its_timer():
 def test_log_segment_from_the_future_expires_with_the_next():
     log = [SimpleNamespace(last_ms=at_ms, is_closed=False) for at_ms in (1, YEAR, 2, YEAR, DAY)]
     assert expired([log], HOUR, DAY) == log[:3]
+
+
+async def test_restore_warns_of_a_time_that_occurred_twice():
+    world = await taken_down()
+    history = world.operations.sources.history
+    ask_owner = history.call
+
+    async def ambiguous(node, query):
+        reply = await ask_owner(node, query)
+        return replace(reply, found=replace(reply.found, is_ambiguous=True))
+
+    history.call = ambiguous
+    assert "clock was set back" in str(await world.plan_restore(at_ms=world.deleted_at_ms))

@@ -18,6 +18,7 @@ from node.app_data.backups.destination_checks import is_off_hosts
 from node.app_data.backups.repository.catalog import STATE_FILE, VOLUME, Catalog, Manifest
 from node.app_data.backups.repository.read_only import ReadOnlyRestic
 from node.app_data.backups.repository.restore_plan import restore_items
+from node.app_data.backups.repository.wal_archive import WalArchive
 from node.app_data.backups.thread_streams import CHUNK_BYTES
 from node.store.blobs import BlobStore
 from orca.backup import Backup, read_backup
@@ -77,12 +78,20 @@ async def fetch_state(
             hint=f"this key restores the one of {format_time(usable.at_ms)}: --at {usable.id}" if usable else "",
         )
     _log.info("restoring from the repository", backup=manifest.id, made_at=format_time(manifest.at_ms))
+    warn = options.warn or _log.warning
     if not options.at and manifest.at_ms > (time.time() + _CLOCK_SKEW_S) * 1000:
-        warn = options.warn or _log.warning
         warn(
             f"backup {manifest.id} counts as the latest, but its date {format_time(manifest.at_ms)} is in the future; "
             "if the clock was wrong then, `--at now` selects the latest of the others"
         )
+
+    archive = WalArchive(catalog)
+    writers = archive.with_successors(manifest.writer)
+    end_ms = max((bundle.mark.until_ms for bundle in archive.bundles(writers)), default=None)
+    until_ms = catalog.time_ms(options.at) if options.at else end_ms
+    if until_ms is not None and archive.is_ambiguous(writers, "", until_ms):
+        warn("a database's clock was set back over this time, so it may lack later changes; check its data")
+
     for part in (one for one in manifest.parts if one.kind == VOLUME and one.at_ms < manifest.at_ms):
         _log.warning("a volume's data is older than the backup", volume=part.name, made_at=format_time(part.at_ms))
     for part in (one for one in manifest.parts if one.omissions):

@@ -1,5 +1,7 @@
 """Every kind of run counts toward `overlap`."""
 
+from functools import partial
+
 import pytest
 
 from node.services.cron.schedule_policy import decide, timed_out_runs
@@ -55,8 +57,13 @@ def test_replacement_and_time_limit_spare_hooks_and_other_commands(kind):
     jobs.advance(run := jobs.submit(kind), Phase.RUNNING)
     ended = () if kind in {"hook", "other command"} else (run,)
     assert jobs.ask(decide, 60).removes == ended
-    assert not jobs.ask(timed_out_runs, 599)
-    assert tuple(one.id for one in jobs.ask(timed_out_runs, 600)) == ended
+    timed_out = partial(timed_out_runs, redated={})
+    assert not jobs.ask(timed_out, 599)
+    assert tuple(one.id for one in jobs.ask(timed_out, 600)) == ended
+
+    # After the clock is set back, the timeout begins again.
+    assert not jobs.ask(timed_out, -9000)
+    assert tuple(one.id for one in jobs.ask(timed_out, -8400)) == ended
 
 
 def test_runs_that_are_submitted_together_take_turns_beyond_their_deadline():
