@@ -141,11 +141,6 @@ def grow(results, orca, options):
 def drill(results, orca, options):
     """Deploy everything in one request, update one service, and kill the leader."""
     cluster = orca.cluster
-    if options.favor_voters:
-        for name in cluster.voters(orca.leader):
-            (voter,) = (node for node in cluster.nodes if node.name == name)
-            for thread in Path(f"/proc/{voter.pid}/task").iterdir():
-                os.setpriority(os.PRIO_PROCESS, int(thread.name), -10)
     first_term = orca.client.call("GET", "/v1/quorum")["term"]
 
     began_at = time.monotonic()
@@ -158,7 +153,7 @@ def drill(results, orca, options):
     orca.submit(0, options.replicas, version=2)
     orca.wait_started([0])
     results.add("update", time.monotonic() - began_at)
-    results.add("other elections", orca.client.call("GET", "/v1/quorum")["term"] - first_term)
+    results.add("terms before the kill", orca.client.call("GET", "/v1/quorum")["term"] - first_term)
 
     leader = cluster.wait_leader()
     began_at = time.monotonic()
@@ -168,6 +163,8 @@ def drill(results, orca, options):
     wait_all_ready(cluster, options.services * options.replicas)
     results.add("recovery", time.monotonic() - began_at)
     results.add("other elections", client_of(successor).call("GET", "/v1/quorum")["term"] - first_term - 1)
+    # A split vote uses up a term without electing anyone.
+    results.add("leaders since the start", sum(node.log.count("became leader") for node in cluster.nodes))
 
 
 def wait_all_ready(cluster, count):
@@ -218,7 +215,6 @@ def main():
     parser.add_argument("--replicas", type=int, default=3, help="of each service in the drill")
     parser.add_argument("--watch", type=float, default=20.0, help="the seconds for which an idle cluster is measured")
     parser.add_argument("--nomad", default=shutil.which("nomad"), help="the program to compare with")
-    parser.add_argument("--favor-voters", action="store_true", help="raise their CPU priority, if cores are few")
     options = parser.parse_args()
 
     # In namespaces of its own, all traffic is the cluster's, and no process or mount outlives the run.
