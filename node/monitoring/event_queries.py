@@ -20,6 +20,8 @@ from orca.model.core_api_view import EventsReply, NodeSilence
 from orca.model.event import NodeEvent
 from orca.model.ids import NodeId
 
+MERGED_ON_LOOP_MAX: Final = 1000
+"""More events are merged in a thread. Thirty nodes can send 30,000."""
 POLL_S: Final = 2.0
 """The interval at which a stream checks for new and recovered nodes."""
 BUFFER: Final = 256
@@ -107,8 +109,11 @@ class EventQueries:
             nursery.start_soon(own)
             for node in self.peers.others_for(caller):
                 nursery.start_soon(other, self.peers, node)
-        # In a thread: thirty nodes can send 30,000 events.
-        merged = await trio.to_thread.run_sync(merge_pages, pages.values(), cursor, query.limit)
+
+        if sum(len(page.events) for page in pages.values()) > MERGED_ON_LOOP_MAX:
+            merged = await trio.to_thread.run_sync(merge_pages, pages.values(), cursor, query.limit)
+        else:
+            merged = merge_pages(pages.values(), cursor, query.limit)
         return EventsReply(
             observation=observation,
             # An older node ignores the project filter of a token.
