@@ -66,7 +66,8 @@ def _cut_off_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
     return cut_off
 
 
-def _importance(facts: NodeFacts) -> tuple[int, bool]:
-    """Return how many projects a node sends to standbys, and whether it is the leader."""
+def _importance(facts: NodeFacts) -> tuple[bool, int, bool]:
+    """Return whether a node takes work, how many projects it sends to standbys, and whether it is the leader."""
     reports = () if facts.pool is None else facts.pool.copies.values()
-    return sum(bool(report.following or report.failures) for report in reports), bool(facts.voters)
+    owned = sum(bool(report.following or report.failures) for report in reports)
+    return facts.accepts_work, owned, bool(facts.voters)

@@ -87,3 +87,9 @@ def test_third_node_checks_both_ends_but_not_everyone_whom_a_sick_node_blames():
     nodes = cluster("abcde", b="acde")
     nodes["b"] = replace(nodes["b"], accepts_work=False)
     assert list(LinkHealth("a").due(nodes, {}, 0)) == ["b"]
+
+
+def test_link_to_a_node_that_peers_cannot_dial_does_not_cost_the_other_end():
+    nodes = cluster(a="b")
+    nodes["b"] = replace(nodes["b"], accepts_work=False)
+    assert list(sick_nodes(nodes)) == ["b"]
