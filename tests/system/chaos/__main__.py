@@ -48,7 +48,8 @@ def parse_arguments():
 def passes(seed, arguments, ends_at):
     say(f"seed {seed}")
     with (
-        chaos_cluster(arguments.commit) as cluster,
+        # The history of heavy writes would not fit in memory.
+        chaos_cluster(arguments.commit, is_on_disk=arguments.busy) as cluster,
         Run(cluster, seed, arguments.commit, echo=say, only=arguments.only) as run,
     ):
         try:

@@ -42,9 +42,11 @@ SHOWS_WITHIN_S = 30
 
 
 @contextlib.contextmanager
-def chaos_cluster(commit=""):
+def chaos_cluster(commit="", *, is_on_disk=False):
     """Yield three hosts, each with a disk of its own, that run `commit` or else the working tree."""
-    with powered_off_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as cluster:
+    with powered_off_cluster(
+        [current_docker()] * 3, has_registry=True, has_disks=True, is_on_disk=is_on_disk
+    ) as cluster:
         cluster.provision(cluster.hosts, export_commit(commit) if commit else None)
         for host in cluster.hosts:
             install_wall_clock(host)
@@ -159,7 +161,7 @@ class Run:
         before = epochs()
         with self._reporting():
             while time.monotonic() < ends_at:
-                site.execute("db", "head -c 300M /dev/urandom > /var/lib/mysql/ballast")
+                site.execute("db", "head -c 50M /dev/urandom > /var/lib/mysql/ballast")
                 self._cluster.database(database).sql(BALLAST)
                 self._history.check()
                 assert epochs() == before, "a healthy owner or primary was replaced"
