@@ -36,6 +36,7 @@ from node.mesh.length_prefixed_stream import FrameStream
 from orca.errors import ConflictError, OrcaError
 from orca.model.failover import NO_SNAPSHOT, FailoverSpec, HistorySpec, SnapshotId
 from orca.model.restore import VolumeSource
+from tests.support import host_clock
 
 pytestmark = pytest.mark.medium
 
@@ -487,12 +488,17 @@ async def test_clock_that_jumps_ahead_expires_no_history(directory):
         pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="owner", group=group, has_live=True)
     )
     await store.create()
-    clock = SimpleNamespace()
-    keeper = HistoryKeeper(SimpleNamespace(clock=clock, state=SimpleNamespace(restores={})), store, tuple, lambda: None)
-    year_ms = 365 * 86_400_000
+    host = host_clock.Host()
+    context = SimpleNamespace(clock=host.clock, state=SimpleNamespace(restores={}))
+    keeper = HistoryKeeper(context, store, tuple, lambda: None)
 
-    for number, now_ms in enumerate((10_000, 20_000, 30_000, year_ms, year_ms + 10_000), start=1):
-        clock.wall = lambda: now_ms  # noqa: B023
+    # The jump lasts long enough for the node to follow it.
+    minute, year = host_clock.MINUTE, host_clock.YEAR
+    steps = ((minute, 0), (minute, 0), (minute, 0), (6 * minute, year), (minute, year))
+    for number, (duration_ms, error_ms) in enumerate(steps, start=1):
+        host.run(duration_ms, error_ms)
+        assert host.node_error_ms == error_ms
+        now_ms = host.clock.wall()
         await store.update(lambda record: with_taken(record, SnapshotId(1, number), 0, {}, (), now_ms))  # noqa: B023
         await keeper.maintain()
 

@@ -19,6 +19,7 @@ from selenium.webdriver.common.keys import Keys
 
 from node.alerts.summaries.fact_check import NOTHING
 from node.app_data.pool.prerequisites import missing_prerequisite
+from node.app_data.replication.shipping import HISTORY_CHECK_S
 from orca.client import discover_node, open_client
 from orca.repl.cluster_cache import fetch_state
 from simulations.bench.browser import running_browser
@@ -28,7 +29,7 @@ from tests.support.http_client import fetch
 from tests.support.images import docker, ensure_image, remove_by_label
 from tests.support.local_cluster import Cluster, Peer
 from tests.support.oidc.provider import running_provider, sign_in_browser
-from tests.support.waiting import WaitTimeoutError, until
+from tests.support.waiting import WaitTimeoutError, pause, until
 from tests.system.dashboard import separate_hosts
 from tests.system.dashboard.api_examples import check_examples
 from tests.system.dashboard.page import Page
@@ -664,6 +665,8 @@ class TestLifeOfAProject:
             page.see("dialog [role=alert]", problem)
 
         now = datetime.now(ZoneInfo(ZONE)).replace(microsecond=0)
+        # A plan names the last time up to `now` at which the owner has looked for writes, so let that settle.
+        pause(HISTORY_CHECK_S + 1)
         page.fill("dialog [name=time]", f"{now:%Y-%m-%dT%H:%M:%S}")
         page.click("Show plan", within="dialog")
         check_plan_is_that_of(bed, page, "restore", "shop", "--at", now.isoformat())
