@@ -12,14 +12,23 @@ SETS = {
     "held_out": "simulations.bench.system.incidents.held_out.incidents",
     "everyday": "simulations.bench.system.incidents.everyday.incidents",
     "while_running": "simulations.bench.system.incidents.while_running.incidents",
+    "on_call": "simulations.bench.system.incidents.on_call.incidents",
 }
 
 
 @dataclass(frozen=True)
 class Deploy:
-    """Deploy a service without waiting for the rollout."""
+    """Deploy a service. A harmless deploy `waits` for its rollout before the next step."""
 
     service: Service
+    waits: bool = False
+
+
+@dataclass(frozen=True)
+class Restart:
+    """Restart a service, and wait for the rollout."""
+
+    service: str
 
 
 @dataclass(frozen=True)
@@ -40,7 +49,33 @@ class Exec:
     command: str
 
 
-Step = Deploy | Stop | Remove | Exec
+@dataclass(frozen=True)
+class Outside:
+    """A server that Orca does not know: a plain container, whose `port` is published on Docker's bridge."""
+
+    host: str
+    port: int
+    image: str
+    container_port: int
+    command: tuple[str, ...] = ()
+
+    @property
+    def address(self):
+        return f"{self.host}:{self.port}"
+
+    @property
+    def hosts_entry(self):
+        return f"{self.host}:host-gateway"
+
+
+@dataclass(frozen=True)
+class ExecOutside:
+    """Run a shell command in the incident's outside server."""
+
+    command: str
+
+
+Step = Deploy | Restart | Stop | Remove | Exec | ExecOutside
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,6 +85,8 @@ class Incident:
     `baseline` is deployed in order. `traffic` maps services to a path that must return 200 before the steps, and is
     requested continuously after them. `affected` should be shown as degraded, and defaults to `root`. `proof` is a
     pattern in the logs or events that shows the labelled failure. `forbidden` is a pattern that no summary may contain.
+
+    `truth` and `fixes` are for whoever labels the output: the cause that the alert must name, and what would help.
     """
 
     name: str
@@ -63,6 +100,9 @@ class Incident:
     traffic: Mapping[str, str] | None = None
     forbidden: str = ""
     secrets: Mapping[str, str] | None = None
+    outside: Outside | None = None
+    truth: str = ""
+    fixes: str = ""
 
     @property
     def rolls_back(self):

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 from simulations.bench.system.incidents.bench_node import add_shared_options, bench_node
 from simulations.bench.system.incidents.images import load_images
-from simulations.bench.system.questions.question import load_questions
+from simulations.bench.system.questions.question import SET_MODULES, load_questions
 from simulations.bench.system.questions.scenario import IMAGES, NODE, running_scenario
 
 ANSWER_TIMEOUT_S = 180.0
@@ -15,7 +15,7 @@ ANSWER_TIMEOUT_S = 180.0
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m simulations.bench.system.questions", description=__doc__)
-    add_shared_options(parser, ("development", "held_out"))
+    add_shared_options(parser, SET_MODULES)
     options = parser.parse_args()
     questions = load_questions(options.set)
     load_images(IMAGES)

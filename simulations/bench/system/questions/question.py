@@ -7,6 +7,7 @@ from dataclasses import dataclass
 SET_MODULES = {
     "development": "simulations.bench.system.questions.development",
     "held_out": "simulations.bench.system.questions.held_out",
+    "on_call": "simulations.bench.system.questions.on_call",
 }
 
 DB = r"\b(db|postgres)\b"
@@ -41,6 +42,7 @@ class Question:
     """A question. Patterns ignore case, and apply to the statements' text, without citations.
 
     `earlier` are the conversation's previous questions, oldest first. `must_suggest` may also match a command.
+    `good` tells whoever labels the answer what it must hold.
     """
 
     text: str
@@ -48,6 +50,7 @@ class Question:
     must_not: tuple[str, ...] = ()
     must_suggest: tuple[str, ...] = ()
     earlier: tuple[str, ...] = ()
+    good: str = ""
 
     def problems(self, reply):
         """Return the reasons why an answer is not useful."""
