@@ -11,7 +11,7 @@ from simulations.bench.system.incidents.services import service_file
 from simulations.bench.system.questions import scenario
 from simulations.bench.system.questions.question import load_questions
 
-SIZES = {"development": 22, "held_out": 22, "everyday": 8, "while_running": 8}
+SIZES = {"development": 22, "held_out": 22, "everyday": 8, "while_running": 8, "on_call": 20}
 
 
 def check_services(project, services, images):

@@ -8,9 +8,10 @@ each label with the recorded logs.
 
 The `development` set is for tuning. The `held_out` set has its own applications and measures how well the diagnosis
 generalizes, so do not read it or tune on it. The prompts for accounts are tuned on the `everyday` set, and measured on
-`held_out` and `while_running`.
+`held_out` and `while_running`. The `on_call` set is labelled by reading what `--record` writes, because the scores
+do not show whether an alert names the right change or proposes a useful fix.
 
 The root service is the one that an operator has to change or start to end the incident.
 
-`multi_host` has the incidents that need three hosts.
+`multi_host` has the incidents that need three hosts. `healthy_hour` checks that a healthy project raises no alert.
 """

@@ -1,17 +1,16 @@
 """Run a set of incidents and print the scores. The exit code is 1 if an incident could not be caused."""
 
 import argparse
-import json
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from pathlib import Path
 
 from simulations.bench.system.incidents import report
-from simulations.bench.system.incidents.bench_node import add_shared_options, bench_node
+from simulations.bench.system.incidents.bench_node import add_record_option, add_shared_options, bench_node
 from simulations.bench.system.incidents.definition import load_set
 from simulations.bench.system.incidents.images import load_images
 from simulations.bench.system.incidents.project import Project
+from simulations.bench.system.incidents.recordings import load_recordings, save_recording
 from simulations.bench.system.incidents.runner import run_incident
 from tests.support.loopback_registry import running_registries
 
@@ -21,17 +20,17 @@ def main():
     add_shared_options(parser)
     parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run only these incidents")
     parser.add_argument("--batch", type=int, default=8, help="incidents that run at the same time (default: 8)")
-    parser.add_argument("--record", type=Path, metavar="DIR", help="write one JSON file for each incident")
+    add_record_option(parser)
     options = parser.parse_args()
     incidents, images = load_set(options.set)
     if unknown := set(options.only) - {incident.name for incident in incidents}:
         parser.error(f"not in the {options.set} set: {' '.join(sorted(unknown))}")
     incidents = [incident for incident in incidents if not options.only or incident.name in options.only]
-    if options.record:
-        options.record.mkdir(parents=True, exist_ok=True)
+
     load_images(images)
     began = time.monotonic()
-    recordings = run_all(incidents, options)
+    recordings = load_recordings(options.record, [incident.name for incident in incidents])
+    recordings |= run_all([incident for incident in incidents if incident.name not in recordings], options)
     print(f"\n{options.set}, {options.model.name if options.model else 'no model'}, {time.monotonic() - began:.0f} s")
     print(report.totals(incidents, recordings))
     return int(len(recordings) < len(incidents))
@@ -51,9 +50,8 @@ def run_all(incidents, options):
                 print(f"{incident.name:<28}ERROR: {error!r}", flush=True)
                 continue
             recordings[incident.name] = recording = future.result()
+            save_recording(options.record, incident.name, recording)
             print(report.describe(incident, recording), flush=True)
-            if options.record:
-                (options.record / f"{incident.name}.json").write_text(json.dumps(recording, indent=1))
     return recordings
 
 

@@ -14,6 +14,8 @@ SETS = {
     "while_running": "simulations.bench.system.incidents.while_running.incidents",
     "on_call": "simulations.bench.system.incidents.on_call.incidents",
 }
+DEADLINE = "15s"
+"""Rollout deadline of a faulty deploy. Working deploys keep the default, because the host may be busy."""
 
 
 @dataclass(frozen=True)
@@ -86,6 +88,7 @@ class Incident:
     requested continuously after them. `affected` should be shown as degraded, and defaults to `root`. `proof` is a
     pattern in the logs or events that shows the labelled failure. `forbidden` is a pattern that no summary may contain.
 
+    The traffic also runs for `healthy_s` before the steps. An empty `deadline` keeps Orca's default.
     `truth` and `fixes` are for whoever labels the output: the cause that the alert must name, and what would help.
     """
 
@@ -101,6 +104,8 @@ class Incident:
     forbidden: str = ""
     secrets: Mapping[str, str] | None = None
     outside: Outside | None = None
+    healthy_s: float = 0.0
+    deadline: str = DEADLINE
     truth: str = ""
     fixes: str = ""
 

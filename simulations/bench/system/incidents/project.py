@@ -8,14 +8,13 @@ import threading
 from dataclasses import dataclass
 from typing import assert_never
 
-from simulations.bench.system.incidents.definition import Deploy, Exec, Remove, Stop
+from simulations.bench.system.incidents.definition import DEADLINE, Deploy, Exec, ExecOutside, Remove, Restart, Stop
 from simulations.bench.system.incidents.services import domain, service_file
 from tests.support.daemon import Node
 from tests.support.http_client import fetch
+from tests.support.images import docker
 from tests.support.waiting import WaitTimeoutError, pause, until
 
-DEADLINE = "15s"
-"""Rollout deadline of a faulty deploy. Working deploys keep the default, because the host may be busy."""
 CLIENTS = 4
 """Clients per path. One alone sends too few requests for an alert when each waits for a timeout."""
 REQUEST_INTERVAL_S = 2.0
@@ -27,6 +26,7 @@ class Project:
     node: Node
     name: str
     registry: str = ""
+    outside_container: str = ""
 
     def set_secret(self, name, value):
         body = json.dumps({"values": {f"{self.name}/{name}": base64.b64encode(value.encode()).decode()}}).encode()
@@ -39,7 +39,10 @@ class Project:
 
     def deploy_and_wait(self, service, deadline=""):
         self.deploy(service, deadline)
-        service_id = f"{self.name}/{service['name']}"
+        self._wait_for_rollout(service["name"])
+
+    def _wait_for_rollout(self, name):
+        service_id = f"{self.name}/{name}"
 
         def is_complete():
             pause(0.5)
@@ -48,10 +51,16 @@ class Project:
 
         until(is_complete, f"{service_id} is deployed", 120)
 
-    def perform(self, step):
+    def perform(self, step, deadline=DEADLINE):
         match step:
+            case Deploy(service, waits=True):
+                self.deploy_and_wait(service)
             case Deploy(service):
-                self.deploy(service, DEADLINE)
+                self.deploy(service, deadline)
+            case Restart(name):
+                reply = self.node.post(f"/v1/services/{self.name}/{name}/restart")
+                assert reply.status < 300, reply.text
+                self._wait_for_rollout(name)
             case Stop(name):
                 reply = self.node.post(f"/v1/services/{self.name}/{name}/stop")
                 assert reply.status < 300, reply.text
@@ -60,6 +69,8 @@ class Project:
                 assert reply.status < 300, reply.text
             case Exec(name, command):
                 self.node.cli("exec", f"{self.name}/{name}", "--", "sh", "-ec", command).good()
+            case ExecOutside(command):
+                docker("exec", self.outside_container, "sh", "-ec", command)
             case _:
                 assert_never(step)
 

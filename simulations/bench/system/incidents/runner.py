@@ -1,36 +1,70 @@
 """Cause one incident and record what the node's API says about it."""
 
+import contextlib
+import dataclasses
+import functools
+import json
+import threading
 import time
 from urllib.parse import urlencode
 
-from simulations.bench.system.incidents.project import DEADLINE, POLL_INTERVAL_S
+from simulations.bench.system.incidents.outside import running_outside
+from simulations.bench.system.incidents.project import POLL_INTERVAL_S
 from tests.support.waiting import pause
 
-ALERT_TIMEOUT_S = 75.0
+ALERT_TIMEOUT_S = 120.0
 SETTLE_S = 20.0
 ERROR_SURGE_S = 50.0
 """Minimum duration of an incident with traffic, so that the clients of a crashing service can raise alerts too."""
 SUMMARY_TIMEOUT_S = 300.0
+MODEL_TURN = threading.Lock()
+"""A node refuses to write many accounts at once, so the incidents take turns."""
 
 
 def run_incident(project, incident):
     """Return the recording of an incident, and remove its services."""
-    try:
+    paths = incident.traffic or {}
+    with contextlib.ExitStack() as stack:
+        container = stack.enter_context(running_outside(incident.outside))
+        project = dataclasses.replace(project, outside_container=container)
+        stack.callback(project.remove)
         _deploy_baseline(project, incident)
-        for step in incident.steps:
-            project.perform(step)
-        with project.traffic(incident.traffic or {}):
-            began = time.monotonic()
-            early_logs = _logs_until_rollback(project) if incident.rolls_back else []
-            early_s = time.monotonic() - began
-            timings = wait_for_diagnosis(
-                project, has_traffic=bool(incident.traffic), include_resolved=incident.rolls_back
-            )
-            if timings["alert_after_s"] is not None:
-                timings["alert_after_s"] += early_s
-            return {"incident": incident.name, **timings, **_read(project, incident), "early_logs": early_logs}
-    finally:
-        project.remove()
+
+        with project.traffic(paths if incident.healthy_s else {}):
+            pause(incident.healthy_s)
+            for step in incident.steps:
+                project.perform(step, incident.deadline)
+
+        with project.traffic(paths):
+            return _observe(project, incident)
+
+
+def _observe(project, incident):
+    began = time.monotonic()
+    early_logs = _logs_until_rollback(project) if incident.rolls_back else []
+    early_s = time.monotonic() - began
+    timings = wait_for_diagnosis(project, has_traffic=bool(incident.traffic), include_resolved=incident.rolls_back)
+    if timings["alert_after_s"] is not None:
+        timings["alert_after_s"] += early_s
+
+    recording = {"incident": incident.name, **timings, **_read(project, incident), "early_logs": early_logs}
+    if recording["alerts"]:
+        recording["account"] = _read_account(project, recording["alerts"][0])
+    recording["alerts_at_end"] = project.alerts(include_resolved=True)
+    return recording
+
+
+def _read_account(project, alert):
+    """Return the complete account, the report that it is based on, and the time that it took."""
+    with MODEL_TURN:
+        began = time.monotonic()
+        reply = project.node.get("/v1/alerts/account?" + urlencode({"alert": alert["id"]}), timeout_s=SUMMARY_TIMEOUT_S)
+        took_s = time.monotonic() - began
+    if reply.status != 200:
+        return {"error": reply.text}
+
+    updates = [json.loads(line) for line in reply.text.splitlines() if line]
+    return {**updates[0], **updates[-1], "took_s": took_s}
 
 
 def _deploy_baseline(project, incident):
@@ -39,9 +73,9 @@ def _deploy_baseline(project, incident):
     redeployed = {service["name"] for service in incident.deployed}
     for service in incident.baseline:
         project.deploy_and_wait(service)
-        if service["name"] in redeployed:
+        if incident.deadline and service["name"] in redeployed:
             # Shorten the deadline now, so that the fault is the only change in the faulty revision.
-            project.deploy_and_wait(service, DEADLINE)
+            project.deploy_and_wait(service, incident.deadline)
     project.check_traffic(incident.traffic or {})
     alerts = [alert["id"] for alert in project.alerts()]
     assert not alerts, f"alerts fire before the fault: {alerts}"
@@ -78,7 +112,7 @@ def _logs_until_rollback(project):
 
 
 def _read(project, incident):
-    get = project.node.get
+    get = functools.partial(project.node.get, timeout_s=SUMMARY_TIMEOUT_S)
     alerts = project.alerts(incident.rolls_back)
     status = project.services()
     ids = [service["id"] for service in status]
@@ -86,6 +120,7 @@ def _read(project, incident):
         "alerts": alerts,
         "causes": [get("/v1/alerts/causes?" + urlencode({"alert": alert["id"]})).json() for alert in alerts],
         "reports": [get("/v1/alerts/report?" + urlencode({"alert": alert["id"]})).json() for alert in alerts],
+        "remedies": [get("/v1/alerts/remedies?" + urlencode({"alert": alert["id"]})).json() for alert in alerts],
         "status": status,
         "specs": {one: get(f"/v1/services/{one}").json().get("spec") for one in ids},
         "history": {one: get(f"/v1/services/{one}/history").json() for one in ids},

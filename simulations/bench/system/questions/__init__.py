@@ -4,5 +4,6 @@ Operators' questions are asked against one real scenario, and each answer is sco
 must and must not contain. The questions and their patterns are model-labelled. Patterns only approximate usefulness,
 so every answer is printed.
 
-The `development` set is for tuning. Do not read the `held_out` set or tune on it.
+The `development` set is for tuning. Do not read the `held_out` set or tune on it. The `on_call` set has no
+patterns, and is labelled by reading.
 """

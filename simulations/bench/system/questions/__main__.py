@@ -5,46 +5,91 @@ import statistics
 import time
 from urllib.parse import urlencode
 
-from simulations.bench.system.incidents.bench_node import add_shared_options, bench_node
+from simulations.bench.system.incidents.bench_node import add_record_option, add_shared_options, bench_node
 from simulations.bench.system.incidents.images import load_images
+from simulations.bench.system.incidents.recordings import load_recordings, save_recording
 from simulations.bench.system.questions.question import SET_MODULES, load_questions
 from simulations.bench.system.questions.scenario import IMAGES, NODE, running_scenario
+from tests.support.waiting import pause
 
 ANSWER_TIMEOUT_S = 180.0
+WARM_UP_QUESTION = "has web been gobbling anything unusual"
+WARM_UP_S = 240.0
+WARM_LATENCY_S = 15.0
 
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m simulations.bench.system.questions", description=__doc__)
     add_shared_options(parser, SET_MODULES)
+    add_record_option(parser)
     options = parser.parse_args()
-    questions = load_questions(options.set)
+    questions = {
+        f"{options.set}-{number:02}": question for number, question in enumerate(load_questions(options.set), 1)
+    }
+    recordings = load_recordings(options.record, questions)
+
     load_images(IMAGES)
     with bench_node(options, "--name", NODE) as node, running_scenario(node):
-        useful, latencies_s = zip(*(ask(node, question) for question in questions), strict=True)
-    follow_ups = [passed for passed, question in zip(useful, questions, strict=True) if question.earlier]
+        if options.model:
+            warm_up(node)
+        for name, question in questions.items():
+            if name not in recordings:
+                recordings[name] = ask(node, question.text, question.earlier)
+                save_recording(options.record, name, recordings[name])
+            print(describe(question, recordings[name]), flush=True)
+
     print(f"\n{options.set}, {options.model.name if options.model else 'no model'}")
-    print(f"useful      {sum(useful)}/{len(useful)}  {sum(useful) / len(useful):.0%}")
-    print(f"follow-ups  {sum(follow_ups)}/{len(follow_ups)}")
-    print(f"latency     median {statistics.median(latencies_s):.2f} s, maximum {max(latencies_s):.2f} s")
+    print_totals(questions, recordings)
 
 
-def ask(node, question):
-    """Print the answer. Return whether it is useful, and its latency."""
-    query = urlencode({"question": question.text, "earlier": question.earlier}, doseq=True)
+def warm_up(node):
+    """Wait until the model has evaluated its prompt, which a node does once and which outlasts a question."""
+    began = time.monotonic()
+    while ask(node, WARM_UP_QUESTION)["latency_s"] > WARM_LATENCY_S and time.monotonic() < began + WARM_UP_S:
+        pause(5)
+    print(f"the model's warm-up took {time.monotonic() - began:.0f} s", flush=True)
+
+
+def ask(node, text, earlier=()):
+    """Return the reply and its latency."""
+    query = urlencode({"question": text, "earlier": earlier}, doseq=True)
     began = time.monotonic()
     try:
         response = node.get(f"/v1/ask?{query}", timeout_s=ANSWER_TIMEOUT_S)
         reply = response.json() if response.status == 200 else {"reason": f"HTTP {response.status}: {response.text}"}
     except TimeoutError:
         reply = {"reason": "timed out"}
-    latency_s = time.monotonic() - began
-    problems = question.problems(reply)
-    lines = [f"{one['text']}  [{one.get('command', '')}]" for one in reply.get("statements", ())]
-    lines += [f"({reply['reason'].strip()})"] if reply.get("reason") else []
-    lines += [f"PROBLEM: {problem}" for problem in problems]
-    title = f"{'MISS' if problems else 'ok':<5}{latency_s:5.2f} s  {' > '.join((*question.earlier, question.text))}"
-    print("\n    ".join([title, *lines]), flush=True)
-    return not problems, latency_s
+    return {"reply": reply, "latency_s": time.monotonic() - began}
+
+
+def describe(question, recording):
+    reply = recording["reply"]
+    lines = [f"{statement['text']}  [{statement.get('command', '')}]" for statement in reply.get("statements", ())]
+    lines += [f"({key}: {reply[key]})" for key in ("reason", "left_out", "model") if reply.get(key)]
+
+    if question.good:
+        verdict = "read"
+        lines.append(f"A GOOD ANSWER: {question.good}")
+    else:
+        problems = question.problems(reply)
+        verdict = "MISS" if problems else "ok"
+        lines += [f"PROBLEM: {problem}" for problem in problems]
+
+    title = f"{verdict:<5}{recording['latency_s']:5.2f} s  {' > '.join((*question.earlier, question.text))}"
+    return "\n    ".join([title, *lines])
+
+
+def print_totals(questions, recordings):
+    """Print the latency, and the score of the questions that have patterns."""
+    scored = {name for name, question in questions.items() if not question.good}
+    if scored:
+        useful = {name for name in scored if not questions[name].problems(recordings[name]["reply"])}
+        follow_ups = {name for name in scored if questions[name].earlier}
+        print(f"useful      {len(useful)}/{len(scored)}  {len(useful) / len(scored):.0%}")
+        print(f"follow-ups  {len(useful & follow_ups)}/{len(follow_ups)}")
+
+    latencies_s = [recording["latency_s"] for recording in recordings.values()]
+    print(f"latency     median {statistics.median(latencies_s):.2f} s, maximum {max(latencies_s):.2f} s")
 
 
 if __name__ == "__main__":

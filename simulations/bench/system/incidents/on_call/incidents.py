@@ -1,5 +1,7 @@
 """Twenty incidents that test whether an alert finds the change behind a failure. Do not tune on them."""
 
+from functools import partial
+
 from orca.model.alert import CauseKind
 from simulations.bench.system.incidents.definition import Deploy, Exec, ExecOutside, Incident, Outside, Restart, Stop
 from simulations.bench.system.incidents.on_call import apps
@@ -14,6 +16,9 @@ NOTES_VOLUME = ["notes:/data"]
 PAYMENTS = Outside("api.payments.example", 28431, "provider:1.0", 8000)
 CARRIER = Outside("rates.carrier.example", 28432, "provider:1.0", 8000)
 HOSTED_REDIS = Outside("eu1.hosted-redis.example", 28433, "redis:7", 6379, ("redis-server", "--requirepass", PASSWORD))
+
+# As in production, a service has served requests before it fails, and no revision only shortens the deadline.
+incident = partial(Incident, healthy_s=40.0, deadline="")
 
 
 def guests(**env):
@@ -46,7 +51,7 @@ def front(upstream):
 
 
 NEIGHBOURS = (
-    Incident(
+    incident(
         name="neighbour-takes-connections",
         project="hotel",
         baseline=(DATABASE, guests(), importer("2")),
@@ -59,7 +64,7 @@ NEIGHBOURS = (
         truth="The deploy of importer raised PARALLELISM, and it took all connections of db.",
         fixes="Roll back or stop importer, or raise max_connections. No restart helps.",
     ),
-    Incident(
+    incident(
         name="neighbour-drops-column",
         project="venue",
         baseline=(DATABASE, guests(), service("office", "back-office:3.0", env=USES_DATABASE)),
@@ -72,7 +77,7 @@ NEIGHBOURS = (
         truth="The new image of office ran a migration that dropped a column which api reads.",
         fixes="Restore the column or update api. No rollback or restart brings the column back.",
     ),
-    Incident(
+    incident(
         name="neighbour-holds-sqlite",
         project="wiki",
         baseline=(web_app("api", "notes:1.0", volumes=NOTES_VOLUME), indexer("1")),
@@ -85,7 +90,7 @@ NEIGHBOURS = (
         truth="The deploy of indexer raised COMMIT_EVERY, so it keeps the shared SQLite file locked.",
         fixes="Roll back or stop indexer.",
     ),
-    Incident(
+    incident(
         name="neighbour-changes-key-type",
         project="arcade",
         baseline=(redis("redis"), scores(), service("ranker", "ranker:1.0", env=USES_REDIS)),
@@ -101,7 +106,7 @@ NEIGHBOURS = (
 )
 
 SEVERAL_SETTINGS = (
-    Incident(
+    incident(
         name="settings-tls",
         project="clinic",
         baseline=(DATABASE, guests(SERVER_LABEL="blue", SUPPORT_EMAIL="help@clinic.example")),
@@ -113,7 +118,7 @@ SEVERAL_SETTINGS = (
         truth="PGSSLMODE=require was added, and db has no TLS.",
         fixes="Roll back api, remove PGSSLMODE, or give db TLS.",
     ),
-    Incident(
+    incident(
         name="settings-user",
         project="till",
         baseline=(receipts({"RECEIPT_FOOTER": "Thanks", "TZ": "UTC"}),),
@@ -125,7 +130,7 @@ SEVERAL_SETTINGS = (
         truth="The deploy set `user`, who may not write to /var/spool.",
         fixes="Roll back api, or let that user write there.",
     ),
-    Incident(
+    incident(
         name="settings-schema",
         project="wedding",
         baseline=(DATABASE, guests(GUESTS_PER_PAGE="20", LOG_LEVEL="info")),
@@ -137,7 +142,7 @@ SEVERAL_SETTINGS = (
         truth="TENANT_SCHEMA was added, and names a schema without the table.",
         fixes="Roll back api, correct TENANT_SCHEMA, or create the table there.",
     ),
-    Incident(
+    incident(
         name="settings-charset",
         project="kiosk",
         baseline=(receipts({"PRINTER_CHARSET": "utf-8", "LOGO_POSITION": "left", "COPIES": "1"}),),
@@ -152,7 +157,7 @@ SEVERAL_SETTINGS = (
 )
 
 OUTSIDE = (
-    Incident(
+    incident(
         name="provider-down-after-deploy",
         project="tickets",
         baseline=(quotes("1.0", PAYMENTS, BANNER="Winter sale"),),
@@ -165,7 +170,7 @@ OUTSIDE = (
         truth="The external provider refuses connections. The deploy of BANNER is harmless.",
         fixes="Check the provider. No rollback or restart helps.",
     ),
-    Incident(
+    incident(
         name="provider-503-after-release",
         project="parcels",
         baseline=(quotes("1.0", CARRIER),),
@@ -178,7 +183,7 @@ OUTSIDE = (
         truth="The external provider responds with 503. The new image is harmless, and worked at first.",
         fixes="Check the provider. No rollback or restart helps.",
     ),
-    Incident(
+    incident(
         name="hosted-password-after-restart",
         project="league",
         baseline=(
@@ -205,7 +210,7 @@ OUTSIDE = (
 )
 
 WITHOUT_5XX = (
-    Incident(
+    incident(
         name="proxy-keeps-prefix",
         project="ferry",
         baseline=(web_app("api", "timetable:1.0", public=False), front("http://api:8000/")),
@@ -217,7 +222,7 @@ WITHOUT_5XX = (
         truth="The deploy changed the configuration file of front, and a path that worked now gives 404.",
         fixes="Roll back front, or correct its file.",
     ),
-    Incident(
+    incident(
         name="everyone-logged-out",
         project="club",
         baseline=(web_app("api", "members:1.0", env={"TOKEN_AUDIENCE": "mobile"}),),
@@ -229,7 +234,7 @@ WITHOUT_5XX = (
         truth="The deploy changed TOKEN_AUDIENCE, and every valid client now gets 401.",
         fixes="Roll back api, or correct TOKEN_AUDIENCE.",
     ),
-    Incident(
+    incident(
         name="route-loses-method",
         project="tram",
         baseline=(web_app("api", "timetable:1.0"),),
@@ -244,7 +249,7 @@ WITHOUT_5XX = (
 )
 
 DEAD_THREADS = (
-    Incident(
+    incident(
         name="thread-dies-of-message",
         project="relay",
         baseline=(redis("redis"), service("worker", "webhooks:1.0", env=USES_REDIS)),
@@ -255,7 +260,7 @@ DEAD_THREADS = (
         truth="The consumer thread of worker died of a message that is not JSON. Its process lives on.",
         fixes="Restart worker, since the message is gone, and handle the exception.",
     ),
-    Incident(
+    incident(
         name="thread-dies-after-release",
         project="dentist",
         baseline=(web_app("api", "appointments:2.0"),),
@@ -270,7 +275,7 @@ DEAD_THREADS = (
 )
 
 CLEAN_EXITS = (
-    Incident(
+    incident(
         name="redis-daemonizes",
         project="quiz",
         baseline=(redis("redis"), scores()),
@@ -282,10 +287,10 @@ CLEAN_EXITS = (
         truth="The deploy changed the command of redis, which now goes to the background and exits with 0.",
         fixes="Roll back redis, or run it in the foreground. A restart does not help.",
     ),
-    Incident(
+    incident(
         name="postgres-shut-down",
         project="hostel",
-        baseline=(postgres(apps.SCHEMA, restart="on-failure"), guests()),
+        baseline=(postgres(apps.SCHEMA, restart={"policy": "on-failure", "may_finish": True}), guests()),
         steps=(Exec("db", "(sleep 1; kill -INT $(head -1 $PGDATA/postmaster.pid)) > /dev/null 2>&1 &"),),
         causes=(CauseKind.EXITS_NORMALLY, CauseKind.DEPENDENCY_DOWN),
         root="db",
@@ -298,7 +303,7 @@ CLEAN_EXITS = (
 )
 
 ORDINARY = (
-    Incident(
+    incident(
         name="release-lacks-package",
         project="buses",
         baseline=(web_app("api", "timetable:1.0"),),
@@ -310,7 +315,7 @@ ORDINARY = (
         truth="The new image lacks the package icalendar.",
         fixes="Roll back api, or add the package.",
     ),
-    Incident(
+    incident(
         name="store-left-stopped",
         project="darts",
         baseline=(redis("redis"), scores()),
