@@ -104,6 +104,7 @@ class Incident:
     forbidden: str = ""
     secrets: Mapping[str, str] | None = None
     outside: Outside | None = None
+    shares_volume: bool = False
     healthy_s: float = 0.0
     deadline: str = DEADLINE
     truth: str = ""

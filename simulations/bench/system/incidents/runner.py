@@ -70,6 +70,9 @@ def _read_account(project, alert):
 def _deploy_baseline(project, incident):
     for name, value in (incident.secrets or {}).items():
         project.set_secret(name, value)
+    if incident.shares_volume:
+        project.deploy_together(incident.baseline)
+
     redeployed = {service["name"] for service in incident.deployed}
     for service in incident.baseline:
         project.deploy_and_wait(service)

@@ -80,6 +80,7 @@ NEIGHBOURS = (
     incident(
         name="neighbour-holds-sqlite",
         project="wiki",
+        shares_volume=True,
         baseline=(web_app("api", "notes:1.0", volumes=NOTES_VOLUME), indexer("1")),
         steps=(Deploy(indexer("5000")),),
         causes=(CauseKind.LOCKED,),
@@ -282,7 +283,7 @@ CLEAN_EXITS = (
         steps=(Deploy(redis("redis", "--daemonize", "yes")),),
         causes=(CauseKind.EXITS_NORMALLY,),
         root="redis",
-        proof="daemonize",
+        proof="code 0",
         traffic=LIST,
         truth="The deploy changed the command of redis, which now goes to the background and exits with 0.",
         fixes="Roll back redis, or run it in the foreground. A restart does not help.",
