@@ -3,8 +3,6 @@
 import re
 from typing import Final
 
-LOGGED: Final = " logged: "
-"""Separates the service from the line in a report's log item."""
 _LOG_PREFIX: Final = re.compile(
     r"^(?:\s|\[[^\]]{0,60}\]:?|\d+:[MCSX] \d+ \w+ |\d{4}[-/]\d\d[-/]\d\d[T ]?|\d{4} |\d\d:\d\d:\d\d[\d.,]*Z?|"
     r"(?:UTC|GMT)\b|\d+#\d+:|\*\d+ |[#*] )+"

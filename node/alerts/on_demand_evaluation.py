@@ -14,7 +14,7 @@ from node.alerts.diagnosis.driver import Diagnoser, Situation
 from node.alerts.diagnosis.history import with_kept_diagnosis
 from node.alerts.notifications.channel_management import ChannelService
 from node.alerts.operator_actions import AlertService
-from node.alerts.remedies import remedies_of, why_no_remedy
+from node.alerts.remedies import remedies_of, service_to_fix, why_no_remedy
 from node.alerts.rule_engine import evaluate, service_of
 from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
@@ -149,7 +149,7 @@ class AlertQueries:
         alert = find_alert((await self.evaluate(caller, page)).alerts, named)
 
         found: tuple[Remedy, ...] = ()
-        if (root := alert.root_service or alert.service) is not None:
+        if (root := service_to_fix(alert)) is not None:
             with suppress(NotFoundError):  # the cause may be that it was removed
                 reply = self.services.service(root)
                 found = remedies_of(alert, reply.service, reply.spec, self._rollback_targets(reply.spec, page.events))

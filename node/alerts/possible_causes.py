@@ -108,7 +108,7 @@ _LARGEST_VOLUME: Final = re.compile(r"largest volumes: ([\w.-]+/[\w.-]+) ([\d.]+
 
 def possible_causes(finding: Finding) -> tuple[PossibleCause, ...]:
     """Return between one and `CAUSES_MAX` causes."""
-    found = [*_marker_causes(finding), *_revision_causes(finding), *_common_causes(finding)]
+    found = [*_marker_causes(finding), *_common_causes(finding)]
     unlike: dict[str, PossibleCause] = {}
     for one in found:
         unlike.setdefault(one.cause, one)
@@ -119,22 +119,13 @@ def _cause(cause: str, because: str, command: str) -> PossibleCause:
     return PossibleCause(cause=cause, because=because, command=command)
 
 
-def _revision_causes(finding: Finding) -> list[PossibleCause]:
-    if finding.new_revision is None or finding.new_revision == 1:
-        return []  # the first revision has nothing to roll back to
-    if finding.rule is AlertRule.VOLUME_LOST:
-        return []  # a rollback brings no data back
-    because = f"revision {finding.new_revision} was deployed shortly before"
-    return [_cause("the new revision is faulty", because, f"orca rollback {finding.name}")]
-
-
 def _marker_causes(finding: Finding) -> list[PossibleCause]:
     match finding.rule:
         case AlertRule.CRASH_LOOP | AlertRule.COPY_FAILED:
             return exit_code_causes(finding.name, dict(finding.exit_codes))
         case AlertRule.START_FAILED:
             return start_error_causes(finding.name, finding.words)
-        case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE if finding.new_revision in {None, 1}:
+        case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE:
             return [msgspec.structs.replace(one, kind=_K.OUT_OF_MEMORY) for one in _common_causes(finding)]
         case AlertRule.SLOW_ANSWERS if "got no response" in finding.words:
             text = "it hangs, or waits for a lock or a dependency"

@@ -4,8 +4,8 @@ A *safe* remedy is a reversible change that a user could make. It goes through t
 working replica before its replacement is healthy. It changes the service in which the incident started:
 
 - Start it, if it is a stopped dependency.
-- Roll back to the last completed revision, if the diagnosis blames a newer one, and that leaves the service its data
-  and the protection of it.
+- Roll back to the last completed revision before the change that the diagnosis blames, which may be a neighbour's, if
+  that leaves the service its data and the protection of it. Only a confirmed change is undone without an operator.
 - Double the memory limit, if replicas reach it.
 - Add 50% more replicas, if they reach their CPU limit or fill their request queue.
 - Replace the replicas, if they hang or have used up their files or processes.
@@ -21,18 +21,18 @@ from msgspec.structs import replace
 from node.monitoring.alert_rules import RULES
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, EvidenceKind
 from orca.model.core_api_view import ServiceView
-from orca.model.ids import SpecRevision, display_name
+from orca.model.ids import ServiceId, SpecRevision, display_name
+from orca.model.incident_evidence import ChangeSupport, RecentChange
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import ServiceSpec
 from orca.model.units import Bytes, format_bytes
 
-LATELY_MS: Final = 600_000
-"""An alert that starts within this time after a deploy may be caused by it."""
 MEMORY_BYTES_MAX: Final = 2**36
 REPLICAS_MAX: Final = 100
 _RULES: Final = {action: {spec.rule for spec in RULES if action in spec.remedies} for action in RemedyAction}
 _RESTARTING_RULES: Final = frozenset({AlertRule.CRASH_LOOP, AlertRule.OUT_OF_MEMORY, AlertRule.START_FAILED})
+_ACTIONS: Final = ("orca rollback ", "orca restart ", "orca scale ", "orca start ")
 _LEAKS: Final = frozenset({CauseKind.OPEN_FILES_LIMIT, CauseKind.PROCESS_LIMIT})
 _OUTSIDE_REPLICAS: Final = {
     CauseKind.AUTHENTICATION: "A restart does not help, because new replicas would send the same credentials.",
@@ -44,10 +44,16 @@ _OUTSIDE_REPLICAS: Final = {
 """The causes that outlast any replica, each with the reason why it has no remedy."""
 
 
+def service_to_fix(alert: AlertView) -> ServiceId | None:
+    """Return the service whose change is to be undone, or else the one in which the incident started."""
+    change = _change_to_undo(alert)
+    return change.service if change else alert.root_service or alert.service
+
+
 def remedies_of(
     alert: AlertView, service: ServiceView, spec: ServiceSpec, completed: Collection[SpecRevision]
 ) -> tuple[Remedy, ...]:
-    """Return the remedies, most promising first. `service` is the alert's root service, or else its own.
+    """Return the remedies, most promising first. `service` is the `service_to_fix`.
 
     `completed` lists the fully rolled out revisions to which that service can safely return on its own.
     """
@@ -78,13 +84,19 @@ def why_no_remedy(alert: AlertView) -> str:
     if alert.state is not AlertState.FIRING or alert.is_recovering:
         return "The cause has ended."
 
-    if alert.root_node or alert.service is None:
+    if _command(alert).startswith(_ACTIONS):
+        reason = "Orca cannot tell whether the next step is safe, so it is left to you."
+    elif alert.root_node or alert.service is None:
         reason = "No change to a service can fix this."
-    elif _kind(alert) is CauseKind.OTHER:
-        reason = "Nothing shows that a restart or more replicas would help."
     else:
-        reason = _OUTSIDE_REPLICAS.get(_kind(alert), "A restart or more replicas would not remove the cause.")
+        reason = _OUTSIDE_REPLICAS.get(
+            _kind(alert), "Nothing shows that an action of Orca alone would remove the cause."
+        )
     return f"{reason} {alert.next_step}".rstrip()
+
+
+def _command(alert: AlertView) -> str:
+    return alert.causes[0].command if alert.causes else ""
 
 
 def _kind(alert: AlertView) -> CauseKind:
@@ -118,34 +130,25 @@ def _remedy_of_root(alert: AlertView, root: ServiceView, completed: Collection[S
 
 
 def _rollback(alert: AlertView, service: ServiceView, completed: Collection[SpecRevision]) -> Remedy | None:
-    before = max((revision for revision in completed if revision < service.revision), default=None)
-    if before is None or alert.rule not in _RULES[RemedyAction.ROLLBACK] or service.rollout.is_way_back:
+    change = _change_to_undo(alert)
+    if change is None or change.service != service.id or alert.rule not in _RULES[RemedyAction.ROLLBACK]:
         return None
-    if not _is_deploy_at_fault(alert, service):
+    before = max((revision for revision in completed if revision < change.revision), default=None)
+    if before is None:
         return None
     return Remedy(
         action=RemedyAction.ROLLBACK,
         service=service.id,
-        text=f"roll {display_name(service.id)} back to revision {before}, the last one that was fully rolled out",
-        because=f"the alert started soon after revision {service.revision} was deployed",
+        text=f"roll {display_name(service.id)} back to revision {before}, which was fully rolled out",
+        because=f"the alert started after {change.text}",
         revision=before,
+        needs_operator=change.support is not ChangeSupport.CONFIRMED,
     )
 
 
-def _is_deploy_at_fault(alert: AlertView, service: ServiceView) -> bool:
-    if _kind(alert) in _OUTSIDE_REPLICAS:
-        # A recent deploy may be a coincidence, unless the old revision works beside the one that fails.
-        impact = alert.impact
-        return impact is not None and impact.serving_revision is not None and not impact.failed_share
-    if _has_rule(alert, {AlertRule.ROLLOUT_FAILED}) and alert.service == service.id:
-        return True
-    if not 0 <= alert.since_ms - service.rollout.started_at_ms <= LATELY_MS:
-        return False
-    # Without a known cause, the deploy is the best suspect, unless a log shows what slow requests wait for.
-    if _is_unexplained(alert) or (_kind(alert) is CauseKind.OTHER and alert.rule is not AlertRule.SLOW_ANSWERS):
-        return True
-    # The diagnosis knows what a rollback would not undo, such as a secret that was changed separately.
-    return alert.causes[0].command.startswith("orca rollback ")
+def _change_to_undo(alert: AlertView) -> RecentChange | None:
+    """The diagnosis knows what a rollback would not undo, such as a secret that was changed separately."""
+    return alert.blamed_change if _command(alert).startswith("orca rollback ") else None
 
 
 def _raise_memory(alert: AlertView, service: ServiceView, spec: ServiceSpec) -> Remedy | None:
@@ -190,7 +193,7 @@ def _restart(alert: AlertView, service: ServiceView) -> Remedy | None:
 
     if _kind(alert) in _LEAKS:
         because = "new replicas start below the limit that these have reached; if they leak, they will reach it again"
-    elif _is_unexplained(alert) and alert.rule is AlertRule.UNHEALTHY:
+    elif _is_unexplained(alert) and alert.rule is AlertRule.UNHEALTHY and alert.blamed_change is None:
         because = "they are running but not responding correctly"
     else:
         return None

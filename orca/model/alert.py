@@ -17,7 +17,7 @@ from orca.model.ids import (
     SpecRevision,
     split_service_id,
 )
-from orca.model.incident_evidence import CitedSentence, ReportItem
+from orca.model.incident_evidence import CitedSentence, RecentChange, ReportItem
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.units import WallMs
 
@@ -157,11 +157,17 @@ class EvidenceKind(OpenEnum):
     LIMIT = "limit"
 
 
-class Evidence(msgspec.Struct, frozen=True, kw_only=True):
-    """One observation behind a diagnosis. `text` may quote program output, without known secrets."""
+class Evidence(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One observation behind a diagnosis. `text` may quote program output, without known secrets.
+
+    A log entry has its `line` and the service that it was `logged_by`. With `is_gap`, it says what could not be read.
+    """
 
     kind: EvidenceKind
     text: str
+    logged_by: str = ""
+    line: str = ""
+    is_gap: bool = False
 
 
 class TimelineEntry(msgspec.Struct, frozen=True, kw_only=True):
@@ -181,8 +187,8 @@ class SummaryAuthor(enum.Enum):
 class AlertSummary(msgspec.Struct, frozen=True, kw_only=True):
     """Two sentences: what broke and its likely cause, then the next step.
 
-    `model` names the language model that chose a log line to follow them. For a template, `note` says why a model that
-    was needed added nothing, and `is_pending` means that it is still reading the log.
+    `model` names the language model that chose a log line or a change to follow them. For a template, `note` says why
+    a model that was needed added nothing, and `is_pending` means that it is still reading the log.
     """
 
     text: str
@@ -290,6 +296,7 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     its disk or its network failed, in the node named `root_node`. `affected` are the services that fail because of it,
     and `timeline` is oldest first. `is_recovering` means that the cause has ended and only its symptoms remain.
     `impact` is null if the alert is resolved or no effect on users is known. `next_step` is the summary's advice.
+    `changes` are the recent ones in the project, the most suspect first. `failure` is the decisive error or symptom.
 
     `output` (replica log lines, most relevant first), `ranking` and `prose` appear only in `GET /v1/alerts/causes`.
     """
@@ -327,6 +334,13 @@ class AlertView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_recovering: bool = False
     impact: AlertImpact | None = None
     next_step: str = ""
+    changes: tuple[RecentChange, ...] = ()
+    failure: str = ""
+
+    @property
+    def blamed_change(self) -> RecentChange | None:
+        """The change that the evidence points to."""
+        return next((change for change in self.changes if change.is_blamed), None)
 
     @property
     def services(self) -> tuple[ServiceId, ...]:

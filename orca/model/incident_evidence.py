@@ -2,8 +2,35 @@
 
 import msgspec
 
+from orca.model.ids import ServiceId, SpecRevision
 from orca.model.open_enum import OpenEnum
 from orca.model.units import WallMs
+
+
+class ChangeSupport(OpenEnum):
+    """How strongly the evidence ties a change to a failure, strongest first. No model has a say in it."""
+
+    CONFIRMED = "confirmed"
+    LIKELY = "likely"
+    POSSIBLE = "possible"
+    UNRELATED = "unrelated"
+
+
+class RecentChange(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A field that changed before an alert. `shared` is what its service has in common with the failing one."""
+
+    service: ServiceId
+    revision: SpecRevision
+    at_ms: WallMs
+    key: str
+    text: str
+    support: ChangeSupport
+    shared: str = ""
+
+    @property
+    def is_blamed(self) -> bool:
+        """Whether more than its time speaks against it."""
+        return self.support in {ChangeSupport.CONFIRMED, ChangeSupport.LIKELY}
 
 
 class ReportSection(OpenEnum):
@@ -22,12 +49,18 @@ class ReportSection(OpenEnum):
 
 
 class ReportItem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One piece of evidence. Numbers start at 1 and hold only within one report. `text` may quote program output."""
+    """One piece of evidence. Numbers start at 1 and hold only within one report. `text` may quote program output.
+
+    A log item has its `line` and the service that it was `logged_by`. A changed field has its `support`.
+    """
 
     number: int
     section: ReportSection
     text: str
     at_ms: WallMs | None = None
+    logged_by: str = ""
+    line: str = ""
+    support: ChangeSupport | None = None
 
 
 class CitedSentence(msgspec.Struct, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ class IncidentReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
     `gaps` say what could not be read. Log lines never contain their replica's secrets; `is_fully_redacted` means that
     the node could also remove every other secret of the projects. `markdown` is the same report as a document.
+    `failure` is as in `AlertView`.
     """
 
     alert: str
@@ -24,6 +25,7 @@ class IncidentReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     causes: tuple[PossibleCause, ...] = ()
     gaps: tuple[str, ...] = ()
     markdown: str = ""
+    failure: str = ""
 
 
 class AccountUpdate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -9,8 +9,9 @@ replicas, listening sockets, limits, recent changes, and the same for the servic
 3. `log_analysis.py` picks the decisive line in the `log_window.py`, and matches it against `cause_catalog.py`.
 4. `dependency_causes.py` decides whether another service is at fault, and `root_cause.py` follows such links.
    `attribution.py` decides whether a line concerns this service and time, or is only a guess.
-5. `incident_grouping.py` and `host_incidents.py` merge the alerts of one incident into one.
-6. `summary_parts.py` and `timeline.py` describe it.
+5. `change_causes.py` weighs the recent changes in the project against that result.
+6. `incident_grouping.py` and `host_incidents.py` merge the alerts of one incident into one.
+7. `summary_parts.py` and `timeline.py` describe it.
 
 `driver.py` is the only source of diagnoses for the API, status, `orca ask` and notifications. It examines only the
 projects that the reader may see. Log lines are untrusted: they are redacted, quoted, and can only select among fixed

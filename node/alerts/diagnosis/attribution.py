@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.log_analysis import Line, is_exception
 from node.alerts.diagnosis.observations import AFTERMATH_MS, SLOW_RULES, Observation
 from node.alerts.diagnosis.server_limits import server_limit
-from node.core.service_references import dependencies_of
+from node.core.service_references import addresses_in, dependencies_of, serves, service_named
 from orca.model.alert import CauseKind
 from orca.model.spec import ContainerImage, ServiceSpec
 
@@ -27,6 +27,12 @@ _DELAYS: Final = frozenset(
     }
 )
 """Faults that make requests wait. The others make them fail."""
+SERVER_ERROR: Final = re.compile(
+    r"(?i)\b(?:error|status|returned|answered|code|http)\W{1,3}5\d\d\b|\b5\d\d server error"
+)
+_OF_CALLS: Final = frozenset(
+    {_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.TIMEOUT, _K.CERTIFICATE, _K.AUTHENTICATION, _K.CONNECTION_LIMIT}
+)
 _QUOTED: Final = re.compile(r"""["']([\w-]+)["']""")
 _WORD: Final = re.compile(r"[\w-]+")
 
@@ -37,6 +43,29 @@ def is_tied(seen: Observation, kind: CauseKind | None) -> bool:
         return False
     has_stopped = not seen.failures and 0 < seen.logged_ms < seen.now_ms - AFTERMATH_MS
     return not (has_stopped or any(one.is_background for one in seen.lines[:1]))
+
+
+def outside_error(seen: Observation, specs: Sequence[ServiceSpec]) -> str:
+    """Return the best line, or one just before it, if it reports a failed call to a server outside the cluster."""
+    for line in (*seen.lines[:1], *(line for line in seen.lines if line.is_lead_up)):
+        has_failed = any(match.is_strong and match.cause.kind in _OF_CALLS for match in line.matches)
+        addresses = addresses_in(line.text)
+        if not addresses or line.is_background or not (has_failed or SERVER_ERROR.search(line.text)):
+            continue
+
+        address = addresses[0]
+        if address.is_numeric:
+            # A proxy logs the address that a service's name resolved to.
+            is_inside = address.is_loopback or any(_may_serve(spec, address.port, seen) for spec in specs)
+        else:
+            is_inside = "." not in address.host or address.host.endswith(".orca.internal")
+        if not is_inside and service_named(address.host, specs) is None:
+            return line.text
+    return ""
+
+
+def _may_serve(spec: ServiceSpec, port: int | None, client: Observation) -> bool:
+    return serves(spec, port) or (not spec.ports and spec.id in client.dependencies)
 
 
 def is_only_client(line: str, client: Observation, server: Observation, specs: Sequence[ServiceSpec]) -> bool:

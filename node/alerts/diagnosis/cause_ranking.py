@@ -1,6 +1,7 @@
 """Turn the decisive log lines of a service into possible causes. No I/O."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -36,6 +37,8 @@ def log_causes(name: str, lines: Sequence[Line], *, has_exited: bool = False) ->
     """
     if not lines or lines[0].weight < SUSPECT_WEIGHT:
         return LogCauses()
+    if not has_exited:
+        lines = sorted(lines, key=partial(_is_reason_for, lines[0]), reverse=True)
     best = lines[0]
     is_clear = bool(best.matches) and best.matches[0].is_strong
     if best.weight == SUSPECT_WEIGHT and not (is_clear or has_exited):
@@ -58,6 +61,16 @@ def log_causes(name: str, lines: Sequence[Line], *, has_exited: bool = False) ->
         is_error=is_clear or best.weight >= ERROR_WEIGHT,
         by=RankedBy.WORDS if matches else RankedBy.RULES,
     )
+
+
+def _is_reason_for(error: Line, line: Line) -> bool:
+    """Return whether `line` names a known cause before each occurrence of an `error` that names none."""
+    is_paired = line.is_lead_up and line.repeats > 1 and abs(line.repeats - error.repeats) <= 1
+    return is_paired and _names_cause(line) and not _names_cause(error)
+
+
+def _names_cause(line: Line) -> bool:
+    return any(match.is_strong and match.cause.kind is not CauseKind.APPLICATION_ERROR for match in line.matches)
 
 
 def _cause(cause: OutputCause, because: str, name: str) -> PossibleCause:

@@ -14,6 +14,7 @@ from node.workloads.stale_status import known_nodes, mark_services
 from orca.model.connectivity import network_id
 from orca.model.core_api_view import RolloutState, ServiceView
 from orca.model.ids import NodeId, ServiceId
+from orca.model.job_derivation import is_run
 from orca.model.member_view import MemberView
 from orca.model.node import NodeFacts
 from orca.model.secrets import find_secret, secrets_of
@@ -75,6 +76,13 @@ class ClusterReader:
         deploy = (record.spec.project, record.current.at_ms)
         released = (other for other in state.services.values() if (other.spec.project, other.current.at_ms) == deploy)
         return rollback_scope(state, record) if all(map(_may_roll_back, released)) else ""
+
+    def changed_since(self, specs: Collection[ServiceSpec], since_ms: int) -> list[ServiceSpec]:
+        """Return those of `specs` that got a revision since then, the latest first. A run is not a change."""
+        records = self.state().services
+        times = {spec.id: records[spec.id].current.at_ms for spec in specs if spec.id in records and not is_run(spec)}
+        changed = [spec for spec in specs if spec.id in times and times[spec.id] >= since_ms]
+        return sorted(changed, key=lambda spec: -times[spec.id])
 
     def recovery(self, service: ServiceId) -> str:
         """Return how to bring back a service whose data is unreachable or lost; empty for any other."""

@@ -1,6 +1,6 @@
 """Gather the observations of services and their dependencies, and cache those that need other nodes."""
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -10,6 +10,7 @@ import trio
 
 from node.alerts.diagnosis.busy_hosts import BusyHosts, ReadSeries
 from node.alerts.diagnosis.cluster_reader import ClusterReader
+from node.alerts.diagnosis.evidence import RECENT_MS
 from node.alerts.diagnosis.host_causes import stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.host_incidents import Stranded
@@ -157,6 +158,19 @@ class Collector:
             used = (one for seen in round_.observed.values() for one in seen.dependencies)
             level = [one for one in dict.fromkeys(used) if one not in round_.observed]
 
+    def changed_services(self, specs: Sequence[ServiceSpec], since_ms: int) -> Iterator[Observation]:
+        """Yield those of a project's `specs` that changed around `since_ms`. Reads nothing from other nodes."""
+        for spec in self.cluster.changed_since(specs, since_ms - RECENT_MS)[:READS_MAX]:
+            yield Observation(
+                view=self._services.service(spec.id).service,
+                spec=spec,
+                since_ms=since_ms,
+                revisions=self._services.history(spec.id).revisions,
+                dependencies=dependencies_of(spec, specs, (), ()),
+                secrets=tuple(self.cluster.secret_changes(spec)),
+                rollback_scope=self.cluster.rollback_scope(spec.id),
+            )
+
     async def stranded(self, faults: Sequence[HostFault]) -> Stranded:
         """Return the services that the faults with an alert keep from running. Reads nothing from other nodes."""
         current = [one for one in faults if one.alert and one.stops_replicas and one.until_ms is None]
@@ -246,7 +260,7 @@ class Collector:
             secrets=tuple(self.cluster.secret_changes(reply.spec)),
             onset_ms=began_ms,
             until_ms=until_ms,
-            rollback_scope=None if is_well else self.cluster.rollback_scope(service),
+            rollback_scope=self.cluster.rollback_scope(service),
             now_ms=round_.now_ms if alert is None or alert.resolved_at_ms is None else alert.last_ms,
         )
 
@@ -385,6 +399,9 @@ def _best_lines(seen: Observation, logs: Mapping[AllocationId, Sequence[LogRecor
         earlier = None if seen.failures else [one.text for one in records if one.at_ms < normal_ms]
         lines = informative_lines((one.text for one in recent), earlier)
         lines = tuple(one for one in lines if seen.rule is not None or not one.is_background)
+        if lines and lines[0].weight >= ERROR_WEIGHT and not lines[0].is_background:
+            times = (one.at_ms for one in recent if is_same_message(one.text, recent[lines[0].index].text))
+            lines = (msgspec.structs.replace(lines[0], first_ms=min(times)), *lines[1:])
         if lines:
             found.append((lines, recent[lines[0].index].at_ms if lines[0].weight >= ERROR_WEIGHT else 0))
     return max(found, key=lambda one: one[0][0].score, default=((), 0))

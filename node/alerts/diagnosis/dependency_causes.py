@@ -7,12 +7,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.attribution import OF_CLIENT, is_only_client
+from node.alerts.diagnosis.attribution import OF_CLIENT, SERVER_ERROR, is_only_client, outside_error
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
+from node.alerts.diagnosis.changed_fields import governs, is_program
 from node.alerts.diagnosis.evidence import (
     changed_ms,
     dependency_evidence,
     evidence_of,
+    suspect_revision,
 )
 from node.alerts.diagnosis.host_causes import FOLLOW_MS
 from node.alerts.diagnosis.log_analysis import is_exception
@@ -27,11 +29,8 @@ from orca.model.alert import CauseKind, PossibleCause, RankedBy
 from orca.model.ids import ServiceName, display_name, service_id
 
 _K = CauseKind
-_SERVER_ERROR: Final = re.compile(
-    r"(?i)\b(?:error|status|returned|answered|code|http)\W{1,3}5\d\d\b|\b5\d\d server error"
-)
 _OF_SERVER: Final = re.compile(
-    rf"{_SERVER_ERROR.pattern}|\b(?:error|status|returned|answered|code|http)\W{{1,3}}429\b|too many requests|"
+    rf"{SERVER_ERROR.pattern}|\b(?:error|status|returned|answered|code|http)\W{{1,3}}429\b|too many requests|"
     r"certificate has expired|cert_has_expired"
 )
 """What a client reports about the state of its server."""
@@ -101,7 +100,9 @@ class DependencyCheck:
         server = servers[0] if servers else seen
         text = f"{'it' if servers else 'its database'} {limit.state}"
         is_new = seen.view.revision > 1 and changed_ms(seen) > max(changed_ms(server), seen.since_ms - FOLLOW_MS)
-        if is_new and limit.kind is _K.CONNECTION_LIMIT:
+        revision = suspect_revision(seen)
+        fields = revision.fields if revision is not None and is_new else ()
+        if limit.kind is _K.CONNECTION_LIMIT and any(is_program(it) or governs(it, [limit.kind]) for it in fields):
             server, text = seen, f"its new revision holds too many connections, and its database {limit.state}"
         command = f"orca export {server.name}"
         cause = PossibleCause(cause=text, because="the server's error says so", command=command, kind=limit.kind)
@@ -122,7 +123,7 @@ class DependencyCheck:
         if logs.kind in CONNECTION_ERRORS:  # a server that rejects a client may also close the connection
             reasons = (log_causes(seen.name, [one]) for one in seen.lines)
             logs = next((one for one in reasons if one.is_clear and one.kind in _OF_CONTRACT), logs)
-        if seen.rule is None and not logs.is_error:
+        if (seen.rule is None and not logs.is_error) or outside_error(seen, self._project.specs):
             return None
         effect = f", and now rejects the credentials of {seen.name}" if logs.kind is _K.AUTHENTICATION else ""
         cause = PossibleCause(
@@ -144,7 +145,7 @@ class DependencyCheck:
         line = self._logs.line
         for used in candidates if not self._seen.has_exited else ():
             is_named = any(service_named(one.host, [used.spec]) for one in addresses_in(line))
-            is_passed_on = not self._logs.is_error or is_named or _SERVER_ERROR.search(line)
+            is_passed_on = not self._logs.is_error or is_named or SERVER_ERROR.search(line)
             if is_passed_on and log_causes(used.name, used.lines).is_error and not used.is_shielded:
                 return self._logged_by(used, self._diagnosis_of(used))
         return None
@@ -225,7 +226,7 @@ class DependencyCheck:
         line, logs = self._logs.line, self._logs
         is_reported = logs.is_error and (
             logs.kind in CONNECTION_ERRORS
-            or _SERVER_ERROR.search(line)
+            or SERVER_ERROR.search(line)
             or is_server_of(line, used.spec)
             or any(service_named(one.host, [used.spec]) for one in addresses_in(line))
         )

@@ -22,7 +22,7 @@ from node.alerts.diagnosis.incident_grouping import (
     with_diagnosis,
 )
 from node.alerts.diagnosis.observations import TRAFFIC_RULES, Observation
-from node.alerts.diagnosis.result import Diagnosis, Project, with_safe_rollback
+from node.alerts.diagnosis.result import Diagnosis, Project
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief, service_brief, unread_note
 from node.alerts.diagnosis.timeline import timeline_of
@@ -92,7 +92,7 @@ class Diagnoser:
         visible = [one for one in situation.alerts if not projects or not one.projects.isdisjoint(projects)]
         if all(one.state is AlertState.RESOLVED for one in visible):
             return tuple(visible)
-        merged = [self._with_safe_causes(alert) for alert in merge_by_service(visible)]
+        merged = merge_by_service(visible)
         current = current_alerts(merged)
         found = await self._findings(tuple(current), current, situation)
         by_alert = {current[service].id: one for service, one in found.diagnoses.items()}
@@ -148,13 +148,6 @@ class Diagnoser:
         nodes = [host.node for host in self._collector.cluster.hosts(now_ms) if host.gone_since_ms is None]
         return await self._traffic.read(tuple(services), nodes, now_ms)
 
-    def _with_safe_causes(self, alert: AlertView) -> AlertView:
-        """The causes of a rule come from events alone, which do not show what a rollback would undo."""
-        if alert.service is None or alert.state is not AlertState.FIRING:
-            return alert
-        name, scope = display_name(alert.service), self._collector.cluster.rollback_scope(alert.service)
-        return replace(alert, causes=tuple(with_safe_rollback(cause, name, scope) for cause in alert.causes))
-
     def _with_recovery(self, alert: AlertView) -> AlertView:
         """Add the commands that end the outage of the alert's services to its summary."""
         advice = list(dict.fromkeys(filter(None, map(self._recovery, alert.services))))
@@ -190,7 +183,11 @@ class Diagnoser:
             if name not in projects:
                 specs = tuple(self._services.project_specs(name))
                 names = tuple(one.name for one in specs)
-                projects[name] = Project(observed=observed, names=names, specs=specs, removed=removed, faults=faults)
+                since_ms = min(seen.since_ms for seen in observed.values() if seen.view.project == name)
+                changed = tuple(self._collector.changed_services(specs, since_ms))
+                projects[name] = Project(
+                    observed=observed, names=names, specs=specs, removed=removed, faults=faults, changed=changed
+                )
             diagnoses[service] = diagnose(service, projects[name])
             await trio.lowlevel.checkpoint()
         return _Findings({one.id: one for one in situation.alerts}, events, faults, observed, diagnoses)
@@ -206,6 +203,7 @@ def _completed(alert: AlertView, diagnosis: Diagnosis | None, found: _Findings) 
     return replace(
         alert,
         next_step=f"{brief.next_step}.",
+        failure=brief.log or next(iter(alert.quotes), ""),
         evidence=_with_measurements(alert),
         summary=AlertSummary(text=text, by=SummaryAuthor.TEMPLATE),
         timeline=timeline_of(alert, found.alerts, faults, found.observed, found.events),

@@ -3,10 +3,11 @@
 import re
 from typing import Final
 
+from node.alerts.diagnosis.changed_fields import describe_field, is_inert
 from node.alerts.diagnosis.observations import Observation, SecretChange
 from node.core.redaction import quotable, quotable_actor
 from orca.model.alert import CauseKind, Evidence, EvidenceKind
-from orca.model.core_api_view import FieldChange, RevisionView
+from orca.model.core_api_view import RevisionView
 from orca.model.event import EventKind
 from orca.model.failure_hints import split_hint
 from orca.model.spec import ContainerImage, MountKind
@@ -15,19 +16,19 @@ from orca.model.units import format_bytes, format_cpu
 RECENT_MS: Final = 600_000
 """A revision this much older than the alert is not suspected."""
 FIELDS_MAX: Final = 4
-VALUE_CHARACTERS_MAX: Final = 60
-UNREAD: Final = " could not be read: "
-"""Marks the evidence that says why a log is missing."""
 FULL_SHARE: Final = 0.05
 """With less free space than this, a mount explains a write that failed for lack of space."""
-_SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential", re.IGNORECASE)
 _RETRY: Final = re.compile(r"; retrying (?:now|in .*)$")
 _LIMITS: Final = frozenset({CauseKind.OUT_OF_MEMORY, CauseKind.CPU_LIMIT, CauseKind.PROCESS_LIMIT})
 
 
 def evidence_of(seen: Observation, line: str, kind: CauseKind | None) -> list[Evidence]:
     """Return the evidence for a cause of `kind` in one service, most decisive first."""
-    found = [Evidence(kind=EvidenceKind.LOG, text=f"{seen.name} logged: {line}")] if line else []
+    found = [log_evidence(seen.name, line)] if line else []
+    if line and not seen.failures:  # before a crash there are mostly start-up messages, which only a report can sift
+        found += [
+            log_evidence(seen.name, other.text) for other in seen.lines if other.is_lead_up and other.text != line
+        ]
     if seen.failures:
         last = seen.failures[-1]
         source = EvidenceKind.HEALTH_CHECK if last.kind is EventKind.ALLOCATION_UNHEALTHY else EvidenceKind.RUNTIME
@@ -46,6 +47,11 @@ def evidence_of(seen: Observation, line: str, kind: CauseKind | None) -> list[Ev
     if kind in _LIMITS:
         found.append(Evidence(kind=EvidenceKind.LIMIT, text=_describe_limits(seen)))
     return found
+
+
+def log_evidence(name: str, line: str) -> Evidence:
+    """Return the evidence that service `name` logged `line`."""
+    return Evidence(kind=EvidenceKind.LOG, text=f"{name} logged: {line}", logged_by=name, line=line)
 
 
 def full_mount(seen: Observation) -> str:
@@ -89,26 +95,17 @@ def recent_secrets(seen: Observation) -> list[SecretChange]:
 
 def changed_ms(seen: Observation) -> int:
     """Return when the service's code or settings last changed before the alert, or 0."""
-    revisions = (one for one in seen.revisions if one.revision == 1 or any(it.key != "replicas" for it in one.fields))
+    revisions = (one for one in seen.revisions if one.revision == 1 or not all(map(is_inert, one.fields)))
     times = (*(one.created_at_ms for one in revisions), *(one.at_ms for one in seen.secrets))
     return max((one for one in times if one <= seen.since_ms), default=0)
 
 
 def describe_revision(name: str, revision: RevisionView) -> str:
     """Describe the fields that a revision changed, without values that may be secret."""
-    changes = [_describe_change(one) for one in revision.fields[:FIELDS_MAX]]
+    changes = [describe_field(one) for one in revision.fields[:FIELDS_MAX]]
     more = len(revision.fields) - FIELDS_MAX
     rest = f", and {more} more" if more > 0 else ""
     return f"revision {revision.revision} of {name} {', '.join(changes)}{rest}"
-
-
-def _describe_change(change: FieldChange) -> str:
-    key, before, after = map(quotable, (change.key, change.before, change.after))
-    if not after:
-        return f"removed {key}"
-    if _SENSITIVE.search(f"{key} {before} {after}") or max(len(before), len(after)) > VALUE_CHARACTERS_MAX:
-        return f"{'changed' if before else 'set'} {key}"
-    return f"changed {key} from {before} to {after}" if before else f"set {key} to {after}"
 
 
 def _describe_limits(seen: Observation) -> str:

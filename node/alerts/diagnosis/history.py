@@ -9,7 +9,6 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.evidence import UNREAD
 from node.core.wakeup import Wakeup
 from orca.atomic_files import replace_file
 from orca.model.alert import AlertState, AlertView, CauseKind, SummaryAuthor
@@ -82,6 +81,8 @@ def with_kept_diagnosis(alert: AlertView, kept: Sequence[AlertView]) -> AlertVie
         root_node=best.root_node,
         affected=best.affected,
         timeline=best.timeline,
+        changes=best.changes,
+        failure=best.failure,
         output=best.output,
         ranking=best.ranking,
     )
@@ -91,7 +92,7 @@ def _worth(alert: AlertView) -> tuple[int, ...]:
     is_known = any(one.kind is not CauseKind.OTHER for one in alert.causes[:1])
     is_written = alert.summary is not None and alert.summary.by is SummaryAuthor.MODEL
     size = len(alert.affected) + len(alert.stands_for)
-    has_all_logs = not any(UNREAD in item.text for item in alert.evidence)
+    has_all_logs = not any(item.is_gap for item in alert.evidence)
     return is_known, bool(alert.root_node), size, not alert.is_recovering, has_all_logs, len(alert.evidence), is_written
 
 

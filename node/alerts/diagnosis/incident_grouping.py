@@ -89,7 +89,7 @@ def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
     fault = diagnosis.fault
     # The ID of a run's alert names its scheduled service.
     root = service_of(alert.id) or diagnosis.root if diagnosis.root == alert.service else diagnosis.root
-    if diagnosis.root != alert.service and fault is None:
+    if diagnosis.root != alert.service and fault is None and not diagnosis.is_of_neighbour:
         causes = [_of_dependency(one, display_name(diagnosis.root)) for one in causes]
     if not (causes and diagnosis.is_clear):
         causes += alert.causes
@@ -103,6 +103,7 @@ def with_diagnosis(alert: AlertView, diagnosis: Diagnosis) -> AlertView:
         root_service=root if fault is None else None,
         root_node="" if fault is None else fault.host.name,
         affected=diagnosis.affected if fault is None else (diagnosis.root, *reversed(diagnosis.affected)),
+        changes=diagnosis.changes,
         is_recovering=diagnosis.is_recovering,
     )
 

@@ -17,12 +17,14 @@ import msgspec
 
 from node.alerts.diagnosis.cause_catalog import CATALOG, OutputCause
 from node.alerts.diagnosis.structured_logs import plain_line
+from node.alerts.log_message import is_message
 from node.core.redaction import READ_CHARACTERS_MAX, quotable
 from orca.model.alert import CauseKind
 
 LINES_MAX: Final = 300
 """Only the newest lines are examined."""
 INFORMATIVE_MAX: Final = 8
+LEAD_UP_MAX: Final = 2
 SUSPECT_WEIGHT: Final = 0.55
 """Lines with a lower weight explain no failure, whatever they match."""
 ERROR_WEIGHT: Final = 0.9
@@ -109,6 +111,10 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     """The position of its last occurrence, counted from the end."""
     is_background: bool = False
     repeats: int = 1
+    is_lead_up: bool = False
+    """Whether it is a new message that came just before the best line."""
+    first_ms: int = 0
+    """When it first occurred, if it is the best line and a new error."""
 
 
 def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None) -> tuple[Line, ...]:
@@ -150,7 +156,25 @@ def informative_lines(texts: Iterable[str], earlier: Iterable[str] | None = None
         )
         if weight >= ERROR_WEIGHT:
             age *= _AGE_FACTOR
-    return tuple(sorted(found.values(), key=lambda one: -one.score)[:INFORMATIVE_MAX])
+    return _with_lead_up(sorted(found.values(), key=lambda one: -one.score), newest)
+
+
+def _with_lead_up(ranked: Sequence[Line], texts: Sequence[str]) -> tuple[Line, ...]:
+    """Return the best lines, and the messages before the error. They may say why it came, however low their level."""
+    if not ranked or ranked[0].weight < ERROR_WEIGHT:
+        return tuple(ranked[:INFORMATIVE_MAX])
+
+    earlier = texts[: ranked[0].index]
+    messages = [text for text in earlier if is_message(text) and not (is_stack_frame(text) or is_aftermath(text))]
+    lead_up = [quotable(text) for text in messages[-LEAD_UP_MAX:]]
+
+    kept = [ranked[0]]
+    for line in ranked[1:]:
+        if not line.is_background and any(is_same_message(line.text, text) for text in lead_up):
+            kept.append(msgspec.structs.replace(line, is_lead_up=True))
+        elif len(kept) < INFORMATIVE_MAX:
+            kept.append(line)
+    return tuple(kept)
 
 
 def is_same_message(line: str, other: str) -> bool:

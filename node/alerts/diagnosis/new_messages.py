@@ -8,10 +8,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.alerts.diagnosis.evidence import log_evidence
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, SUSPECT_WEIGHT, Line
 from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.result import Diagnosis
-from orca.model.alert import Evidence, EvidenceKind, PossibleCause
+from orca.model.alert import PossibleCause
 
 LINES_MAX: Final = 2
 REPEATS_MIN: Final = 5
@@ -35,7 +36,7 @@ def with_new_messages(found: Diagnosis, seen: Observation, dependencies: Sequenc
             because="the message began with the delays",
             command=f"orca logs {used.name} --tail 50",
         )
-        quotes = [Evidence(kind=EvidenceKind.LOG, text=f"{used.name} logged: {line.text}") for line in lines]
+        quotes = [log_evidence(used.name, line.text) for line in lines]
         return replace(
             found,
             causes=(cause, *found.causes),

@@ -81,6 +81,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         return last_ms <= at_ms + QUIET_AFTER_MS and (self.has_exited or self.now_ms <= at_ms + AFTERMATH_MS)
 
     @property
+    def first_logged_ms(self) -> int:
+        """The earliest known time of the error that came with its failure, or 0."""
+        return self.lines[0].first_ms if self.lines else 0
+
+    @property
     def ready_ms(self) -> int:
         """The time since which it has had a ready replica, or 0."""
         return min((one.since_ms for one in self.view.allocations if one.is_ready), default=0)

@@ -7,17 +7,12 @@ import msgspec
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.cause_ranking import LogCauses
-from node.alerts.diagnosis.evidence import (
-    changed_ms,
-    evidence_of,
-    full_mount,
-    recent_secrets,
-    suspect_revision,
-)
+from node.alerts.diagnosis.evidence import changed_ms, evidence_of, full_mount, recent_secrets
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.observations import Observation
 from orca.model.alert import CauseKind, Evidence, PossibleCause, RankedBy
 from orca.model.ids import ServiceId, ServiceName
+from orca.model.incident_evidence import RecentChange
 from orca.model.spec import ServiceSpec
 
 _K = CauseKind
@@ -34,13 +29,17 @@ _OF_SETTINGS: Final = CONNECTION_ERRORS | {
 
 
 class Project(msgspec.Struct, frozen=True, kw_only=True):
-    """The observed services, the names and specs of all in the project, removed ones, and the faults of hosts."""
+    """The observed services, the names and specs of all in the project, removed ones, and the faults of hosts.
+
+    `changed` are the services with a recent revision. Their logs have not been read.
+    """
 
     observed: Mapping[ServiceId, Observation]
     names: tuple[ServiceName, ...] = ()
     specs: tuple[ServiceSpec, ...] = ()
     removed: frozenset[ServiceId] = frozenset()
     faults: tuple[HostFault, ...] = ()
+    changed: tuple[Observation, ...] = ()
 
 
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,7 +48,7 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     `line` is the log line behind the first cause, and `start_error` the runtime's message if the program never ran.
     `is_clear` is false if that cause is only a guess. With `fault`, the root service is itself the victim of a host.
     `advice` replaces the usual one for the cause, and `is_recovering` means that the cause has ended. `unread` names
-    the services whose logs could not be read.
+    the services whose logs could not be read. `changes` has the most suspect first.
     """
 
     root: ServiceId
@@ -64,12 +63,23 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     advice: str = ""
     is_recovering: bool = False
     unread: tuple[str, ...] = ()
+    changes: tuple[RecentChange, ...] = ()
+
+    @property
+    def kind(self) -> CauseKind:
+        """The kind of the first cause."""
+        return self.causes[0].kind if self.causes else _K.OTHER
+
+    @property
+    def is_of_neighbour(self) -> bool:
+        """Whether `root` works, and only its change broke others."""
+        return any(change.shared and change.service == self.root for change in self.changes)
 
 
 def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogCauses | None = None) -> Diagnosis:
     """Return the diagnosis of a service that is itself at fault."""
     found, line = list(causes), "" if logs is None else logs.line
-    revision, advice = suspect_revision(seen), ""
+    advice = ""
     secret = next((one for one in recent_secrets(seen) if one.at_ms >= changed_ms(seen) - 1000), None)
     if found and secret is not None and found[0].kind in _OF_SETTINGS:
         found[0] = replace(found[0], cause=f"{found[0].cause} after the secret {secret.name} changed")
@@ -79,20 +89,11 @@ def own_diagnosis(seen: Observation, causes: Sequence[PossibleCause], logs: LogC
         advice = "Free up space there or enlarge it"
     elif advice and secret is not None and not secret.is_deployed:
         found[0] = replace(found[0], command="orca secrets ls")  # a rollback keeps the new value
-    elif found and revision is not None and revision.is_current and not seen.view.rollout.is_way_back:
-        found[0] = replace(found[0], command=f"orca rollback {seen.name}")
     return Diagnosis(
         root=seen.view.id,
-        causes=tuple(with_safe_rollback(cause, seen.name, seen.rollback_scope) for cause in found),
+        causes=tuple(found),
         evidence=tuple(evidence_of(seen, line, found[0].kind if found else None)),
         line=line,
         advice=advice,
         by=RankedBy.RULES if logs is None else logs.by,
     )
-
-
-def with_safe_rollback(cause: PossibleCause, name: str, scope: str | None) -> PossibleCause:
-    """Make a cause that would roll back service `name` roll back `scope` instead, or nothing if that is empty."""
-    if scope is None or cause.command != f"orca rollback {name}":
-        return cause
-    return replace(cause, command=f"orca rollback {scope}" if scope else f"orca logs {name} --tail 50")

@@ -7,11 +7,9 @@ from msgspec.structs import replace
 
 from node.alerts.diagnosis.attribution import as_seen_by, is_tied
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
+from node.alerts.diagnosis.change_causes import with_changes
 from node.alerts.diagnosis.dependency_causes import DependencyCheck
-from node.alerts.diagnosis.evidence import (
-    UNREAD,
-    start_error,
-)
+from node.alerts.diagnosis.evidence import start_error
 from node.alerts.diagnosis.host_causes import disturbing_fault, exhausted_host, stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
 from node.alerts.diagnosis.log_analysis import Line
@@ -49,6 +47,7 @@ def diagnose(service: ServiceId, project: Project) -> Diagnosis:
     involved = [seen, *(one for one in used if one.view.project == seen.view.project)]
     found = _with_busy_host(found, seen, involved)
     found = with_new_messages(found, seen, involved[1:])
+    found = with_changes(found, seen, project)
     return _with_unread_logs(found, involved)
 
 
@@ -73,8 +72,8 @@ def _with_busy_host(found: Diagnosis, seen: Observation, involved: Sequence[Obse
 
 def _with_unread_logs(found: Diagnosis, involved: Sequence[Observation]) -> Diagnosis:
     unread = [one for one in involved if one.log_problem]
-    texts = (f"the logs of {one.name}{UNREAD}{one.log_problem}" for one in unread)
-    evidence = (*found.evidence, *(Evidence(kind=EvidenceKind.RUNTIME, text=text) for text in texts))
+    texts = (f"the logs of {one.name} could not be read: {one.log_problem}" for one in unread)
+    evidence = (*found.evidence, *(Evidence(kind=EvidenceKind.RUNTIME, text=text, is_gap=True) for text in texts))
     return replace(found, evidence=evidence, unread=tuple(one.name for one in unread))
 
 

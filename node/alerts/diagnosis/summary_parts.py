@@ -6,10 +6,11 @@ from typing import Final
 from node.alerts.diagnosis.host_incidents import is_quorum_loss
 from node.alerts.diagnosis.result import Diagnosis
 from node.alerts.log_message import message_of
-from node.alerts.summaries.brief import Brief, listed
+from node.alerts.summaries.brief import Brief, listed, without_marks
 from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertRule, AlertView, CauseKind
 from orca.model.ids import ServiceId, display_name
+from orca.model.incident_evidence import ChangeSupport
 
 QUOTE_CHARACTERS_MAX: Final = 160
 _K = CauseKind
@@ -82,6 +83,7 @@ def alert_brief(alert: AlertView, diagnosis: Diagnosis | None) -> Brief:
         advice=_QUORUM_ADVICE if is_quorum_loss(alert) else _advice(first.kind, alert.root_node),
         command=first.command,
         log="" if diagnosis is None else _quote(diagnosis.line),
+        change="" if diagnosis is None else _change_sentence(diagnosis),
     )
 
 
@@ -96,7 +98,7 @@ def service_brief(
         symptom += "" if diagnosis.root == service else f" without {display_name(diagnosis.root)}"
     elif diagnosis.root == service and affected:
         symptom += f" and breaks {_listed(affected)}"
-    elif diagnosis.root != service and first.kind is not _K.DEPENDENCY_DOWN:
+    elif diagnosis.root != service and first.kind is not _K.DEPENDENCY_DOWN and not diagnosis.is_of_neighbour:
         symptom += f" as a result of a failure in {display_name(diagnosis.root)}"
     return Brief(
         opening=f"{symptom}, {'probably' if diagnosis.is_clear else 'possibly'} because",
@@ -104,7 +106,26 @@ def service_brief(
         advice=_RECOVERING if diagnosis.is_recovering else diagnosis.advice or _advice(first.kind, host),
         command=first.command,
         log=_quote(diagnosis.line or diagnosis.start_error),
+        change=_change_sentence(diagnosis),
     )
+
+
+def _change_sentence(diagnosis: Diagnosis) -> str:
+    """Name the blamed change. That of a neighbour is named on suspicion, because no reader would look there."""
+    if not diagnosis.changes:
+        return ""
+    best = diagnosis.changes[0]
+    is_of_neighbour = bool(best.shared) and best.service not in diagnosis.affected
+    if not (best.is_blamed or (is_of_neighbour and best.support is ChangeSupport.POSSIBLE and best.revision > 1)):
+        return ""
+
+    # The rules must not pick one of several equal suspects.
+    name = display_name(best.service)
+    rank = (best.service, best.revision, best.support)
+    keys = [change.key for change in diagnosis.changes if (change.service, change.revision, change.support) == rank]
+    text = best.text if len(keys) == 1 else f"revision {best.revision} of {name} changed {listed(keys)}"
+    link = f"; {name} uses {best.shared}" if best.shared and not diagnosis.is_of_neighbour else ""
+    return f"Shortly before, {without_marks(text)}{link}."
 
 
 def unread_note(diagnosis: Diagnosis | None) -> str:
@@ -119,8 +140,8 @@ def _advice(kind: CauseKind, host: str) -> str:
 
 
 def _quote(line: str) -> str:
-    """Return the message of a log line, without the marks that delimit quotes and commands in a summary."""
-    message = message_of(line).translate(str.maketrans("`“”", '\'""'))
+    """Return the message of a log line, short enough for a summary."""
+    message = without_marks(message_of(line))
     if len(message) <= QUOTE_CHARACTERS_MAX:
         return message
     half = QUOTE_CHARACTERS_MAX // 2  # the type of an error comes first, and its reason last

@@ -19,8 +19,8 @@ _SEVERE: Final = 4  # GGML_LOG_LEVEL_ERROR
 _CANDIDATE: Final = np.dtype([("id", np.int32), ("logit", np.float32), ("p", np.float32)])
 _SHORTLIST: Final = 16
 """Checking a token against a grammar is slow, so the likeliest ones are tried before the whole vocabulary."""
-FILES_MAX: Final = 4
-"""One for each of the three prompts, and the one that is being written."""
+FILES_MAX: Final = 5
+"""One for each of the four prompts, and the one that is being written."""
 FREE_BYTES_MIN: Final = 2 << 30
 """Nothing is stored on a disk with less space, since a file takes up to 150 MB."""
 

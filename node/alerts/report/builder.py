@@ -1,19 +1,19 @@
 """Build the incident report of a diagnosed alert. No I/O."""
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from node.alerts.log_message import LOGGED
+from node.alerts.diagnosis.changed_fields import describe_field, fields_of
+from node.alerts.diagnosis.evidence import log_evidence
 from node.alerts.report.notable_lines import BEFORE_MS, message_key
 from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable
-from orca.model.alert import AlertView, EvidenceKind
-from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
+from orca.model.alert import AlertView, Evidence, EvidenceKind
+from orca.model.core_api_view import LogRecord, RevisionView
 from orca.model.ids import ServiceId, display_name
-from orca.model.incident_evidence import ReportItem, ReportSection
+from orca.model.incident_evidence import ChangeSupport, ReportItem, ReportSection
 from orca.model.incident_report import IncidentReport
 from orca.model.units import WallMs
 
@@ -23,11 +23,8 @@ LOG_LINES_MAX: Final = 6
 """For each service."""
 CONTEXT_LINES: Final = 6
 """On each side of the most relevant line."""
-_SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential", re.IGNORECASE)
-_DIGEST: Final = re.compile(r'"(?:sha256|content):[0-9a-f]{64}"')
 _S = ReportSection
 _SECTIONS: Final = {EvidenceKind.LOG: _S.LOGS, EvidenceKind.CHANGE: _S.CHANGES}
-_Entry = tuple[ReportSection, str, WallMs | None]
 
 
 class Readings(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,8 +44,8 @@ class Readings(msgspec.Struct, frozen=True, kw_only=True):
 def build_report(alert: AlertView, read: Readings) -> IncidentReport:
     """Return the report, without known secrets or anything else that looks like one."""
     redact = read.redact
-    entries = sorted(_entries(alert, read), key=lambda one: list(_S).index(one[0]))
-    unique = dict.fromkeys((section, redact(text), at_ms) for section, text, at_ms in entries)
+    entries = sorted(_entries(alert, read), key=lambda one: list(_S).index(one.section))
+    unique = dict.fromkeys(replace(item, text=redact(item.text), line=redact(item.line)) for item in entries)
     return IncidentReport(
         alert=alert.id,
         at_ms=read.at_ms,
@@ -56,46 +53,67 @@ def build_report(alert: AlertView, read: Readings) -> IncidentReport:
         resolved_at_ms=alert.resolved_at_ms,
         finding=redact(alert.headline),
         causes=tuple(replace(one, cause=redact(one.cause), because=redact(one.because)) for one in alert.causes),
-        evidence=tuple(
-            ReportItem(number=number, section=section, text=text, at_ms=at_ms)
-            for number, (section, text, at_ms) in enumerate(unique, 1)
-        ),
+        evidence=tuple(replace(item, number=number) for number, item in enumerate(unique, 1)),
+        failure=redact(alert.failure),
         gaps=tuple(map(redact, read.gaps)),
         is_fully_redacted=read.knows_all_secrets,
     )
 
 
-def _entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:
-    yield from ((_S.SYMPTOMS, fact, None) for fact in alert.facts)
+def _entries(alert: AlertView, read: Readings) -> Iterator[ReportItem]:
+    yield from (_item(_S.SYMPTOMS, fact) for fact in alert.facts)
     if alert.impact is not None:
-        yield _S.IMPACT, alert.impact.text, None
-    yield from ((_S.TIMELINE, step.text, step.at_ms) for step in alert.timeline)
+        yield _item(_S.IMPACT, alert.impact.text)
+    yield from (_item(_S.TIMELINE, step.text, step.at_ms) for step in alert.timeline)
+
     described: list[str] = []
     for service, revisions in read.revisions.items():
         for revision in _recent(revisions, alert):
-            name = f"revision {revision.revision} of {display_name(service)}"
-            described.append(f"{name} ")
-            for text in _differences(revision.fields, read.redact):
-                yield _S.CHANGES, f"{name} {text}", revision.created_at_ms
-    for one in alert.evidence:
-        if not one.text.startswith(tuple(described)):
-            yield _SECTIONS.get(one.kind, _S.OBSERVATIONS), one.text, None
+            name = f"revision {revision.revision} of {display_name(service)} "
+            described.append(name)
+            for text, support in _differences(alert, service, revision, read.redact):
+                yield replace(_item(_S.CHANGES, name + text, revision.created_at_ms), support=support)
+
+    yield from (_evidence_item(one) for one in alert.evidence if not one.text.startswith(tuple(described)))
     if not alert.evidence:
-        yield from ((_S.OBSERVATIONS, quote, None) for quote in alert.quotes)
+        yield from (_item(_S.OBSERVATIONS, quote) for quote in alert.quotes)
     yield from _log_entries(alert, read)
-    yield from ((_S.METRICS, text, None) for text in read.metrics)
+    yield from (_item(_S.METRICS, text) for text in read.metrics)
 
 
-def _log_entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:
+def _item(section: ReportSection, text: str, at_ms: WallMs | None = None) -> ReportItem:
+    return ReportItem(number=0, section=section, text=text, at_ms=at_ms)
+
+
+def _evidence_item(evidence: Evidence) -> ReportItem:
+    item = _item(_SECTIONS.get(evidence.kind, _S.OBSERVATIONS), evidence.text)
+    return replace(item, logged_by=evidence.logged_by, line=evidence.line)
+
+
+def _differences(
+    alert: AlertView, service: ServiceId, revision: RevisionView, redact: Redact
+) -> Iterator[tuple[str, ChangeSupport]]:
+    """Yield the revision's changes, the most suspect first."""
+    weighed = (change for change in alert.changes if (change.service, change.revision) == (service, revision.revision))
+    supports = {change.key: change.support for change in weighed}
+    fields = {field.key: field for field in fields_of(revision)}
+    keys = [key for key in supports | fields if key in fields]
+    for key in keys[:FIELDS_MAX]:
+        yield describe_field(fields[key], redact), supports.get(key, ChangeSupport.UNRELATED)
+    if len(keys) > FIELDS_MAX:
+        yield f"changed {len(keys) - FIELDS_MAX} more fields", ChangeSupport.UNRELATED
+
+
+def _log_entries(alert: AlertView, read: Readings) -> Iterator[ReportItem]:
     """Yield the notable lines that the diagnosis has not quoted, and the context of each service's best line."""
-    quoted = [item.text.partition(LOGGED)[2] for item in alert.evidence if item.kind is EvidenceKind.LOG]
+    quoted = [item.line for item in alert.evidence if item.line]
     shown = {message_key(read.redact(line)) for line in quoted}
     for service, lines in read.lines.items():
         for line in lines[:LOG_LINES_MAX]:
             key = message_key(line)
             if key not in shown:
                 shown.add(key)
-                yield _S.LOGS, f"{display_name(service)}{LOGGED}{line}", None
+                yield _evidence_item(log_evidence(display_name(service), line))
 
     for service, records in read.logs.items():
         if service in alert.services:
@@ -106,7 +124,9 @@ def _log_entries(alert: AlertView, read: Readings) -> Iterator[_Entry]:
             continue  # This dependency has logged nothing unusual.
         if context := _context(records, relevant):
             text = "\n".join(_safe(record.text, read.redact) for record in context)
-            yield _S.LOG_CONTEXT, f"log of {display_name(service)}.{context[0].slot + 1}:\n{text}", context[0].at_ms
+            yield _item(
+                _S.LOG_CONTEXT, f"log of {display_name(service)}.{context[0].slot + 1}:\n{text}", context[0].at_ms
+            )
 
 
 def _recent(revisions: Sequence[RevisionView], alert: AlertView) -> list[RevisionView]:
@@ -115,25 +135,6 @@ def _recent(revisions: Sequence[RevisionView], alert: AlertView) -> list[Revisio
     during = [one for one in revisions if one.fields and alert.since_ms - BEFORE_MS <= one.created_at_ms <= until_ms]
     closest = sorted(during, key=lambda one: abs(one.created_at_ms - alert.since_ms))[:REVISIONS_MAX]
     return sorted(closest, key=lambda one: one.revision)
-
-
-def _differences(fields: Sequence[FieldChange], redact: Redact) -> Iterator[str]:
-    if any(change.key == "source.image" for change in fields):
-        # Another image always has another digest.
-        fields = [change for change in fields if change.key != "source.digest"]
-
-    for change in fields[:FIELDS_MAX]:
-        key, before, after = (_safe(one, redact) for one in (change.key, change.before, change.after))
-        if _SENSITIVE.search(f"{change.key} {change.before} {change.after}"):
-            yield f"{'changed' if before and after else 'set' if after else 'removed'} {key} (value not shown)"
-        elif _DIGEST.fullmatch(before) and _DIGEST.fullmatch(after):
-            yield f"changed {key}"
-        elif before and after:
-            yield f"changed {key} from {before} to {after}"
-        else:
-            yield f"set {key} to {after}" if after else f"removed {key}, which was {before}"
-    if len(fields) > FIELDS_MAX:
-        yield f"changed {len(fields) - FIELDS_MAX} more fields"
 
 
 def _context(records: Sequence[LogRecord], relevant: Sequence[str]) -> list[LogRecord]:

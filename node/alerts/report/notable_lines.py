@@ -51,4 +51,7 @@ def notable_lines(logged: Sequence[str], routine: Sequence[str]) -> list[str]:
             continue
         if message_key(line) not in routine_keys:
             messages.append(line)
-    return [line.text for line in informative_lines(messages)]
+
+    lines = informative_lines(messages)
+    lead_up_first = sorted(lines[1:], key=lambda line: not line.is_lead_up)
+    return [line.text for line in (*lines[:1], *lead_up_first)]

@@ -27,6 +27,7 @@ from orca.errors import NotFoundError, OrcaError
 from orca.model.alert import AlertCausesReply, AlertRule, AlertView
 from orca.model.core_api_view import LogRecord, RevisionView
 from orca.model.ids import ServiceId, split_service_id
+from orca.model.incident_evidence import ChangeSupport
 from orca.model.incident_report import IncidentReport
 
 READ_S: Final = 4.0
@@ -64,6 +65,10 @@ class ReportReader:
         dependencies = [
             service for service in self._dependencies(alert, services) if caller.can_access_service(service)
         ]
+        changes = [change for change in alert.changes if caller.can_access_service(change.service)]
+        changed = [change.service for change in changes]
+        suspects = dict.fromkeys(change.service for change in changes if change.support is not ChangeSupport.UNRELATED)
+        dependencies += list(suspects)[:SERVICES_MAX]
 
         gaps = [f"node {node.name} did not respond" for node in diagnosed.silent]
         # The log of a scheduled service is that of its runs, and would repeat the failed one's.
@@ -97,7 +102,9 @@ class ReportReader:
             at_ms=now_ms,
             redact=redact,
             knows_all_secrets=knows_all_secrets,
-            revisions={service: self._revisions(service) for service in (*services, *dependencies)},
+            revisions={
+                service: self._revisions(service) for service in dict.fromkeys((*changed, *services, *dependencies))
+            },
             logs={service: log.records for service, log in logs.items()},
             lines={service: await _lines_of(alert, service, log, redact) for service, log in logs.items()},
             metrics=tuple(line for lines in metrics.values() for line in lines),

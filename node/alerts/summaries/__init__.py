@@ -2,7 +2,8 @@
 
 **Summary** (`brief.py`). The diagnosis is reduced to a symptom, a cause, the decisive log message, advice and a
 command. Where rules do not recognize a failure, the node's model rates each log line, and the most serious one is
-quoted after them (`summarizer.py`, `decisive_line.py`). The model writes no word of a summary.
+quoted after them (`summarizer.py`, `decisive_line.py`). So is the change that fits the error, where the rules cannot
+decide (`decisive_change.py`). The model writes no word of a summary.
 
 **Account** (`accounts.py`). A model adds to the headline from the incident report (`node.alerts.report`), in two steps.
 First it selects log lines that the headline lacks (`line_selection.py`), and those are shown verbatim. Then it writes

@@ -10,7 +10,7 @@ from node.alerts.summaries.account_prompt import Prompt, account_prompt
 from node.alerts.summaries.line_selection import candidates_of
 from orca.errors import NotAvailableError, OrcaError
 from orca.model.alert import AlertProse
-from orca.model.incident_evidence import ReportItem
+from orca.model.incident_evidence import ChangeSupport, ReportItem, ReportSection
 from orca.model.incident_report import IncidentReport
 
 CONCURRENT_MAX: Final = 2
@@ -34,6 +34,10 @@ class Writer(Protocol):
 
     async def select(self, headline: str, candidates: Sequence[ReportItem]) -> list[ReportItem]:
         """Return the log lines that matter, best first. Raises OrcaError."""
+        ...
+
+    async def choose(self, failure: str, changes: Sequence[ReportItem]) -> list[ReportItem]:
+        """Return the changes that may explain `failure`. Raises OrcaError."""
         ...
 
     async def write(self, prompt: Prompt, on_text: Callable[[str], None]) -> None:
@@ -91,8 +95,22 @@ class Accounts:
             _remember(self._selections, key, [stable_text(item.text) for item in selected])
         return [candidates[text] for text in self._selections[key]]
 
+    async def _choose(self, writer: Writer, report: IncidentReport) -> list[ReportItem]:
+        """Return the changes to write about. A model presents any change that it is given as the cause."""
+        by_support: dict[ChangeSupport, list[ReportItem]] = {support: [] for support in ChangeSupport}
+        for item in report.evidence:
+            # A later change, such as a rollback, is a reaction.
+            if item.section is ReportSection.CHANGES and (item.at_ms or 0) <= report.since_ms:
+                by_support.setdefault(item.support or ChangeSupport.POSSIBLE, []).append(item)
+
+        blamed = by_support[ChangeSupport.CONFIRMED] or by_support[ChangeSupport.LIKELY]
+        if len(blamed) == 1:
+            return blamed
+        return await writer.choose(report.failure or report.finding, blamed or by_support[ChangeSupport.POSSIBLE])
+
     async def _write_sentences(self, writer: Writer, report: IncidentReport, draft: AccountDraft) -> None:
-        prompt = account_prompt(report, draft.lines, writer.evidence_characters_max)
+        changes = await self._choose(writer, report)
+        prompt = account_prompt(report, draft.lines, changes, writer.evidence_characters_max)
         if prompt is None:
             return
         draft.begin_text(prompt)

@@ -9,19 +9,21 @@ _FIXES: Final = ("orca start ", "orca scale ", "orca restart ")
 
 
 class Brief(msgspec.Struct, frozen=True, kw_only=True):
-    """`opening` leads up to the cause. `log` is untrusted."""
+    """`opening` leads up to the cause. `log` is untrusted. `change` is a whole sentence."""
 
     opening: str
     cause: str
     advice: str
     command: str
     log: str = ""
+    change: str = ""
 
     @property
     def template(self) -> str:
         """The summary without a model."""
         quote = f" (“{self.log}”)" if self.log else ""
-        return f"{self.opening} {self.cause}{quote}. {self.next_step}."
+        change = f" {self.change}" if self.change else ""
+        return f"{self.opening} {self.cause}{quote}.{change} {self.next_step}."
 
     @property
     def next_step(self) -> str:
@@ -39,3 +41,8 @@ def listed(names: Sequence[str], at_most: int = 3) -> str:
     """Return `a, b and c`, counting the names beyond `at_most`."""
     shown = [*names[:at_most], *([f"{len(names) - at_most} more"] if len(names) > at_most else [])]
     return " and ".join(filter(None, (", ".join(shown[:-1]), shown[-1])))
+
+
+def without_marks(text: str) -> str:
+    """Return `text` without the marks that delimit quotes and commands in a summary."""
+    return text.translate(str.maketrans("`“”", '\'""'))

@@ -56,6 +56,11 @@ class EndpointWriter:
         await self.write(selection_prompt(headline, candidates), chunks.append)
         return cited_in("".join(chunks), candidates)
 
+    async def choose(self, failure: str, changes: Sequence[ReportItem]) -> list[ReportItem]:
+        """Return all `changes`, because a large model chooses among them while it writes."""
+        del failure
+        return list(changes)
+
     async def write(self, prompt: Prompt, on_text: Callable[[str], None]) -> None:
         """Pass the generated text to `on_text` in chunks. Raises OrcaError."""
         try:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Final
 
-from node.alerts.log_message import LOGGED, is_message, message_of
+from node.alerts.log_message import is_message, message_of
 from node.alerts.summaries.decisive_line import addresses_reader
 from node.alerts.summaries.fact_check import NOTHING, is_instruction, without_reasoning
 from node.alerts.summaries.novelty import says_more
@@ -20,7 +20,7 @@ _CITATION: Final = re.compile(r"^\W*?((?:\[\d{1,4}(?:, ?\d{1,4})*\][ ,]*)+)", re
 
 def message_in(item: ReportItem) -> str:
     """Return the message of a log item, without its service and timestamp."""
-    return message_of(item.text.partition(LOGGED)[2])
+    return message_of(item.line)
 
 
 def candidates_of(report: IncidentReport, count_max: int) -> list[ReportItem]:
@@ -28,8 +28,7 @@ def candidates_of(report: IncidentReport, count_max: int) -> list[ReportItem]:
     by_service: dict[str, list[ReportItem]] = {}
     for item in report.evidence:
         if item.section is ReportSection.LOGS and _is_candidate(item, report.finding):
-            service = item.text.partition(LOGGED)[0]
-            by_service.setdefault(service, []).append(item)
+            by_service.setdefault(item.logged_by, []).append(item)
 
     # The services take turns, so that a noisy app cannot crowd out the one line of its database.
     candidates: list[ReportItem] = []

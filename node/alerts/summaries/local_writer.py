@@ -7,6 +7,7 @@ from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.driver import HUNG_AFTER_S, LocalModel
 from node.alerts.local_model.messages import Completion
 from node.alerts.summaries.account_prompt import Prompt
+from node.alerts.summaries.decisive_change import change_requests, decisive_change
 from node.alerts.summaries.decisive_line import REFERENCE_LINE, rating_request, serious_lines
 from node.alerts.summaries.line_selection import message_in
 from orca.model.incident_evidence import ReportItem
@@ -41,6 +42,13 @@ class LocalWriter:
             request = rating_request(message)
             ratings[request] = await self._completions.log_odds(request)
         return [by_message[message] for message in serious_lines(list(by_message), ratings)]
+
+    async def choose(self, failure: str, changes: Sequence[ReportItem]) -> list[ReportItem]:
+        """Return the one change that fits `failure`, or none. Raises NotAvailableError."""
+        texts = [item.text for item in changes]
+        ratings = {request: await self._completions.log_odds(request) for request in change_requests(failure, texts)}
+        chosen = decisive_change(failure, texts, ratings)
+        return [item for item in changes if item.text == chosen]
 
     async def write(self, prompt: Prompt, on_text: Callable[[str], None]) -> None:
         """Pass the generated lines to `on_text`. Raises NotAvailableError."""

@@ -1,4 +1,4 @@
-"""Add the log line that the local model chose to an alert's template summary."""
+"""Add the log line and the change that the local model chose to an alert's template summary."""
 
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
@@ -6,6 +6,8 @@ from typing import Final
 
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.messages import Completion
+from node.alerts.summaries.brief import without_marks
+from node.alerts.summaries.decisive_change import candidate_changes, change_requests, decisive_change
 from node.alerts.summaries.decisive_line import (
     REFERENCE_LINE,
     candidate_lines,
@@ -45,11 +47,20 @@ class Summarizer:
         assert alert.summary is not None, "a diagnosed alert has a template"
         template = alert.summary.text
         lines = candidate_lines(alert, template)
-        if not lines:
+        changes = candidate_changes(alert)
+        requests = change_requests(alert.failure, changes)
+        if lines:
+            requests += map(rating_request, (REFERENCE_LINE, *lines))
+        if not requests:
             return alert.summary
+
         progress = self._progress_of(alert)
-        is_pending, problem = self._rate((REFERENCE_LINE, *lines), progress)
+        is_pending, problem = self._rate(requests, progress)
         text = with_line(template, alert.subject, decisive_line(lines, progress.ratings))
+        change = decisive_change(alert.failure, changes, progress.ratings)
+        if change and change not in template:
+            text += f" The change that fits best is “{without_marks(change)}”."
+
         # The first choice waits for every rating. It is not withdrawn while later lines are rated.
         if text != template and (progress.has_shown_line or not (is_pending or problem)):
             progress.has_shown_line = True
@@ -64,10 +75,10 @@ class Summarizer:
             del self._progress[next(iter(self._progress))]
         return progress
 
-    def _rate(self, lines: Sequence[str], progress: _Progress) -> tuple[bool, str]:
+    def _rate(self, requests: Sequence[Completion], progress: _Progress) -> tuple[bool, str]:
         """Collect or request the missing ratings. Return whether one is pending, and the model's problem."""
         is_pending = False
-        for request in map(rating_request, lines):
+        for request in requests:
             if request in progress.ratings or (request not in progress.asked and len(progress.asked) >= REQUESTS_MAX):
                 continue
             result = self._completions.result(request, request)

@@ -66,6 +66,9 @@ class FakeWriter:
         self.offered.append(candidates)
         return list(candidates)
 
+    async def choose(self, failure, changes):
+        return list(changes)
+
     async def write(self, prompt, on_text):
         self.asked.append(prompt)
         for line in self.lines or prompt.question.split("\n")[1:2]:

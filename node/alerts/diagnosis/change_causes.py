@@ -1,0 +1,229 @@
+"""Weigh every recent change in the project against a diagnosis, and blame the one that explains it. No I/O.
+
+Nearness in time makes a change only *possible*. It is *likely* if it is also of a sort that produces this failure, and
+*confirmed* if the error names it or the old revision works beside the new one. A *neighbour*, which shares a dependency
+or a volume with the failing service, can do harm only through what they share.
+
+This is the only place that recommends a rollback.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.attribution import SERVER_ERROR, outside_error
+from node.alerts.diagnosis.changed_fields import describe_field, fields_of, governs, is_inert, is_named_in, is_program
+from node.alerts.diagnosis.evidence import RECENT_MS, recent_secrets
+from node.alerts.diagnosis.observations import SLOW_RULES, Observation
+from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project
+from node.alerts.log_message import message_of
+from node.core.redaction import quotable
+from node.core.service_references import is_server_of
+from orca.model.alert import CauseKind, Evidence, EvidenceKind, PossibleCause
+from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
+from orca.model.ids import display_name
+from orca.model.incident_evidence import ChangeSupport, RecentChange
+from orca.model.run_names import owner_of
+from orca.model.storage import volumes_of, written_volumes
+
+CHANGES_MAX: Final = 20
+SOON_MS: Final = 180_000
+"""Within this time, a deploy has rolled out and the slowest rule has fired."""
+SKEW_MS: Final = 2_000
+_K = CauseKind
+_S = ChangeSupport
+_UNEXPLAINED: Final = frozenset({_K.OTHER, _K.APPLICATION_ERROR, _K.INVALID_CONFIG})
+"""A program that reads unexpected data fails in these ways too."""
+_OF_DATA: Final = frozenset({_K.CORRUPT_DATA, _K.DISK_FULL, _K.LOCKED})
+_OF_SURROUNDINGS: Final = _OF_DATA | CONNECTION_ERRORS | {_K.AUTHENTICATION, _K.CERTIFICATE, _K.PERMISSION_DENIED}
+"""Causes that an earlier version of the program would usually run into as well."""
+_HELD: Final = frozenset({_K.CONNECTION_LIMIT, _K.LOCKED})
+"""The harm that ends with the client that does it. What a client has written outlasts its rollback."""
+_CREATED: Final = FieldChange(key="source.image", before="", after="")
+"""Stands for the first revision of a service."""
+
+
+def with_changes(found: Diagnosis, seen: Observation, project: Project) -> Diagnosis:
+    """Add the recent changes to the diagnosis of `seen`, and a rollback if that would remove the cause."""
+    root = project.observed.get(found.root)
+    if root is None or found.is_recovering or found.kind in {_K.DEPENDENCY_DOWN, _K.REPLICATION}:
+        return found
+    return _ChangeCheck(found, seen, root, project).diagnosis()
+
+
+class _ChangeCheck:
+    """The failure of `seen`, which started in `root`."""
+
+    def __init__(self, found: Diagnosis, seen: Observation, root: Observation, project: Project) -> None:
+        self._found = found
+        self._seen = seen
+        self._root = root
+        self._services = {other.view.id: other for other in (*project.changed, root)}
+        self._kinds = [cause.kind for cause in found.causes]
+        self._error = message_of(found.line) or found.start_error
+        self._outside_error = outside_error(root, project.specs)
+
+        used = (project.observed[service] for service in root.dependencies if service in project.observed)
+        self._server = next((other.view.id for other in used if is_server_of(found.line, other.spec)), None)
+        """The dependency whose error the root reports."""
+
+    def diagnosis(self) -> Diagnosis:
+        changes = [change for changed in self._services.values() for change in self._changes_of(changed)]
+        changes.sort(key=lambda change: (list(_S).index(change.support), -change.at_ms, bool(change.shared)))
+        found = replace(self._found, changes=tuple(changes[:CHANGES_MAX]))
+        if not changes or changes[0].support is _S.UNRELATED:
+            return found
+
+        best = changes[0]
+        if best.service != found.root:
+            found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.CHANGE, text=best.text)))
+        if best.shared and found.kind in _UNEXPLAINED:
+            found = replace(found, is_clear=False)
+        return self._blaming(found, best) if best.is_blamed else found
+
+    def _changes_of(self, changed: Observation) -> Iterator[RecentChange]:
+        shared = self._shared_with(changed)
+        for revision, field in self._recent_fields(changed):
+            support = self._support(changed, revision, field, shared)
+            what = "added it to the project" if field is _CREATED else describe_field(field)
+            yield RecentChange(
+                service=changed.view.id,
+                revision=revision.revision,
+                at_ms=revision.created_at_ms,
+                key=quotable(field.key),
+                text=f"revision {revision.revision} of {changed.name} {what}",
+                support=support,
+                shared=shared,
+            )
+
+    def _recent_fields(self, changed: Observation) -> Iterator[tuple[RevisionView, FieldChange]]:
+        """Yield the changes before the alert that are still in effect, newest first."""
+        since_ms = self._seen.since_ms
+        # A rollout may take longer than `RECENT_MS` to fail.
+        is_rolling = changed is self._root and changed.view.rollout.state is not RolloutState.COMPLETED
+        values: dict[str, str] = {}
+        for revision in changed.revisions:
+            is_recent = since_ms - RECENT_MS <= revision.created_at_ms or (is_rolling and revision.is_current)
+            if revision.revision > changed.revision or not is_recent:
+                continue
+            if revision.revision == 1 and 0 < self._seen.ready_ms < revision.created_at_ms <= since_ms:
+                yield revision, _CREATED
+            for field in fields_of(revision):
+                is_undone = values.setdefault(field.key, field.after) == field.before
+                if revision.created_at_ms <= since_ms and not is_undone:
+                    yield revision, field
+
+    def _is_own(self, changed: Observation) -> bool:
+        return changed is self._root or changed.view.id == owner_of(self._root.view.id)
+
+    def _shared_with(self, changed: Observation) -> str:
+        """Return the name of the service or volume through which `changed` can cause the failure, if there is one."""
+        root = self._root
+        if self._is_own(changed):
+            return ""
+        if root.view.id in changed.dependencies:
+            return root.name
+        for service in (self._server,) if self._server else root.dependencies:
+            if service in changed.dependencies:
+                return display_name(service)
+
+        mounted = {volume.id for volume in volumes_of(root.spec, 0)}
+        return next((f"volume {volume.id}" for volume in written_volumes(changed.spec) if volume.id in mounted), "")
+
+    def _support(self, changed: Observation, revision: RevisionView, field: FieldChange, shared: str) -> ChangeSupport:
+        if is_inert(field) and not governs(field, self._kinds):
+            return _S.UNRELATED
+        if 0 < self._seen.first_logged_ms < revision.created_at_ms - SKEW_MS:
+            return _S.UNRELATED
+        if self._outside_error:
+            return self._outside_support(field) if self._is_own(changed) else _S.UNRELATED
+
+        if self._is_own(changed):
+            support = self._own_support(field)
+        elif shared:
+            support = self._neighbour_support(changed, field)
+        else:
+            # The specs do not show every client of a server.
+            support = _S.POSSIBLE if self._server or changed.view.id in self._root.dependencies else _S.UNRELATED
+
+        # A revision that worked for minutes is doubtful, unless its rollout is what fails.
+        is_late = self._seen.since_ms - revision.created_at_ms > SOON_MS
+        has_worked = is_late and changed.view.rollout.state is RolloutState.COMPLETED
+        return _S.POSSIBLE if support is _S.LIKELY and has_worked and not governs(field, self._kinds) else support
+
+    def _outside_support(self, field: FieldChange) -> ChangeSupport:
+        """Only the address of an outside server, or how the service talks to it, can explain that server's error."""
+        if is_named_in(field, self._outside_error):
+            return _S.LIKELY
+        return _S.POSSIBLE if governs(field, self._kinds) else _S.UNRELATED
+
+    def _own_support(self, field: FieldChange) -> ChangeSupport:
+        root, kind = self._root, self._found.kind
+        if is_named_in(field, self._error):
+            return _S.CONFIRMED
+
+        if governs(field, self._kinds):
+            fits = True
+        elif is_program(field) and self._found.affected and not (root.failures or root.dependencies):
+            fits = kind not in _OF_DATA  # a server is the surroundings of its clients
+        elif kind in _OF_SURROUNDINGS or SERVER_ERROR.search(self._error):
+            fits = False
+        else:
+            # Any setting may be at fault if nothing points elsewhere. Delays have too many silent causes for that.
+            is_silent = kind is _K.OTHER and not self._error and self._seen.rule not in SLOW_RULES
+            is_waiting = kind is _K.OTHER and bool(self._error) and self._seen.rule in SLOW_RULES
+            fits = (is_program(field) and not is_waiting) or is_silent or root.is_shielded
+
+        if not fits:
+            return _S.POSSIBLE
+        return _S.CONFIRMED if root.is_shielded else _S.LIKELY
+
+    def _neighbour_support(self, changed: Observation, field: FieldChange) -> ChangeSupport:
+        kind = self._found.kind
+        if self._root.is_shielded or self._found.start_error:
+            return _S.UNRELATED
+        if is_named_in(field, self._error):
+            return _S.LIKELY
+        if changed.view.id in self._found.affected:
+            return _S.POSSIBLE  # it is a victim, whatever else it may be
+
+        is_through_server = self._server is not None or (bool(self._found.affected) and not self._root.failures)
+        if kind in _UNEXPLAINED:
+            fits = self._server is not None and field is not _CREATED
+        elif is_through_server or kind in _OF_DATA:
+            fits = is_program(field) or governs(field, self._kinds)
+        else:
+            return _S.UNRELATED
+        return _S.LIKELY if fits else _S.POSSIBLE
+
+    def _blaming(self, found: Diagnosis, change: RecentChange) -> Diagnosis:
+        changed = self._services[change.service]
+        because = f"revision {change.revision} was deployed shortly before"
+        cause = PossibleCause(
+            cause="its new revision is faulty", because=because, command=f"orca history {changed.name}"
+        )
+        if change.shared and found.kind in _UNEXPLAINED:
+            # The neighbour becomes the root, so that everything it broke is one incident.
+            return replace(
+                found,
+                root=change.service,
+                affected=tuple(service for service in (*found.affected, found.root) if service != change.service),
+                causes=(replace(cause, cause=f"{changed.name} changed how it uses {change.shared}"),),
+                advice=f"Undo that change, and repair what it has left in {change.shared}",
+            )
+
+        first, *others = found.causes or (cause,)
+        if scope := self._rollback_scope(changed, change):
+            first = replace(first, command=f"orca rollback {scope}")
+        return replace(found, causes=(first, *others))
+
+    def _rollback_scope(self, changed: Observation, change: RecentChange) -> str:
+        """Return what to roll back, or an empty string if a rollback would leave the cause in place."""
+        if change.shared and (self._found.kind not in _HELD or change.revision == 1):
+            return ""
+        if changed.view.rollout.is_way_back or changed.revision != changed.view.revision or change.key == "replicas":
+            return ""
+        if any(not secret.is_deployed for secret in recent_secrets(changed)):
+            return ""  # a rollback keeps the new value
+        return changed.name if changed.rollback_scope is None else changed.rollback_scope
