@@ -132,7 +132,7 @@ class RetainedEvents:
 
 
 def _bytes_of(case: _Case) -> int:
-    return sum(_FIELDS_BYTES + len(one.message) for known in case.values() for one in known)
+    return sum(_FIELDS_BYTES + len(one.message) + len(one.reason) for known in case.values() for one in known)
 
 
 def _events_of(shelves: Iterable[_CaseQueue]) -> tuple[NodeEvent, ...]:

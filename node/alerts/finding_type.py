@@ -11,7 +11,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
     `count` events from `replicas` replicas on `nodes` within `span_s`. `exit_codes` pairs each code with its count.
     `new_revision` was deployed shortly before the first event. `words` holds the newest event messages in lower case;
-    it is searched for markers and never displayed.
+    it is searched for the largest volume. `figures` are the metrics of those events, and `reason` is the last error.
     """
 
     rule: AlertRule
@@ -25,4 +25,6 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     exit_codes: tuple[tuple[int, int], ...] = ()
     new_revision: SpecRevision | None = None
     words: str = ""
+    reason: str = ""
+    figures: frozenset[str] = frozenset()
     failed_runs: int = 0

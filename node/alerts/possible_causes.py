@@ -11,6 +11,7 @@ import msgspec
 
 from node.alerts.finding_type import Finding
 from node.monitoring.alert_rules import SPECS
+from node.monitoring.alert_rules.services import STALL_STREAK
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.failure_hints import split_hint
 
@@ -124,13 +125,13 @@ def _marker_causes(finding: Finding) -> list[PossibleCause]:
         case AlertRule.CRASH_LOOP | AlertRule.COPY_FAILED:
             return exit_code_causes(finding.name, dict(finding.exit_codes))
         case AlertRule.START_FAILED:
-            return start_error_causes(finding.name, finding.words)
+            return start_error_causes(finding.name, finding.reason)
         case AlertRule.OUT_OF_MEMORY | AlertRule.MEMORY_PRESSURE:
             return [msgspec.structs.replace(one, kind=_K.OUT_OF_MEMORY) for one in _common_causes(finding)]
-        case AlertRule.SLOW_ANSWERS if "got no response" in finding.words:
+        case AlertRule.SLOW_ANSWERS if STALL_STREAK in finding.figures:
             text = "it hangs, or waits for a lock or a dependency"
             return [_cause(text, "its requests get no response", f"orca logs {finding.name} --tail 50")]
-        case AlertRule.DISK_PRESSURE if "of the inodes" in finding.words:
+        case AlertRule.DISK_PRESSURE if "inode_free_share" in finding.figures:
             cause = _cause("many small files have used up its inodes", "few inodes are free", "orca doctor")
             return [msgspec.structs.replace(cause, kind=_K.DISK_FULL)]
         case AlertRule.DISK_PRESSURE if largest := _LARGEST_VOLUME.findall(finding.words):

@@ -15,7 +15,7 @@ from node.alerts.possible_causes import possible_causes
 from node.alerts.previous_occurrence import CHANGES, RUNS_MAX, Occurrence, change_before_end, with_similar
 from node.alerts.scheduled_runs import ends_failure, schedule_of
 from node.alerts.templates import facts_of
-from node.core.event_identity import event_subject, is_out_of_memory
+from node.core.event_identity import event_subject, failure_reason, is_out_of_memory
 from node.core.redaction import quotable
 from node.monitoring.alert_rules import RULES
 from node.monitoring.alert_rules.spec import RuleSpec, SubjectKind
@@ -466,5 +466,7 @@ def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Fin
         span_s=(last.at_ms - first.at_ms) // 1000,
         exit_codes=tuple(sorted(codes.items())),
         new_revision=deployed.revision if deployed is not None and is_new else None,
+        reason=failure_reason(last),
+        figures=frozenset(one.figure for one in events[-QUOTES_MAX:]),
         words=" ".join(one.message.lower() for one in events[-QUOTES_MAX:]),
     )

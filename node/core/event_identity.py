@@ -43,6 +43,8 @@ class EventDraft(msgspec.Struct, frozen=True, kw_only=True):
     actor: str = ""
     is_out_of_memory: bool = False
     cut_off_observer: str = ""
+    reason: str = ""
+    is_side_effect: bool = False
 
 
 class Record(Protocol):
@@ -85,7 +87,7 @@ def fingerprint_of(event: NodeEvent) -> int:
     return zlib.crc32(f"('own', {event.node!r}, {event.sequence})".encode()) if found is None else found
 
 
-# Events of release 0.1.0 lack the structured fields. These functions fall back to parsing its messages.
+# Events of earlier releases lack some fields. These functions fall back to parsing their messages.
 
 
 def event_subject(event: NodeEvent) -> str:
@@ -106,3 +108,8 @@ def is_out_of_memory(event: NodeEvent) -> bool:
     """Return whether the replica was killed at its memory limit."""
     reason = event.message.partition(" ended: " if event.kind is EventKind.ALLOCATION_EXITED else ": ")[2]
     return event.is_out_of_memory or reason.startswith("out of memory")
+
+
+def failure_reason(event: NodeEvent) -> str:
+    """Return the error with which a replica's start or health check failed."""
+    return event.reason or event.message.partition(": ")[2].partition("; retrying ")[0]

@@ -62,7 +62,8 @@ class LocalEvents:
         return tuple(self._masked(one) for one in self._events.retained if subject_exists(self._replica.state, one))
 
     def _masked(self, event: NodeEvent) -> NodeEvent:
-        return replace(event, message=self._mask(event.service, event.message))
+        reason = event.reason and self._mask(event.service, event.reason)
+        return replace(event, message=self._mask(event.service, event.message), reason=reason)
 
     async def wait_event(self, after: int) -> None:
         """Wait for an event with a sequence number above `after`."""

@@ -83,7 +83,14 @@ def _change_event(command: type[Command], change: ServiceChange, actor: str) -> 
     kind, verb = _REMOVED if change.action is ChangeAction.REMOVE else _CHANGES[command]
     name, rest = display_name(change.service), f"by {actor}, revision {change.revision}"
     text = Wording(f"{name} {verb.message} {rest}", f"{name} {verb.identity} {rest}")
-    return EventDraft(kind=kind, message=text, service=change.service, revision=change.revision, actor=actor)
+    return EventDraft(
+        kind=kind,
+        message=text,
+        service=change.service,
+        revision=change.revision,
+        actor=actor,
+        is_side_effect=command is PutSecrets,
+    )
 
 
 def _scaling_events(state: ClusterState, command: Autoscale) -> Iterator[EventDraft]:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import structlog
 
 from consensus.state.schema_gates import SchemaGate
-from node.core.event_identity import EventDraft, Wording, shared_fingerprint
+from node.core.event_identity import EventDraft, Wording, shared_fingerprint, truncated
 from node.store.event_log import EventLog
 from orca.clock_rng_ids import Clock
 from orca.model.event import EventKind, Severity
@@ -66,6 +66,8 @@ class EventRecorder:
             actor=draft.actor,
             is_out_of_memory=draft.is_out_of_memory,
             cut_off_observer=draft.cut_off_observer,
+            reason=truncated(draft.reason),
+            is_side_effect=draft.is_side_effect,
             fingerprint=shared_fingerprint(draft, text.identity),
         )
         self._log.log(_LEVELS[draft.severity], text.message, kind=draft.kind.value)

@@ -343,4 +343,5 @@ def _draft(effect: RecordEvent, state: ClusterState) -> EventDraft:
         exit_code=effect.exit_code,
         subject="" if allocation is None else usual_run_of(state, allocation.service),
         is_out_of_memory=effect.is_out_of_memory,
+        reason=effect.reason,
     )

@@ -140,7 +140,8 @@ class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     between releases. `log_index` is the Raft entry that caused the event, `figure` the metric that crossed a threshold,
     `subject` the member, runtime, domain, webhook or scheduled service concerned, and `actor` who requested the change.
     `cut_off_observer` names the recording node if it reported a member while it may itself have been cut off.
-    `fingerprint` is equal on all nodes that record the same event.
+    `fingerprint` is equal on all nodes that record the same event. `reason` is the error of the runtime or health
+    check. `is_side_effect` means that the actor asked for something else, as when a new secret restarts a service.
     """
 
     sequence: int
@@ -160,3 +161,5 @@ class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_out_of_memory: bool = False
     cut_off_observer: str = ""
     fingerprint: int | None = None
+    reason: str = ""
+    is_side_effect: bool = False

@@ -102,7 +102,7 @@ class Diagnoser:
 
         firing = [alert for alert in grouped if alert.state is AlertState.FIRING]
         traffic = await self._read_traffic(firing, situation.now_ms)
-        firing = by_impact(with_impact(alert, traffic, found.observed, stranded) for alert in firing)
+        firing = by_impact(with_impact(alert, traffic, found.observed, stranded, situation.events) for alert in firing)
 
         firing = [_completed(alert, by_alert.get(alert.id), found) for alert in firing]
         firing = [self._with_recovery(alert) for alert in firing]

@@ -5,6 +5,7 @@ from typing import Final
 
 from node.alerts.diagnosis.changed_fields import describe_field, is_inert
 from node.alerts.diagnosis.observations import Observation, SecretChange
+from node.core.event_identity import failure_reason
 from node.core.redaction import quotable, quotable_actor
 from orca.model.alert import CauseKind, Evidence, EvidenceKind
 from orca.model.core_api_view import RevisionView
@@ -70,8 +71,8 @@ def start_error(seen: Observation) -> str:
     """Return the runtime's message if the last failure was a failed start, without the replica's name."""
     if not seen.failures or seen.failures[-1].kind is not EventKind.ALLOCATION_START_FAILED:
         return ""
-    message, _ = split_hint(_RETRY.sub("", seen.failures[-1].message))
-    return quotable(message.partition(": ")[2])
+    message, _ = split_hint(failure_reason(seen.failures[-1]))
+    return quotable(message)
 
 
 def dependency_evidence(user: Observation, used: Observation) -> Evidence:

@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from node.alerts.diagnosis.log_analysis import Line
-from node.core.event_identity import OOM_KILL
+from node.core.event_identity import OOM_KILL, failure_reason
 from orca.model.alert import AlertRule
 from orca.model.core_api_view import RevisionView, ServiceView, StatsView
 from orca.model.event import EventKind, NodeEvent
@@ -128,7 +128,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def listeners(self) -> tuple[Listener, ...]:
         """The addresses on which its container listens, or listened when its health check last failed."""
-        noted = noted_listeners(self.failures[-1].message) if self.failures else ()
+        noted = noted_listeners(failure_reason(self.failures[-1])) if self.failures else ()
         return noted or next((one.listeners for one in self.stats if one.listeners), ())
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from node.alerts.diagnosis.observations import STARVED_RULES, Observation
 from node.alerts.possible_causes import exit_code_causes, start_error_causes
-from node.core.event_identity import OOM_KILL, is_out_of_memory
+from node.core.event_identity import OOM_KILL, failure_reason, is_out_of_memory
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.event import EventKind, NodeEvent
 from orca.model.units import format_bytes, format_cpu
@@ -22,7 +22,7 @@ def start_causes(seen: Observation) -> list[PossibleCause]:
     """Return the causes that are certain, because the program never ran or the kernel killed it."""
     last = seen.failures[-1] if seen.failures else None
     if last is not None and last.kind is EventKind.ALLOCATION_START_FAILED:
-        return start_error_causes(seen.name, last.message)
+        return start_error_causes(seen.name, failure_reason(last))
     exit_ = _last(seen, EventKind.ALLOCATION_EXITED)
     is_child = seen.rule is AlertRule.OUT_OF_MEMORY and any(one.figure == OOM_KILL for one in seen.failures)
     if is_child or (exit_ is not None and is_out_of_memory(exit_)):
@@ -39,7 +39,7 @@ def start_causes(seen: Observation) -> list[PossibleCause]:
 def check_causes(seen: Observation) -> list[PossibleCause]:
     """Return the reasons why a running program cannot be reached or fails its health check."""
     check = _last(seen, EventKind.ALLOCATION_UNHEALTHY)
-    message = "" if check is None else check.message
+    message = "" if check is None else failure_reason(check)
     if rejected := _REJECTED.search(message):
         cause = f"its health check requests {rejected[2]}, which returns {rejected[1]}"
         return [_in_spec(seen, CauseKind.HEALTH_CHECK, cause, "the program responds, but not to that request")]

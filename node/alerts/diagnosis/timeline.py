@@ -84,5 +84,5 @@ def _changes(incident: AlertView, seen: Observation | None, events: Sequence[Nod
         is_recent = incident.since_ms - RECENT_MS <= one.at_ms <= (incident.resolved_at_ms or one.at_ms)
         if one.kind in _CHANGES and one.service is not None and is_recent and not is_creation:
             change = _CHANGES[one.kind].format(name=display_name(one.service), revision=one.revision)
-            actor = "Orca" if not one.actor or "a secret was changed" in one.message else quotable_actor(one.actor)
+            actor = "Orca" if not one.actor or one.is_side_effect else quotable_actor(one.actor)
             yield one.at_ms, f"{actor} {change}"

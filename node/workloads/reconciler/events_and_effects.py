@@ -188,6 +188,7 @@ class RecordEvent(_Value, frozen=True):
     severity: Severity = Severity.INFO
     exit_code: int | None = None
     is_out_of_memory: bool = False
+    reason: str = ""
 
 
 Effect: TypeAlias = (

@@ -137,7 +137,8 @@ class FailureHandler:
             next_start_at_ms=WallMs(self._table.wall + int(delay_s * 1000)),
         )
         when = f"retrying in {format_duration(delay_s)}" if delay_s else "retrying now"
-        self._table.record_event(replica, kind, f"{replica.name}: {why}; {when}", severity, is_out_of_memory=is_oom)
+        message = f"{replica.name}: {why}; {when}"
+        self._table.record_event(replica, kind, message, severity, is_out_of_memory=is_oom, reason=why)
         replica.next_try_at = Instant(self._table.now + delay_s) if delay_s else None
 
     def _count_exit(self, replica: AllocationState) -> None:

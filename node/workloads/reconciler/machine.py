@@ -533,12 +533,12 @@ class Reconciler:
                 health = Health.UNHEALTHY if event.verdict is HealthVerdict.UNHEALTHY else None
                 self._table.report(replica, is_ready=False, health=health, reason=event.reason)
                 message = f"{replica.name} is not ready: {event.reason}"
-                self._table.record_event(replica, EventKind.ALLOCATION_UNHEALTHY, message, warn)
+                self._table.record_event(replica, EventKind.ALLOCATION_UNHEALTHY, message, warn, reason=event.reason)
             case HealthVerdict.DEAD:
                 self._table.stop_probes(replica)
                 self._table.report(replica, is_ready=False, reason=event.reason)
                 message = f"{replica.name} is being restarted: {event.reason}"
-                self._table.record_event(replica, EventKind.ALLOCATION_UNHEALTHY, message, warn)
+                self._table.record_event(replica, EventKind.ALLOCATION_UNHEALTHY, message, warn, reason=event.reason)
                 replica.restart_reason = event.reason
                 self._advance(replica)
             case _:

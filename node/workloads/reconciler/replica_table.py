@@ -105,6 +105,7 @@ class ReplicaTable:
         exit_code: int | None = None,
         *,
         is_out_of_memory: bool = False,
+        reason: str = "",
     ) -> None:
         """Record an event about the allocation."""
         self.effects.append(
@@ -115,6 +116,7 @@ class ReplicaTable:
                 severity=severity,
                 exit_code=exit_code,
                 is_out_of_memory=is_out_of_memory,
+                reason=reason,
             )
         )
 

@@ -1,6 +1,5 @@
 """Word the impact of an incident, and order alerts by it. No I/O."""
 
-import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
@@ -11,9 +10,10 @@ from node.alerts.diagnosis.impact.measurement import Traffic
 from node.alerts.diagnosis.incident_grouping import is_diagnosable
 from node.alerts.diagnosis.observations import Observation
 from node.alerts.summaries.brief import listed
-from node.monitoring.alert_rules.services import LATENCY_P95
+from node.core.redaction import quotable
+from node.monitoring.alert_rules.services import ERROR_SHARE, LATENCY_P95
 from orca.model.alert import AlertImpact, AlertRule, AlertView
-from orca.model.event import Severity
+from orca.model.event import NodeEvent, Severity
 from orca.model.ids import ServiceId, SpecRevision, display_name
 from orca.model.units import WallMs, format_duration
 
@@ -24,7 +24,6 @@ DOWN_HARM: Final = 0.5
 """The harm of a service that is down and gets no requests through the proxy, such as a worker."""
 _OUTAGES: Final = frozenset({AlertRule.DATABASE_DOWN, AlertRule.FAILOVER_DOWN})
 _OF_REQUESTS: Final = frozenset({AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS})
-_SHARE_WHEN_RAISED: Final = re.compile(r"\d+% of (?=responses)")
 
 
 def harmed_services(alert: AlertView) -> tuple[ServiceId, ...]:
@@ -38,6 +37,7 @@ def with_impact(
     traffic: Mapping[ServiceId, Traffic],
     observed: Mapping[ServiceId, Observation],
     stranded: Collection[ServiceId] = (),
+    events: Iterable[NodeEvent] = (),
 ) -> AlertView:
     """Add the impact to a firing alert. The fault of a host keeps the `stranded` services from running."""
     services = harmed_services(alert)
@@ -49,7 +49,7 @@ def with_impact(
         worst = max(measured, key=lambda service: _harm_of_requests(traffic[service]))
         requests = "requests" if worst == alert.service else f"requests to {display_name(worst)}"
         impact = _of_requests(requests, traffic[worst])
-        alert = _with_current_figures(alert, traffic[worst])
+        alert = _with_current_figures(alert, traffic[worst], events)
 
     sentences = [impact.text]
     if down:
@@ -145,9 +145,12 @@ def _old_revision(seen: Observation) -> tuple[SpecRevision | None, str]:
     return None, ""
 
 
-def _with_current_figures(alert: AlertView, traffic: Traffic) -> AlertView:
+def _with_current_figures(alert: AlertView, traffic: Traffic, events: Iterable[NodeEvent]) -> AlertView:
     """Replace the time and drop the share of the event that raised the alert, which would contradict the impact."""
     if alert.rule not in _OF_REQUESTS:
         return alert
-    quotes = dict.fromkeys(_SHARE_WHEN_RAISED.sub("too many ", quote) for quote in alert.quotes)
+    shares = (event for event in events if event.service == alert.service and event.figure == ERROR_SHARE.figure)
+    outdated = {quotable(event.message) for event in shares}
+    without_share = f"{alert.subject}: too many responses were 5xx errors recently"
+    quotes = dict.fromkeys(without_share if quote in outdated else quote for quote in alert.quotes)
     return replace(alert, quotes=tuple(quotes), last_ms=WallMs(max(alert.last_ms, traffic.last_bad_ms)))

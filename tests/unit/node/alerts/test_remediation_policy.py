@@ -9,7 +9,7 @@ from node.alerts.auto_remediation import AutoRemediator
 from node.alerts.remediation_policy import HOUR_MS, allowed, candidates
 from orca.config import AutoRemediateSection
 from orca.model.alert import AlertDeed, AlertRule, AlertState, AlertView, SilenceView
-from orca.model.core_api_view import DeployRequest
+from orca.model.core_api_view import DeployRequest, FieldChange
 from orca.model.event import EventKind, Severity
 from orca.model.ids import LogIndex, ServiceId, SilenceId, SpecRevision
 from orca.model.remedy import Remedy, RemedyAction
@@ -91,9 +91,17 @@ class Quiet(FakeControl):
     async def page(self, **_: Any) -> tuple[AuditView, ...]:
         return ()
 
+    def history(self, service):
+        reply = super().history(service)
+        (first,) = reply.revisions
+        fields = (FieldChange(key="env.MODE", before='"live"', after=""),)
+        second = msgspec.structs.replace(first, revision=2, created_at_ms=reply.observation.at_ms, fields=fields)
+        return msgspec.structs.replace(reply, revisions=(second, first))
+
 
 async def test_bad_revision_is_rolled_back_once_and_the_alert_names_the_actor() -> None:
     control = Quiet()
+    control.output = ["KeyError: 'MODE'"]
     control.admitted.at_ms = control.observation().at_ms
     for _ in range(2):
         await control.deploy(DeployRequest(specs=(spec("web"),)), by=Author(actor="ann"))

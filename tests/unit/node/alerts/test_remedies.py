@@ -1,45 +1,50 @@
 """The safe actions offered for each alert."""
 
+import re
+from itertools import product
 from typing import Any
 
 import msgspec
 import pytest
 
+from node.alerts.diagnosis.summary_parts import alert_brief
 from node.alerts.remediation_policy import allowed
-from node.alerts.remedies import LATELY_MS, remedies_of, why_no_remedy
+from node.alerts.remedies import remedies_of, why_no_remedy
 from orca.config import AutoRemediateSection
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind, PossibleCause
 from orca.model.event import Severity
 from orca.model.ids import ServiceId, SpecRevision
+from orca.model.incident_evidence import ChangeSupport, RecentChange
 from orca.model.remedy import Remedy, RemedyAction
-from orca.model.units import WallMs
 from tests.support.node.api.fake_node import spec
 from tests.support.orca.commands.views import NOW_MS, allocation_view, service
 from tests.unit.node.alerts.diagnosis.impact.test_assessment import alert as surge
 
-R = AlertRule
+R, S = AlertRule, ChangeSupport
 LIMITED: dict[str, Any] = {"resources": {"memory_bytes": 2**27}}
 
 
 def offered(
     rule: AlertRule,
     *,
-    after_ms: int = 1000,
+    support=S.LIKELY,
     completed: tuple[int, ...] = (1, 2),
     ready: bool = True,
     causes=(),
     **fields: Any,
 ) -> tuple[Remedy, ...]:
-    """For an alert that began `after_ms` after revision 3 was deployed."""
+    """For an alert that began after revision 3 was deployed."""
+    change = RecentChange(service="default/web", revision=3, at_ms=NOW_MS, key="", text="", support=support)
     alert = AlertView(
         id=f"{rule.value}:default/web",
         rule=rule,
         severity=Severity.ERROR,
         state=AlertState.FIRING,
         subject="web",
-        since_ms=WallMs(NOW_MS + after_ms),
-        last_ms=WallMs(NOW_MS + after_ms),
-        causes=causes,
+        since_ms=NOW_MS,
+        last_ms=NOW_MS,
+        changes=(change,),
+        causes=causes or caused_by(CauseKind.OTHER, "orca rollback web"),
         facts=("it is so.",),
         service=ServiceId("default/web"),
     )
@@ -59,17 +64,17 @@ def actions(rule: AlertRule, **fields: Any) -> list[str]:
         (R.CRASH_LOOP, {}, ["rollback"]),
         (R.CRASH_LOOP, {"completed": ()}, []),
         (R.CRASH_LOOP, {"completed": (3,)}, []),
-        (R.CRASH_LOOP, {"after_ms": LATELY_MS + 1}, []),
-        (R.CRASH_LOOP, {"after_ms": -1000}, []),
-        (R.ROLLOUT_FAILED, {"after_ms": LATELY_MS + 1}, ["rollback"]),
+        (R.CRASH_LOOP, {"support": S.POSSIBLE}, []),
+        (R.ROLLOUT_FAILED, {"support": S.POSSIBLE}, []),
         (R.OUT_OF_MEMORY, LIMITED, ["rollback", "raise-memory"]),
-        (R.OUT_OF_MEMORY, {**LIMITED, "after_ms": LATELY_MS + 1}, ["raise-memory"]),
-        (R.OUT_OF_MEMORY, {"after_ms": LATELY_MS + 1}, []),
+        (R.OUT_OF_MEMORY, {**LIMITED, "support": S.POSSIBLE}, ["raise-memory"]),
+        (R.OUT_OF_MEMORY, {"support": S.POSSIBLE}, []),
         (R.QUEUE_FULL, {}, ["scale"]),
         (R.QUEUE_FULL, {"ready": False}, []),
         (R.QUEUE_FULL, {"singleton": {}, "deploy": {"order": "stop-first", "max_surge": 0, "max_unavailable": 1}}, []),
-        (R.SLOW_ANSWERS, {"after_ms": LATELY_MS + 1}, []),
-        (R.UNHEALTHY, {}, ["rollback", "restart"]),
+        (R.SLOW_ANSWERS, {"support": S.POSSIBLE}, []),
+        (R.UNHEALTHY, {}, ["rollback"]),
+        (R.UNHEALTHY, {"support": S.POSSIBLE}, ["restart"]),
         (R.NODE_FAILED, {}, []),
         (R.DISK_PRESSURE, {}, []),
     ],
@@ -135,7 +140,7 @@ def test_action_follows_the_cause(kind, command, expected):
 )
 @pytest.mark.parametrize("rule", [R.ERROR_SURGE, R.SLOW_ANSWERS, R.UNHEALTHY, R.QUEUE_FULL])
 def test_cause_outside_the_replicas_has_no_action_even_after_a_deploy(rule, kind, reason):
-    causes = caused_by(kind, "orca rollback web")
+    causes = caused_by(kind)
     assert actions(rule, causes=causes) == []
     assert reason in why_no_remedy(surge(causes=causes))
 
@@ -151,3 +156,21 @@ def test_only_an_operator_brings_back_a_stopped_dependency(fields, expected):
     )
     assert [(remedy.action.value, remedy.service) for remedy in found] == [(action, root.id) for action in expected]
     assert allowed(found, AutoRemediateSection(actions=(RemedyAction.SCALE,))) is None
+
+
+@pytest.mark.parametrize("support", S)
+def test_only_a_confirmed_change_is_rolled_back_unattended(support):
+    remedy = allowed(offered(R.CRASH_LOOP, support=support), AutoRemediateSection(actions=(RemedyAction.ROLLBACK,)))
+    assert (remedy is not None) == (support is S.CONFIRMED)
+
+
+def test_no_fix_rules_out_what_it_advises():
+    wordings = ("restart", "roll ?back", "scale|(more|add) replicas(?! make it worse)")
+    commands = ("restart", "rollback", "scale", "start", "logs")
+    for kind, command, node in product(CauseKind, commands, ("", "n1")):
+        alert = surge(causes=caused_by(kind, f"orca {command} web"), root_node=node, facts=("It fails.",))
+        advice = alert_brief(alert, None).next_step
+        refusal = why_no_remedy(alert)
+        for wording in wordings:
+            assert not all(re.search(wording, text, re.IGNORECASE) for text in (refusal, advice)), (refusal, advice)
+        assert command == "logs" or "No change to a service" not in refusal

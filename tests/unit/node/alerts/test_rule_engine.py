@@ -144,7 +144,6 @@ def test_oom_kill_alerts_immediately_and_is_not_also_a_crash_loop() -> None:
     alert = history.at(31)[AlertRule.OUT_OF_MEMORY]
     assert alert.facts[0] == "web was OOM-killed 3 times within 20s: 1 replica on one."
     assert [one.command for one in alert.causes] == [
-        "orca rollback web",
         "orca stats web",
         "orca logs web --tail 50",
     ]

@@ -34,7 +34,7 @@ def service(name, port, *logs, rule=None, ready=1, listens=None, failure=None, *
     listeners = (Listener(host=host, port=int(number)),)
     stats = StatsView(allocation="a", service=spec.id, slot=0, cpu_milli=0, memory_bytes=0, listeners=listeners)
     kind, code = (EventKind.ALLOCATION_EXITED, 1) if rule is LOOP else (EventKind.ALLOCATION_UNHEALTHY, None)
-    event = NodeEvent(sequence=1, at_ms=0, node="n", kind=kind, message=failure or "exit code 1", exit_code=code)
+    event = NodeEvent(sequence=1, at_ms=0, node="n", kind=kind, message="failed", reason=failure or "", exit_code=code)
     failures = (event,) if failure or rule is LOOP else ()
     view = view_of(spec, ready=0 if failures else ready)
     return Observation(
@@ -199,9 +199,8 @@ def test_recent_revision_is_evidence_without_its_secret_values():
     )
     seen = replace(api("KeyError: 'MODE'", rule=LOOP), revisions=(revision,))
     recent, old = (diagnose(seen.spec.id, project_of(replace(seen, since_ms=ms))) for ms in (5_000, 5_000_000))
-    assert "revision 1 of api changed env.DB_PASSWORD, removed env.MODE, set command" in [
-        one.text for one in recent.evidence
-    ]
+    assert "revision 1 of api changed env.DB_PASSWORD (value not shown), removed env.MODE" in str(recent.evidence)
+    assert not any(secret in str(recent) for secret in ("hunter2", "k3g"))
     assert [one.causes[0].command for one in (recent, old)] == ["orca rollback api", "orca export api"]
 
 

@@ -10,7 +10,7 @@ from node.alerts.summaries.fact_check import check_account
 from node.alerts.summaries.line_selection import candidates_of, cited_in
 from node.alerts.summaries.local_writer import LocalWriter
 from orca.errors import NotAvailableError
-from orca.model.incident_evidence import ReportItem, ReportSection
+from orca.model.incident_evidence import ChangeSupport, ReportItem, ReportSection
 from orca.model.incident_report import IncidentReport
 from tests.support.node.api.fake_model import FakeModel, FakeWriter
 
@@ -21,15 +21,19 @@ SEALED = "db logged: 2027-01-05 10:11:12 ERROR vault 7 is sealed"
 CHANGE = 'revision 2 of web changed env.MODE from "live" to "draft"'
 
 
+def item(number, section, text, at_ms=None, **fields):
+    name, _, line = text.partition(" logged: ")
+    return ReportItem(
+        number=number, section=ReportSection(section), text=text, at_ms=at_ms, logged_by=name, line=line, **fields
+    )
+
+
 def report(*logs, impact="50% of requests fail.", changed_at_ms=None):
     """The impact is item 1, and the log lines follow. The change, if there is one, is last."""
     entries = [("impact", impact, None), *(("logs", line, None) for line in logs)]
     if changed_at_ms is not None:
         entries.append(("changes", CHANGE, changed_at_ms))
-    evidence = tuple(
-        ReportItem(number=number, section=ReportSection(section), text=text, at_ms=at_ms)
-        for number, (section, text, at_ms) in enumerate(entries, 1)
-    )
+    evidence = tuple(item(number, section, text, at_ms) for number, (section, text, at_ms) in enumerate(entries, 1))
     return IncidentReport(
         alert="a", at_ms=9000, since_ms=5000, finding=HEADLINE, evidence=evidence, is_fully_redacted=True
     )
@@ -81,14 +85,13 @@ async def test_sentence_that_repeats_the_headline_or_the_impact_is_dropped(writt
     assert (account.has_nothing_to_add, account.sentences) == (True, ())
 
 
-async def test_old_value_of_the_setting_that_the_headline_blames_is_added_before_other_changes():
-    found = report(impact="The old revision 1 still serves.", changed_at_ms=4000)
-    other = ReportItem(number=3, section=ReportSection.CHANGES, text="revision 2 of web changed env.THEME")
-    found = replace(
-        found, finding="web fails, because env.MODE is invalid (“draft”).", evidence=(other, *found.evidence)
-    )
-    account = await Accounts(FakeWriter(), tuple).write(found)
-    assert texts(account.sentences) == [CHANGE]
+@pytest.mark.parametrize(("other", "own"), [("possible", "likely"), ("unrelated", "possible")])
+async def test_only_the_best_supported_changes_reach_the_model(other, own):
+    theme = item(1, "changes", "revision 2 of web changed env.THEME", support=ChangeSupport(other))
+    mode = item(2, "changes", CHANGE, support=ChangeSupport(own))
+    writer = FakeWriter()
+    await Accounts(writer, tuple).write(replace(report(), evidence=(theme, mode)))
+    assert writer.asked[0].items == ((2, CHANGE),)
 
 
 async def test_change_that_the_model_misworded_is_shown_in_the_words_of_the_report():

@@ -1,5 +1,7 @@
 """From the counters of several proxies to the impact of an alert, and its place in the list."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -45,7 +47,9 @@ def served(steps, clock_s=0):
 
 
 def assessed(*reports, **fields):
-    return with_impact(alert(**fields), {WEB: measure(reports, NOW_MS)}, {})
+    view = alert(**fields)
+    events = [SimpleNamespace(service=WEB, figure="error_share", message=quote) for quote in view.quotes]
+    return with_impact(view, {WEB: measure(reports, NOW_MS)}, {}, (), events)
 
 
 @pytest.mark.parametrize(

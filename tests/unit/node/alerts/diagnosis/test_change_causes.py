@@ -1,0 +1,164 @@
+"""Which recent change an alert blames, and whether it is rolled back."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from node.alerts.diagnosis.changed_fields import describe_field
+from node.alerts.diagnosis.incident_grouping import merge_by_root, with_diagnosis
+from node.alerts.diagnosis.log_analysis import informative_lines
+from node.alerts.diagnosis.root_cause import diagnose
+from node.alerts.diagnosis.summary_parts import alert_brief
+from node.alerts.remedies import remedies_of, service_to_fix
+from node.alerts.summaries.summarizer import Summarizer
+from orca.model.alert import AlertRule, AlertSummary, CauseKind, SummaryAuthor
+from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
+from tests.support.node.api.fake_model import FakeModel, InstantCompletions
+from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, project_of, service
+
+SINCE_MS = 1_000_000
+IMAGE = ("source.image", "app:1", "app:2")
+THEME = ("env.THEME", "light", "dark")
+BUG = "TypeError: 'NoneType' object is not iterable"
+WRONG_TYPE = "redis.exceptions.ResponseError: WRONGTYPE Operation against a key holding the wrong kind of value"
+OUTSIDE = "ERROR https://rates.example.com/v1 returned 503"
+REDIS = service("redis", 6379)
+
+
+def client(name, *logs, rule=None):
+    return service(name, 80, *logs, rule=rule, env={"URL": "redis://redis"})
+
+
+def web(*logs, rule=SURGE):
+    return client("web", *logs, rule=rule)
+
+
+def deployed(seen, *changes, ago_s=20):
+    """Add a revision. Without `changes`, it is a restart."""
+    number = seen.view.revision + 1
+    fields = tuple(FieldChange(key=key, before=json.dumps(old), after=json.dumps(new)) for key, old, new in changes)
+    revision = RevisionView(
+        revision=number,
+        created_at_ms=SINCE_MS - ago_s * 1000,
+        cause="",
+        workload="",
+        replicas=1,
+        is_current=True,
+        fields=fields,
+    )
+    view = replace(seen.view, revision=number, rollout=replace(seen.view.rollout, state=RolloutState.COMPLETED))
+    return replace(seen, view=view, revisions=(revision, *seen.revisions))
+
+
+def project_with(*services):
+    project = project_of(*(replace(seen, since_ms=SINCE_MS) for seen in services))
+    return replace(project, changed=tuple(project.observed.values()))
+
+
+def incident(*services):
+    """Return the alert of the first service, and its rollbacks."""
+    project, first = project_with(*services), services[0]
+    found = diagnose(first.spec.id, project)
+    view = with_diagnosis(alert(first.rule, first.name, SINCE_MS), found)
+    view = replace(view, summary=AlertSummary(text=alert_brief(view, found).template, by=SummaryAuthor.TEMPLATE))
+    target = project.observed[service_to_fix(view)]
+    remedies = remedies_of(view, target.view, target.spec, (1, 2, 3))
+    rollbacks = [(target.name, remedy.revision) for remedy in remedies if remedy.revision]
+    assert ("orca rollback" in view.headline) == bool(rollbacks)
+    return view, rollbacks
+
+
+@pytest.mark.parametrize("rule", [LOOP, AlertRule.ROLLOUT_FAILED])
+def test_restart_is_not_rolled_back(rule):
+    view, rollbacks = incident(deployed(web("FATAL: data directory has invalid permissions", rule=rule)))
+    assert (view.changes, rollbacks) == ((), [])
+
+
+@pytest.mark.parametrize(
+    ("line", "change", "support"),
+    [
+        (BUG, IMAGE, "likely"),
+        (BUG, THEME, "possible"),
+        (BUG, ("labels.team", "a", "b"), "unrelated"),
+        ("KeyError: 'dark'", THEME, "confirmed"),
+        ("ERROR it is too dark", THEME, "possible"),
+        ("sqlite3.OperationalError: attempt to write a readonly database", ("source.read_only", False, True), "likely"),
+        ("OSError: No space left on device", IMAGE, "possible"),
+        ("FATAL: password authentication failed", IMAGE, "possible"),
+        ("FATAL: password authentication failed", ("env.DB_PASSWORD", "a", "b"), "likely"),
+        ("urllib.error.HTTPError: HTTP Error 500: Broken", IMAGE, "possible"),
+        (OUTSIDE, IMAGE, "unrelated"),
+        (OUTSIDE, ("env.RATES", "https://fx.example.com", "https://rates.example.com"), "likely"),
+    ],
+)
+def test_own_change_is_rolled_back_only_if_it_fits_the_error(line, change, support):
+    view, rollbacks = incident(deployed(web(line), change))
+    assert view.changes[0].support.value == support
+    assert bool(rollbacks) == (change[0] in view.headline) == (support in {"likely", "confirmed"})
+
+
+def test_rollback_goes_back_before_the_blamed_change():
+    assert incident(deployed(deployed(web(BUG), IMAGE, ago_s=60), THEME))[1] == [("web", 1)]
+
+
+def test_change_is_not_blamed_if_it_worked_for_minutes_or_the_error_is_older():
+    assert incident(deployed(web(BUG), IMAGE, ago_s=400))[1] == []
+    seen = web(BUG)
+    seen = replace(seen, lines=(replace(seen.lines[0], first_ms=SINCE_MS - 30_000),))
+    assert incident(deployed(seen, IMAGE))[1] == []
+
+
+def test_deploy_of_a_dependency_does_not_explain_an_outside_error():
+    view, rollbacks = incident(web(OUTSIDE), deployed(REDIS, IMAGE))
+    assert (view.root_service, rollbacks) == ("default/web", [])
+
+
+def test_neighbour_that_changed_shared_data_is_named_and_makes_one_incident():
+    importer = deployed(client("importer"), ("env.WRITE", "set", "hset"))
+    services = (web(WRONG_TYPE), client("api", WRONG_TYPE, rule=SURGE), REDIS, importer)
+    view, rollbacks = incident(*services, deployed(service("blog", 81), IMAGE, ago_s=5))
+    assert 'revision 2 of importer changed env.WRITE from "set" to "hset"' in view.headline
+    assert "bug" not in view.headline
+    assert rollbacks == [], "the data would stay as it is"
+
+    diagnoses = {name: diagnose(name, project_with(*services)) for name in ("default/web", "default/api")}
+    assert len(merge_by_root([alert(SURGE, "web"), alert(SURGE, "api")], diagnoses)) == 1
+
+
+@pytest.mark.parametrize(("change", "expected"), [(("env.POOL", "5", "500"), [("importer", 1)]), (THEME, [])])
+def test_neighbour_that_took_all_connections_is_rolled_back(change, expected):
+    seen = deployed(web("ERROR max number of clients reached"), THEME, ago_s=5)
+    assert incident(seen, REDIS, deployed(client("importer"), change))[1] == expected
+
+
+@pytest.mark.parametrize(("is_new", "kind"), [(True, CauseKind.TIMEOUT), (False, CauseKind.APPLICATION_ERROR)])
+def test_new_warning_before_each_exception_is_its_cause(is_new, kind):
+    warning = "WARNING https://rates.example.com timed out"
+    lines = informative_lines([warning, "Traceback (most recent call last):", BUG] * 4, [] if is_new else [warning])
+    view, rollbacks = incident(deployed(replace(web(), lines=lines), IMAGE))
+    assert (view.causes[0].kind, bool(rollbacks)) == (kind, not is_new)
+
+
+def test_remark_before_the_error_is_evidence_in_a_noisy_log():
+    noise = [f"WARNING option {letter} is old" for letter in "ghijklmnopq"]
+    view, _ = incident(web(*noise, "INFO the price list is empty", BUG))
+    assert "INFO the price list is empty" in [item.line for item in view.evidence]
+
+
+@pytest.mark.parametrize(
+    ("ratings", "is_chosen"), [({"FORMAT": 3.0}, True), ({}, False), ({"FORMAT": 3.0, "Deploy": 2.5}, False)]
+)
+def test_model_names_one_change_or_none_and_causes_no_rollback(ratings, is_chosen):
+    model = FakeModel()
+    model.reason, model.ratings = "", ratings
+    view, rollbacks = incident(deployed(web(BUG), THEME, ("env.FORMAT", "list", "map")))
+    text = Summarizer(InstantCompletions(model)).summary(view).text
+    assert ("env.FORMAT" in text, "env.THEME" in text, rollbacks) == (is_chosen, False, [])
+
+
+def test_long_command_is_shortened_to_its_difference_without_secrets():
+    before, after = (f"serve {'--fast ' * 50}--as swordfish {size}" for size in (10, 99))
+    field = FieldChange(key="source.command", before=before, after=after)
+    described = describe_field(field, lambda text: text.replace("swordfish", "***"))
+    assert described == "changed source.command from … --as *** 10 to … --as *** 99"
