@@ -57,7 +57,7 @@ def timeline_of(
                 steps += _failed_runs(one, events)
         elif began := SPECS[one.rule].began:
             steps.append((max(one.since_ms, first_ms + 1), f"{one.subject} {began}"))
-    for service in {*incident.services, *(change.service for change in incident.changes)}:
+    for service in sorted({*incident.services, *(change.service for change in incident.changes)}):
         steps += _changes(incident, observed.get(service), events.get(service, ()))
     unique = {text: at_ms for at_ms, text in sorted(steps)}
     closest = sorted(unique.items(), key=lambda one: abs(one[1] - incident.since_ms))[:ENTRIES_MAX]

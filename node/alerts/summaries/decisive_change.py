@@ -1,5 +1,6 @@
 """Let the model judge by meaning which change explains a failure, if any does. No I/O."""
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -7,11 +8,12 @@ from node.alerts.local_model.messages import Completion
 from orca.model.alert import AlertView
 from orca.model.incident_evidence import ChangeSupport
 
-CHANGES_MAX: Final = 6
+CHANGES_MAX: Final = 5
 CHARACTERS_MAX: Final = 160
 MARGIN: Final = 1.5
-REFERENCE_CHANGE: Final = 'revision 2 of web changed env.FOOTER from "a" to "b"'
+REFERENCE_CHANGE: Final = 'changed env.FOOTER from "a" to "b"'
 """A harmless change that the chosen one must outscore by `MARGIN`, because some failures make any change suspect."""
+_REVISION: Final = re.compile(r"^revision \d+ of \S+ ")
 _YES, _NO = " yes", " no"
 _EXAMPLES: Final = (
     ("SMTP 530 must issue STARTTLS first", 'changed env.MAIL_SECURE from "1" to "0"', _YES),
@@ -24,11 +26,12 @@ _EXAMPLES: Final = (
 
 
 def _question(failure: str, change: str) -> str:
+    change = _REVISION.sub("", change)  # each token costs time
     return f"Error: {failure[:CHARACTERS_MAX]}\nDeploy: {change[:CHARACTERS_MAX]}\nRelated:"
 
 
 _PREFIX: Final = "Is the setting that was deployed related to the error?\n\n" + "".join(
-    f"{_question(failure, f'revision 2 of web {change}')}{label}\n\n" for failure, change, label in _EXAMPLES
+    f"{_question(failure, change)}{label}\n\n" for failure, change, label in _EXAMPLES
 )
 
 
