@@ -290,6 +290,7 @@ class Agent:
         return Monitored(
             proxy=self._proxy,
             gpus=self._workloads.gpus,
+            on_log_lines=self._workloads.on_log_lines,
             measure_replicas=local.measure,
             backup_metrics=backups.metrics,
             pool_metrics=self._workloads.failover.driver.metrics,

@@ -101,7 +101,7 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         RemedyAction: "start",
     },
     (0, 5): {
-        AlertRule: "changes-discarded",
+        AlertRule: "changes-discarded requests-rejected work-stalled",
         EventKind: "group.discarded",
     },
 }

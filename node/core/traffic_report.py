@@ -39,6 +39,14 @@ class TrafficReport(msgspec.Struct, frozen=True, kw_only=True):
     services: dict[ServiceId, ServiceReport] = {}
 
 
+class Rejection(msgspec.Struct, frozen=True):
+    """A path that used to work and now gets `status`. It has `share` of its service's requests."""
+
+    path: str
+    status: int
+    share: Annotated[float, msgspec.Meta(ge=0, le=1)]
+
+
 class RecentRequests(msgspec.Struct, frozen=True, kw_only=True):
     """One node's steps of all routes of a service, and its errors by time and path.
 
@@ -47,6 +55,7 @@ class RecentRequests(msgspec.Struct, frozen=True, kw_only=True):
 
     steps: tuple[TrafficStep, ...] = ()
     failing_paths: dict[int, dict[str, _Count]] = {}
+    rejections: tuple[Rejection, ...] = ()
 
 
 def encode_traffic(report: TrafficReport) -> bytes:

@@ -12,6 +12,7 @@ from node.api.routing import routes_of
 from node.app_data.drill_findings import drill_findings
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
+from node.core.callback_hooks import Hook
 from node.core.node_clock import is_in_doubt
 from node.core.public_address.views import address_findings
 from node.core.published_ports import public_port_findings
@@ -30,6 +31,7 @@ from node.monitoring.otlp.exporter import make_telemetry
 from node.monitoring.prometheus.command_counters import CommandCounters
 from node.monitoring.prometheus.snapshot import MetricsSnapshot, Sources, TokenFailureCounts, take_snapshot
 from node.monitoring.raft_command_events import events_of
+from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.fault_metrics import FaultMetrics
 from node.monitoring.timeseries.metric_sources import HostMetrics, LocalReplicaSource, Measure, NodeMetrics
 from node.monitoring.timeseries.queries import SeriesQueries
@@ -42,6 +44,7 @@ from node.network.setup import Network
 from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch
 from orca.model.doctor import DoctorReply, Finding
+from orca.model.ids import AllocationId
 from orca.model.member_view import GossipReply, NodesReply
 from orca.version import VERSION
 
@@ -52,6 +55,7 @@ class Monitored:
 
     proxy: ProxyServer
     gpus: GpuWatch
+    on_log_lines: Hook[[AllocationId, Sequence[int], Sequence[str]]]
     measure_replicas: Measure
     backup_metrics: Callable[[], dict[str, float]]
     pool_metrics: Callable[[], dict[str, float]]
@@ -86,6 +90,8 @@ class Monitoring:
             context.data_path, context.environment, credentials, clock, monitored.gpus.metrics, monitored.pool_metrics
         )
         self._clock_watch = ClockWatch(clock, context.environment, cluster.peers, lambda: replica.state)
+        silent_failures = SilentFailures(lambda: replica.state, context.observed, clock)
+        monitored.on_log_lines.subscribe(silent_failures.add_lines)
         self._recorder = MetricsCollector(
             identity.name,
             clock,
@@ -95,6 +101,7 @@ class Monitoring:
             LocalReplicaSource(identity.node, replica, monitored.measure_replicas),
             monitored.proxy,
             traffic=TrafficContext(cluster.membership.tell_traffic, lambda: replica.state),
+            silent_failures=silent_failures,
             clock_offset_s=self._clock_watch.offset_s,
             own_rules=lambda: replica.state.own_rules,
             faults=FaultMetrics(cluster, context.observed, monitored.network, clock).sample,

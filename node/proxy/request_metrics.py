@@ -3,6 +3,7 @@
 import operator
 from bisect import bisect_left
 from collections.abc import Collection, Mapping
+from functools import lru_cache
 from typing import Final, TypeVar
 
 import msgspec
@@ -17,6 +18,9 @@ BOUNDS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0,
 """The buckets of the Prometheus histogram, which are too wide for percentiles."""
 STALLED_S: Final = 2.5
 FAILING_PATHS_MAX: Final = 16
+ACCEPTED_PATHS_MAX: Final = 64
+_METHOD_BYTES_MAX: Final = 16
+_TARGET_CHARACTERS_MAX: Final = 200
 _BUCKET_MIDDLES_S: Final = tuple(
     (low + high) / 2 for low, high in zip((0.0, *BOUNDS_S), (*BOUNDS_S, 2 * BOUNDS_S[-1]), strict=True)
 )
@@ -45,6 +49,11 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
     """Requests by slot of `LATENCY_BOUNDS_S`, including those whose client gave up. Only routes have them."""
     failing_paths: dict[str, int] = {}
     """Errors by `path_pattern`, for the paths that failed last. Routes do not have them."""
+    accepted_paths: dict[str, int] = {}
+    """Responses below 400 by method and `path_pattern`, for the busiest paths. Routes do not have them."""
+    rejected_paths: dict[str, int] = {}
+    rejection_statuses: dict[str, int] = {}
+    """The number of 4xx responses for those same paths, and the last such status."""
 
     def __post_init__(self) -> None:
         """Estimate `latencies` in the report of a worker from an older release, which has only buckets."""
@@ -78,6 +87,9 @@ class ServiceTraffic(msgspec.Struct, kw_only=True):
             },
             latencies=_summed(self.latencies, other.latencies),
             failing_paths=_summed(self.failing_paths, other.failing_paths),
+            accepted_paths=_summed(self.accepted_paths, other.accepted_paths),
+            rejected_paths=_summed(self.rejected_paths, other.rejected_paths),
+            rejection_statuses=self.rejection_statuses | other.rejection_statuses,
         )
 
 
@@ -86,6 +98,11 @@ def _summed(counts: dict[_Key, int], others: dict[_Key, int]) -> dict[_Key, int]
     for key in counts.keys() & others.keys():
         total[key] += counts[key]
     return total
+
+
+@lru_cache(maxsize=1024)
+def _path_key(method: bytes, target: str) -> str:
+    return f"{method.decode('latin-1')} {path_pattern(target)}"
 
 
 NO_TRAFFIC: Final = ServiceTraffic()
@@ -118,6 +135,24 @@ class RequestMetrics:
         # Clients choose the paths, so the one that has not failed for longest makes room.
         if len(paths) > FAILING_PATHS_MAX:
             del paths[next(iter(paths))]
+
+    def add_path(self, service: ServiceId, method: bytes, target: str, status: int) -> None:
+        """Note the path of a response below 500, after `add`. One that has never worked takes no memory."""
+        traffic = self._services[service]
+        accepted = traffic.accepted_paths
+        key = _path_key(method[:_METHOD_BYTES_MAX], target[:_TARGET_CHARACTERS_MAX])
+        if status < 400:
+            accepted[key] = accepted.get(key, 0) + 1
+        elif key in accepted:
+            traffic.rejected_paths[key] = traffic.rejected_paths.get(key, 0) + 1
+            traffic.rejection_statuses[key] = status
+
+        # Some apps accept any path. Dropping half at once gives new paths the time to prove busy.
+        if len(accepted) > ACCEPTED_PATHS_MAX:
+            for rare in sorted(accepted, key=accepted.__getitem__)[: ACCEPTED_PATHS_MAX // 2]:
+                del accepted[rare]
+                traffic.rejected_paths.pop(rare, None)
+                traffic.rejection_statuses.pop(rare, None)
 
     def unanswered(self, service: ServiceId, route: str, seconds: float) -> None:
         """Note an attempt that ended after `seconds` without a response."""

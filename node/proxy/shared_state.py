@@ -430,7 +430,9 @@ class ProxyState:
             if emptied is not None:
                 emptied.set()
 
-    def record_response(self, route: Route, allocation: AllocationId, status: int, seconds: float, target: str) -> None:
+    def record_response(
+        self, route: Route, allocation: AllocationId, status: int, seconds: float, method: bytes, target: str
+    ) -> None:
         """Count a final response for `target` from `allocation` whose head arrived after `seconds`."""
         if status >= 500:
             self._failed(allocation)
@@ -439,6 +441,8 @@ class ProxyState:
             self.record_recovery(route.service, allocation)
         self.counters.responses[status // 100] += 1
         self.metrics.add(route.service, route.name, status, seconds)
+        if status < 500:
+            self.metrics.add_path(route.service, method, target, status)
 
     def record_recovery(self, service: ServiceId, allocation: AllocationId) -> None:
         """Record that a failing replica has responded without a server error."""

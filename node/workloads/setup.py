@@ -102,6 +102,7 @@ class Workloads:
         engine = None if runtimes.docker is None else runtimes.docker.volume_data
         builder = _workload_builder(context, cluster, runtimes, restores)
         self._logs = _log_recorder(context, cluster, runtimes)
+        self.on_log_lines = self._logs.on_lines
         archive = LocalSearch(node, context.identity.name, self._logs)
         self._runner = ReplicaRunner(
             context, cluster, runtimes.by_kind, builder, traffic, self._logs, runtimes.docker, attached=local.attached

@@ -42,6 +42,8 @@ class AlertRule(OpenEnum):
     ERROR_SURGE = "error-surge"
     SLOW_ANSWERS = "slow-answers"
     QUEUE_FULL = "queue-full"
+    REQUESTS_REJECTED = "requests-rejected"
+    WORK_STALLED = "work-stalled"
     NODE_MEMORY = "node-memory"
     DISK_PRESSURE = "disk-pressure"
     STORE_PRESSURE = "store-pressure"

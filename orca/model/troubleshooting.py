@@ -8,13 +8,19 @@ _PAGE: Final = "orca/docs/troubleshooting.md"
 _RULES_BY_SECTION: Final = {
     "a-deploy-fails": (AlertRule.ROLLOUT_FAILED, AlertRule.WEBHOOK_FAILED),
     "a-replica-does-not-start": (AlertRule.START_FAILED, AlertRule.SERVICE_BLOCKED),
-    "a-replica-crashes-or-is-unhealthy": (AlertRule.CRASH_LOOP, AlertRule.COPY_FAILED, AlertRule.UNHEALTHY),
+    "a-replica-crashes-or-is-unhealthy": (
+        AlertRule.CRASH_LOOP,
+        AlertRule.COPY_FAILED,
+        AlertRule.UNHEALTHY,
+        AlertRule.WORK_STALLED,
+    ),
     "memory-runs-out": (AlertRule.OUT_OF_MEMORY, AlertRule.MEMORY_PRESSURE, AlertRule.NODE_MEMORY),
     "requests-fail-or-are-slow": (
         AlertRule.ERROR_SURGE,
         AlertRule.SLOW_ANSWERS,
         AlertRule.QUEUE_FULL,
         AlertRule.SCALE_LIMIT,
+        AlertRule.REQUESTS_REJECTED,
     ),
     "a-job-does-not-finish": (AlertRule.RUN_OVERDUE, AlertRule.RUN_TIMED_OUT),
     "clients-cannot-reach-the-site": (AlertRule.ADDRESS_FAILED,),

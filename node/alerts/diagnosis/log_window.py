@@ -31,5 +31,7 @@ def window_start_ms(seen: Observation, replica: AllocationId) -> int:
         # A failing health check is reported once, perhaps long after the replica logged why it never became ready.
         is_exit = failures[-1].kind is not EventKind.ALLOCATION_UNHEALTHY
         return failures[-1].at_ms - SLOW_MS - (0 if is_exit else int(seen.spec.deploy.deadline_s * 1000))
+    if seen.rule is AlertRule.WORK_STALLED:
+        return seen.onset_ms  # a thread can die before its replica is ready
     ready_ms = next((one.since_ms for one in seen.view.allocations if one.id == replica and one.is_ready), 0)
     return max(seen.onset_ms, ready_ms + STARTUP_MS if ready_ms < seen.since_ms - STREAK_MS else 0)

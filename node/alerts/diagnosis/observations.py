@@ -20,7 +20,14 @@ _PENDING: Final = frozenset({EventKind.ALLOCATION_START_FAILED, EventKind.ALLOCA
 """Failures that are over once the replica becomes ready."""
 _EXITS: Final = frozenset({EventKind.ALLOCATION_EXITED, EventKind.ALLOCATION_RESTARTING, EventKind.ALLOCATION_FAILED})
 TRAFFIC_RULES: Final = frozenset(
-    {AlertRule.ERROR_SURGE, AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL, AlertRule.MEMORY_PRESSURE}
+    {
+        AlertRule.ERROR_SURGE,
+        AlertRule.SLOW_ANSWERS,
+        AlertRule.QUEUE_FULL,
+        AlertRule.MEMORY_PRESSURE,
+        AlertRule.REQUESTS_REJECTED,
+        AlertRule.WORK_STALLED,
+    }
 )
 """Rules about replicas that are running, for which earlier exits explain nothing."""
 SLOW_RULES: Final = frozenset({AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL})

@@ -11,6 +11,8 @@ from orca.model.remedy import RemedyAction
 ERROR_STREAK: Final = "error_streak"
 STALL_STREAK: Final = "stall_streak"
 SERVICE_BLOCKED: Final = "blocked_replicas"
+REJECTED_PATHS: Final = "rejected_requests"
+STALLED_FOR: Final = "stalled_s"
 ERROR_SHARE: Final = ThresholdRule(
     figure="error_share",
     warn=0.05,
@@ -243,6 +245,50 @@ RULES: Final = (
             ("it has too few replicas", "requests are queued", "orca why {name}"),
         ),
         remedies=frozenset({RemedyAction.SCALE}),
+    ),
+    RuleSpec(
+        rule=AlertRule.REQUESTS_REJECTED,
+        subject=SubjectKind.SERVICE,
+        thresholds=(
+            ThresholdRule(
+                figure=REJECTED_PATHS,
+                is_sparse=True,
+                warn=1.0,
+                clear=0.5,
+                hold_s=0.0,
+                calm_s=0.0,
+                severity=Severity.ERROR,
+                text="a path that used to work is rejected with status {status}",
+            ),
+        ),
+        fires="when a path that worked until its project was changed gets only 4xx responses",
+        headline="{name} rejects requests that used to work, measured by the proxy on {where}.",
+        symptom="rejects requests that used to work",
+        began="began to reject requests",
+        causes=(("a limit, a route or a credential was changed", "the path worked before", "orca history {name}"),),
+        remedies=frozenset({RemedyAction.ROLLBACK}),
+    ),
+    RuleSpec(
+        rule=AlertRule.WORK_STALLED,
+        subject=SubjectKind.SERVICE,
+        thresholds=(
+            ThresholdRule(
+                figure=STALLED_FOR,
+                is_sparse=True,
+                warn=1.0,
+                clear=0.5,
+                hold_s=0.0,
+                calm_s=0.0,
+                severity=Severity.ERROR,
+                text="it logged a new stack trace, and no more of its usual work",
+            ),
+        ),
+        fires="when a running replica logs a new stack trace, and its usual messages stop",
+        headline="{name} still runs, but its work stopped with a stack trace: {replicas} on {where}.",
+        symptom="runs but has stopped working",
+        began="stopped working",
+        causes=(("an error ended one of its threads", "it logged a stack trace", "orca logs {name} --tail 50"),),
+        remedies=frozenset({RemedyAction.ROLLBACK, RemedyAction.RESTART}),
     ),
     RuleSpec(
         rule=AlertRule.CERTIFICATE_REFUSED,

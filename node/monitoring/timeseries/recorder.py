@@ -6,9 +6,11 @@ from typing import Final, Protocol
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from node.core.traffic_report import RecentRequests, TrafficReport
 from node.monitoring.alert_rules.services import ERROR_STREAK, STALL_STREAK
+from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
 from node.monitoring.timeseries.request_rates import (
@@ -102,6 +104,7 @@ class MetricsCollector:
         proxy: Proxy,
         *,
         traffic: TrafficContext,
+        silent_failures: SilentFailures,
         clock_offset_s: Callable[[], float],
         own_rules: Callable[[], Mapping[str, OwnRule]] = dict,
         faults: Callable[[], dict[str, dict[str, float]]] = dict,
@@ -127,6 +130,7 @@ class MetricsCollector:
             STALL_STREAK: FailureStreaks(lambda one: one.stalled, traffic.is_running),
         }
         self._faults = faults
+        self._silent_failures = silent_failures
         self._largest_volumes = largest_volumes
         self._space_users: dict[str, tuple[str, float]] = {}
         """For each metric of free space that is low: its largest volumes, and when they are measured again."""
@@ -152,7 +156,8 @@ class MetricsCollector:
 
     def recent_requests(self, service: ServiceId) -> RecentRequests:
         """Return the requests for `service` that this node's proxy has served lately."""
-        return self._traffic.recent_requests(service, round(self._clock.now()))
+        recent = self._traffic.recent_requests(service, round(self._clock.now()))
+        return replace(recent, rejections=self._silent_failures.rejections(service))
 
     async def _sample_loop(self, nursery: trio.Nursery) -> None:
         while True:
@@ -168,6 +173,7 @@ class MetricsCollector:
         traffic = self._proxy.services()
         if self._ticks % STEP_S == 0:
             self._measure_traffic(traffic)
+            self._silent_failures.step(traffic)
         self._ticks += 1
         values, watched = self._values(traffic)
         over = self.recorder.record(self._clock.wall() // 1000, values)
@@ -209,7 +215,7 @@ class MetricsCollector:
             queues[service_subject(service)] = share
         for figure, streaks in self._streaks.items():
             watched[figure] = _by_subject(dict.fromkeys(self._figures.responding, 0) | streaks.step(traffic))
-        return values, watched | self._faults()
+        return values, watched | self._faults() | self._silent_failures.metrics
 
     def _check_thresholds(self, watched: Mapping[str, Mapping[str, float]], now: Instant) -> bool:
         changes = self._own.adopt(self._custom_rules(), self._watch)
@@ -231,7 +237,7 @@ class MetricsCollector:
                 service=subject.service,
                 allocation=subject.allocation,
                 figure=change.figure,
-                subject=subject.peer,
+                subject=subject.peer or subject.status,
             )
             (_log.warning if is_worse else _log.info)(message)
         return bool(changes)

@@ -16,6 +16,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     allocation: AllocationId | None = None
     slot: int = 0
     peer: str = ""
+    status: str = ""
 
     @property
     def name(self) -> str:
@@ -36,6 +37,11 @@ def service_subject(service: ServiceId) -> str:
     return f"service {service}"
 
 
+def rejection_subject(service: ServiceId, status: int) -> str:
+    """Return the subject string of a service's responses with one HTTP status."""
+    return f"status {service} {status}"
+
+
 def peer_subject(name: str) -> str:
     """Return the subject string of the path to another node."""
     return f"peer {name}"
@@ -48,6 +54,8 @@ def read_subject(text: str) -> Subject:
         return Subject(service=ServiceId(words[0]), slot=int(words[1]), allocation=AllocationId(words[2]))
     if kind == "service" and len(words) == 1:
         return Subject(service=ServiceId(words[0]))
+    if kind == "status" and len(words) == 2:
+        return Subject(service=ServiceId(words[0]), status=words[1])
     return Subject(peer=" ".join(words) if kind == "peer" else "")
 
 

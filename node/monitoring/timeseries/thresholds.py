@@ -214,5 +214,6 @@ def threshold_message(change: Exceeded | Recovered, subject: Subject, node: str)
         number=f"{change.value:.0f}",
         duration=format_duration(round(abs(change.value), 3 if change.value < 10 else 0)),
         peer=subject.peer,
+        status=subject.status,
     )
     return f"{name}: {text}{again}"

@@ -259,8 +259,9 @@ class FastExchange:
         )
         if may_press and accepts_gzip(self._request.values(b"accept-encoding: "), self._request.method, 1):
             self._gzip = GzipChunks()
+        waited_s = self._tools.reactor.now - self._since
         self._tools.traffic.record_response(
-            self._route, self._target.allocation, head.status, self._tools.reactor.now - self._since, self._asked
+            self._route, self._target.allocation, head.status, waited_s, self._request.method, self._asked
         )
         lines = head.lines
         if not head.has_request_id:

@@ -584,7 +584,9 @@ class Exchange:
         self.has_responded = True
         self.status = answer.status
         assert self.route is not None, "response without a route"
-        self._traffic.record_response(self.route, self.allocation, answer.status, self.waited_s, self._head.target)
+        self._traffic.record_response(
+            self.route, self.allocation, answer.status, self.waited_s, self._head.method, self._head.target
+        )
         return fields
 
     def _apply_response_policy(self, care: RoutePolicy, answer: ResponseHead, fields: list[Field]) -> list[Field]:

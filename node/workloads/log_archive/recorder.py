@@ -3,7 +3,7 @@
 import contextlib
 import math
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -14,6 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
+from node.core.callback_hooks import Hook
 from node.core.credential_masking import masked
 from node.core.log_export_queue import ExportBatch, LogExportQueue
 from node.core.node_clock import host_clock, host_lead_ms, is_in_doubt
@@ -82,6 +83,8 @@ class LogRecorder:
 
     def __post_init__(self) -> None:
         self.counts = Counter[tuple[str, ...]]({("stored",): 0, ("dropped",): 0})
+        self.on_lines = Hook[[AllocationId, Sequence[int], Sequence[str]]]()
+        """Gets the times and texts of new lines, which are not redacted."""
         self._instances: dict[AllocationId, _Instance] = {}
         self._unlisted = dict(self.runtimes)
         self._flood = FloodLimit(self.store.config.lines_per_s_max)
@@ -282,6 +285,7 @@ class LogRecorder:
         one.cursor = batch.cursor
         self.counts["stored",] += len(lines)
         self.counts["dropped",] += sum(gap.lines for gap in batch.gaps)
+        self.on_lines(one.allocation, lines.times_ms, lines.texts)
         if self.export is not None and lines:
             texts = [redacted.get(index, text) for index, text in enumerate(lines.texts)]
             self.export.put(

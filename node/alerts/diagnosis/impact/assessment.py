@@ -99,7 +99,8 @@ def _of_requests(requests: str, traffic: Traffic) -> AlertImpact:
 
     sentences = []
     if failed_share:
-        sentences.append(f"{_amount(failed_share)} {requests} fail{_where(paths, traffic)}.")
+        how = f" with status {listed([str(status) for status in traffic.statuses])}" if traffic.statuses else ""
+        sentences.append(f"{_amount(failed_share)} {requests} fail{how}{_where(paths, traffic)}.")
     if slow_share > failed_share:
         sentences.append(f"{_amount(slow_share)} {requests} wait longer than {format_duration(LATENCY_P95.warn)}.")
     if not sentences:

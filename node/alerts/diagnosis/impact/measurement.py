@@ -1,5 +1,6 @@
 """Pool the recent requests that several nodes served for one service. No I/O."""
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final
@@ -19,6 +20,7 @@ class Traffic(msgspec.Struct, frozen=True, kw_only=True):
 
     `has_all_paths` means that they account for every failure. `last_bad_ms` is the time of the last failed or slow
     request, or 0. `uncounted_nodes` is the number of live nodes that did not report their requests.
+    `statuses` are set if the failures are not errors, but rejections on paths that used to work.
     """
 
     failed_share: float = 0.0
@@ -27,6 +29,7 @@ class Traffic(msgspec.Struct, frozen=True, kw_only=True):
     has_all_paths: bool = False
     last_bad_ms: int = 0
     uncounted_nodes: int = 0
+    statuses: tuple[int, ...] = ()
 
 
 def measure(reports: Sequence[RecentRequests], now_ms: int) -> Traffic | None:
@@ -37,7 +40,7 @@ def measure(reports: Sequence[RecentRequests], now_ms: int) -> Traffic | None:
 
     steps = _without_onset(ongoing_trouble(window, _bad_in, PAUSE_S))
     if not steps:
-        return Traffic()
+        return _of_rejections(reports)
 
     paths: Counter[str] = Counter()
     for report in reports:
@@ -53,6 +56,24 @@ def measure(reports: Sequence[RecentRequests], now_ms: int) -> Traffic | None:
         failing_paths=tuple(sorted(paths, key=lambda path: (-paths[path], path))),
         has_all_paths=paths.total() >= errors,
         last_bad_ms=now_ms + 1000 * max(step.at_s for step in steps if _bad_in(step)),
+    )
+
+
+def _of_rejections(reports: Sequence[RecentRequests]) -> Traffic:
+    """Return the rejected requests, with each node's share weighted by its traffic."""
+    paths: Counter[str] = Counter()
+    statuses = set()
+    for report in reports:
+        for rejection in report.rejections:
+            paths[rejection.path] += math.ceil(rejection.share * requests_in(report.steps))
+            statuses.add(rejection.status)
+
+    requests = sum(requests_in(report.steps) for report in reports)
+    return Traffic(
+        failed_share=min(1.0, paths.total() / max(1, requests)),
+        failing_paths=tuple(path for path, _ in paths.most_common()),
+        has_all_paths=bool(paths),
+        statuses=tuple(sorted(statuses)),
     )
 
 

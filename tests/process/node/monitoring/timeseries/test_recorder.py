@@ -12,6 +12,7 @@ from consensus.state.cluster import ClusterState
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.possible_causes import possible_causes
 from node.app_data.space_usage import describe_largest
+from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.recorder import POLLS_PER_S, MetricsCollector
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.traffic_context import TrafficContext
@@ -116,6 +117,7 @@ def make(world: World, environment: Environment, **sources) -> tuple[MetricsColl
         world,
         world,
         traffic=TrafficContext(lambda _report: None, lambda: SimpleNamespace(services={})),
+        silent_failures=SilentFailures(lambda: None, None, world),
         clock_offset_s=lambda: world.offset_s,
         own_rules=lambda: world.rules,
         **sources,

@@ -13,6 +13,7 @@ from node.alerts.rule_engine import evaluate
 from node.cluster.membership.peer_facts import TRAFFIC_KEY, PeerFacts
 from node.core.observed_state import ObservedTable
 from node.core.traffic_report import encode_traffic
+from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.recorder import MetricsCollector
 from node.monitoring.timeseries.request_rates import RequestRates
 from node.monitoring.timeseries.thresholds import OpenCase
@@ -43,6 +44,7 @@ class Node:
             None,
             self,
             traffic=TrafficContext(self.publish, lambda: site.state),
+            silent_failures=SilentFailures(lambda: site.state, None, site),
             clock_offset_s=float,
             own_rules=lambda: site.rules,
         )
