@@ -14,7 +14,7 @@ from node.api.caller import Caller
 from orca.clock_rng_ids import Clock
 from orca.config import AutoRemediateSection
 from orca.errors import OrcaError
-from orca.model.alert import AcknowledgeRequest, AlertState
+from orca.model.alert import AlertState
 from orca.model.core_api_view import ChangeRequest, DeployRequest, RollbackRequest, ScaleRequest
 from orca.model.remedy import Remedy, RemedyAction
 from orca.model.roles_and_ca_states import ApiRole
@@ -80,8 +80,6 @@ class AutoRemediator:
                 continue
             _log.warning("applying automatic remediation", alert=alert.id, action=remedy.text)
             await self._apply(remedy)
-            said = AcknowledgeRequest(alerts=(alert.id,), reason=f"automatic remediation: {remedy.text}")
-            await self._queries.admin.acknowledge(said, by=self._caller.author)
             return remedy
         return None
 

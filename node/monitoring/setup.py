@@ -31,12 +31,12 @@ from node.monitoring.otlp.exporter import make_telemetry
 from node.monitoring.prometheus.command_counters import CommandCounters
 from node.monitoring.prometheus.snapshot import MetricsSnapshot, Sources, TokenFailureCounts, take_snapshot
 from node.monitoring.raft_command_events import events_of
-from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.fault_metrics import FaultMetrics
 from node.monitoring.timeseries.metric_sources import HostMetrics, LocalReplicaSource, Measure, NodeMetrics
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.monitoring.timeseries.reader import SeriesReader
 from node.monitoring.timeseries.recorder import MetricsCollector
+from node.monitoring.timeseries.silent_failure_metrics import SilentFailures
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.network.denied_destinations import destination_findings

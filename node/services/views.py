@@ -15,6 +15,7 @@ from consensus.state.volume_queries import describe_losses
 from consensus.state.volume_sharing import split_warnings
 from node.app_data.outage_recovery import recovery_advice
 from node.core.credential_masking import masked
+from node.core.exited_servers import is_exited_server
 from node.services.spec_diff import field_changes, secret_changes
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
 from orca.model.core_api_view import AllocationView, NodeView, RevisionView, RolloutState, RolloutView, ServiceView
@@ -121,6 +122,9 @@ def service_view(
     has_finished = (
         spec.restart.may_finish and bool(wanted or gone) and all(one.phase is Phase.COMPLETED for one in wanted)
     )
+    if has_finished and is_exited_server(state, record):
+        gone = 0
+        has_finished = False
     is_job = spec.is_job or has_finished
     schedule = schedule_of_run(state, spec)
     view = ServiceView(

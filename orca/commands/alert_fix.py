@@ -1,5 +1,6 @@
 """`orca alerts fix`: apply a safe remedy through the regular API and check whether it helped."""
 
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, assert_never
 
 import msgspec
@@ -12,21 +13,26 @@ from orca.commands.deploy import DeployInput, DeployOptions, deploy_services
 from orca.commands.progress import Report
 from orca.commands.restart import restart_services
 from orca.commands.rollout_tracker import goals_of
-from orca.model.alert import AcknowledgeRequest
+from orca.model.alert import AlertRule, AlertView
+from orca.model.core_api_view import ServiceView
+from orca.model.ids import display_name
 from orca.model.remedy import Remedy, RemedyAction
 
 RESOLVE_TIMEOUT_S: Final = 180.0
 """A metric must be normal for a minute, and the series of a removed replica takes another minute to expire."""
 POLL_S: Final = 1.0
+SETTLE_S: Final = 10.0
+"""A rollout ends most alerts by itself, so the new replicas must also last a while."""
+STALL_SETTLE_S: Final = 45.0
+"""It takes this long to notice that the work has stopped again."""
 
 
 async def apply_remedy(client: NodeClient, alert: str, remedy: Remedy, report: Report) -> ChangeOutcome:
-    """Acknowledge the alert, apply `remedy` and wait for the rollout. API errors propagate.
+    """Apply `remedy` and wait for the rollout. API errors propagate.
 
-    The acknowledgement links the action to the alert in the audit log.
+    The alert is not acknowledged, because it still needs attention if the remedy does not help.
     """
-    note = f"orca alerts fix: {remedy.text}"
-    await client.about_alerts.acknowledge(AcknowledgeRequest(alerts=(alert,), reason=note))
+    note = f"orca alerts fix {alert}: {remedy.text}"
     match remedy.action:
         case RemedyAction.ROLLBACK:
             changes = (await client.rollback(remedy.service, remedy.revision)).changes
@@ -45,6 +51,40 @@ async def apply_remedy(client: NodeClient, alert: str, remedy: Remedy, report: R
         case _:
             assert_never(remedy.action)
     return await finish(client, changes, goals_of(changes), report)
+
+
+async def wait_until_fixed(client: NodeClient, alert: AlertView, unrelated: Collection[str]) -> str:
+    """Return what is still wrong after a remedy, or "" once the symptom has stayed away.
+
+    `unrelated` are the IDs of the other alerts that were firing before.
+    """
+    settle_s = STALL_SETTLE_S if alert.rule is AlertRule.WORK_STALLED else SETTLE_S
+    deadline = trio.current_time() + RESOLVE_TIMEOUT_S
+    failed_at = trio.current_time()
+    while trio.current_time() - failed_at < settle_s:
+        await trio.sleep(POLL_S)
+        firing = (await client.alerts()).alerts
+        services = (await client.status()).services
+        if symptom := _symptom(alert, firing, services, unrelated):
+            failed_at = trio.current_time()
+            if failed_at >= deadline:
+                return symptom
+    return ""
+
+
+def _symptom(
+    alert: AlertView, firing: Sequence[AlertView], services: Sequence[ServiceView], unrelated: Collection[str]
+) -> str:
+    for other in firing:
+        if alert.id in (other.id, *other.stands_for):
+            return f"{alert.id} is still firing"
+        if other.id not in unrelated and set(other.services) & set(alert.services):
+            return f"{other.id} is firing now"
+
+    for view in services:
+        if view.id in alert.services and view.ready < view.replicas and not view.is_job:
+            return f"{display_name(view.id)} has {view.ready} of {view.replicas} replicas ready"
+    return ""
 
 
 async def wait_until_resolved(client: NodeClient, alert: str, timeout_s: float = RESOLVE_TIMEOUT_S) -> bool:

@@ -44,6 +44,7 @@ class AlertRule(OpenEnum):
     QUEUE_FULL = "queue-full"
     REQUESTS_REJECTED = "requests-rejected"
     WORK_STALLED = "work-stalled"
+    SERVER_EXITED = "server-exited"
     NODE_MEMORY = "node-memory"
     DISK_PRESSURE = "disk-pressure"
     STORE_PRESSURE = "store-pressure"

@@ -13,6 +13,7 @@ _RULES_BY_SECTION: Final = {
         AlertRule.COPY_FAILED,
         AlertRule.UNHEALTHY,
         AlertRule.WORK_STALLED,
+        AlertRule.SERVER_EXITED,
     ),
     "memory-runs-out": (AlertRule.OUT_OF_MEMORY, AlertRule.MEMORY_PRESSURE, AlertRule.NODE_MEMORY),
     "requests-fail-or-are-slow": (

@@ -12,6 +12,7 @@ ERROR_STREAK: Final = "error_streak"
 STALL_STREAK: Final = "stall_streak"
 SERVICE_BLOCKED: Final = "blocked_replicas"
 REJECTED_PATHS: Final = "rejected_requests"
+SERVER_EXITED: Final = "server_exited"
 STALLED_FOR: Final = "stalled_s"
 ERROR_SHARE: Final = ThresholdRule(
     figure="error_share",
@@ -33,6 +34,21 @@ LATENCY_P95: Final = ThresholdRule(
 )
 _K = EventKind
 _FIXED: Final = GONE | {_K.ROLLOUT_COMPLETED}
+
+
+def _fault(figure: str, text: str, hold_s: float = 0.0) -> ThresholdRule:
+    """Return the thresholds of a metric that is only reported while something is broken."""
+    return ThresholdRule(
+        figure=figure,
+        is_sparse=True,
+        warn=1.0,
+        clear=0.5,
+        hold_s=hold_s,
+        calm_s=0.0,
+        severity=Severity.ERROR,
+        text=text,
+    )
+
 
 RULES: Final = (
     RuleSpec(
@@ -134,22 +150,22 @@ RULES: Final = (
     RuleSpec(
         rule=AlertRule.SERVICE_BLOCKED,
         subject=SubjectKind.SERVICE,
-        thresholds=(
-            ThresholdRule(
-                figure=SERVICE_BLOCKED,
-                is_sparse=True,
-                warn=1.0,
-                clear=0.5,
-                hold_s=30.0,
-                calm_s=0.0,
-                severity=Severity.ERROR,
-                text="{number} of its replicas cannot be placed",
-            ),
-        ),
+        thresholds=(_fault(SERVICE_BLOCKED, "{number} of its replicas cannot be placed", hold_s=30.0),),
         headline="{name} is down, and no node can run it.",
         symptom="is down",
         began="had no node to run on",
         causes=(("no node can run it", "the scheduler found none", "orca why {name}"),),
+    ),
+    RuleSpec(
+        rule=AlertRule.SERVER_EXITED,
+        subject=SubjectKind.SERVICE,
+        thresholds=(_fault(SERVER_EXITED, "it exited with code 0, and is not restarted", hold_s=5.0),),
+        fires="when a replica that is not a one-shot exits with code 0, and its policy does not restart it",
+        headline="{name} exited with code 0 and stays down.",
+        symptom="has exited and stays down",
+        began="exited",
+        causes=(("it was told to shut down, and lacks `restart: always`", "its exit code is 0", "orca logs {name}"),),
+        remedies=frozenset({RemedyAction.ROLLBACK, RemedyAction.RESTART}),
     ),
     RuleSpec(
         rule=AlertRule.UNHEALTHY,
@@ -249,18 +265,7 @@ RULES: Final = (
     RuleSpec(
         rule=AlertRule.REQUESTS_REJECTED,
         subject=SubjectKind.SERVICE,
-        thresholds=(
-            ThresholdRule(
-                figure=REJECTED_PATHS,
-                is_sparse=True,
-                warn=1.0,
-                clear=0.5,
-                hold_s=0.0,
-                calm_s=0.0,
-                severity=Severity.ERROR,
-                text="a path that used to work is rejected with status {status}",
-            ),
-        ),
+        thresholds=(_fault(REJECTED_PATHS, "a path that used to work is rejected with status {status}"),),
         fires="when a path that worked until its project was changed gets only 4xx responses",
         headline="{name} rejects requests that used to work, measured by the proxy on {where}.",
         symptom="rejects requests that used to work",
@@ -271,18 +276,7 @@ RULES: Final = (
     RuleSpec(
         rule=AlertRule.WORK_STALLED,
         subject=SubjectKind.SERVICE,
-        thresholds=(
-            ThresholdRule(
-                figure=STALLED_FOR,
-                is_sparse=True,
-                warn=1.0,
-                clear=0.5,
-                hold_s=0.0,
-                calm_s=0.0,
-                severity=Severity.ERROR,
-                text="it logged a new stack trace, and no more of its usual work",
-            ),
-        ),
+        thresholds=(_fault(STALLED_FOR, "it logged a new stack trace, and no more of its usual work"),),
         fires="when a running replica logs a new stack trace, and its usual messages stop",
         headline="{name} still runs, but its work stopped with a stack trace: {replicas} on {where}.",
         symptom="runs but has stopped working",

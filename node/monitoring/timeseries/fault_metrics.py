@@ -1,9 +1,12 @@
-"""Metrics that only raise alerts and are not stored: network faults, expiring CAs and blocked services."""
+"""Metrics that only raise alerts and are not stored: network faults, expiring CAs and services that do not run."""
 
 from collections.abc import Collection, Iterator
+from itertools import count
+from typing import Final
 
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
+from node.core.exited_servers import is_exited_server
 from node.core.observed_state_watch import WatchedObservedTable
 from node.monitoring.alert_rules.cluster import (
     CLUSTER_CA_LEFT,
@@ -13,13 +16,15 @@ from node.monitoring.alert_rules.cluster import (
     TUNNEL_UNDERSIZED,
 )
 from node.monitoring.alert_rules.nodes import FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
-from node.monitoring.alert_rules.services import SERVICE_BLOCKED
+from node.monitoring.alert_rules.services import SERVER_EXITED, SERVICE_BLOCKED
 from node.monitoring.timeseries.series_names import NODE, peer_subject, service_subject
 from node.network.setup import Network
 from orca.clock_rng_ids import Clock
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberState
+
+EXITS_REFRESH_TURNS: Final = 5
 
 
 class FaultMetrics:
@@ -33,6 +38,8 @@ class FaultMetrics:
         self._network = network
         self._tunnels = network.tunnels
         self._clock = clock
+        self._exited: dict[str, float] = {}
+        self._turns = count()
 
     def sample(self) -> dict[str, dict[str, float]]:
         """Return the faulty subjects by metric."""
@@ -47,6 +54,7 @@ class FaultMetrics:
             TUNNEL_UNDERSIZED: self._alive(self._tunnels.undersized()),
             LINK_FAILED: self._alive(facts.failed_links),
             SERVICE_BLOCKED: dict(self._blocked()),
+            SERVER_EXITED: self._exited_servers(),
         }
 
     def _left_s(self, ends_at_ms: int | None) -> dict[str, float]:
@@ -57,6 +65,17 @@ class FaultMetrics:
         membership = self._cluster.membership
         members = membership.members() if peers and not membership.cut_off_observer() else ()
         return {peer_subject(one.name): 1.0 for one in members if one.id in peers and one.state is MemberState.ALIVE}
+
+    def _exited_servers(self) -> dict[str, float]:
+        """Only the leader reports them, since their replicas may be gone."""
+        replica = self._cluster.replica
+        if not replica.is_leader:
+            return {}
+        if next(self._turns) % EXITS_REFRESH_TURNS == 0:
+            ended = [record for record in replica.state.services.values() if record.results]
+            servers = [record.id for record in ended if is_exited_server(replica.state, record)]
+            self._exited = {service_subject(service): 1.0 for service in servers}
+        return self._exited
 
     def _blocked(self) -> Iterator[tuple[str, float]]:
         """Only the leader knows them. A blocked rollout has its own deadline and alert."""

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from node.core.traffic_report import RecentRequests, TrafficReport
 from node.monitoring.alert_rules.services import ERROR_STREAK, STALL_STREAK
-from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.aggregation import Minute, Recorder
 from node.monitoring.timeseries.custom_alert_rules import CustomRules
 from node.monitoring.timeseries.request_rates import (
@@ -21,6 +20,7 @@ from node.monitoring.timeseries.request_rates import (
     TrafficMetrics,
 )
 from node.monitoring.timeseries.series_names import NODE, read_subject, replica_subject, service_subject
+from node.monitoring.timeseries.silent_failure_metrics import SilentFailures
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.thresholds import Exceeded, ThresholdMonitor, threshold_message
 from node.monitoring.timeseries.traffic_context import TrafficContext

@@ -104,7 +104,7 @@ async def _report(session: Session, name: str) -> None:
 async def _fix(session: Session, name: str, action: str | None, is_confirmed: bool) -> int:
     """Propose and apply a start, rollback, raise-memory, scale or restart.
 
-    Exits with 1 if the alert keeps firing.
+    Exits with 1 if the symptom remains.
     """
     from orca.cli.alerting.fix import fix
 

@@ -16,14 +16,15 @@ if TYPE_CHECKING:
 
 
 async def fix(session: Session, name: str, action: str | None, *, is_confirmed: bool) -> int:
-    """Remedy an alert with `action`, or else the best one. Return 1 if the alert keeps firing."""
+    """Remedy an alert with `action`, or else the best one. Return 1 if the symptom remains."""
     from orca.cli.services.lifecycle import run_change
-    from orca.commands.alert_fix import apply_remedy, wait_until_resolved
+    from orca.commands.alert_fix import apply_remedy, wait_until_fixed
 
     console = session.console
     async with session.client() as client:
         alert = await _alert(client, name)
         reply = await client.remedies(alert.id)
+        unrelated = {other.id for other in (await client.alerts()).alerts} - {alert.id}
     remedies = reply.remedies
     if not remedies:
         return _report_no_remedy(alert, reply.reason, console)
@@ -45,11 +46,11 @@ async def fix(session: Session, name: str, action: str | None, *, is_confirmed: 
         return code
     console.note("waiting for the alert to resolve…", "dim")
     async with session.client() as client:
-        helped = await wait_until_resolved(client, alert.id)
-    if helped:
+        symptom = await wait_until_fixed(client, alert, unrelated)
+    if not symptom:
         console.note(f"{alert.id} resolved", "green")
         return 0
-    console.problem(f"{alert.id} is still firing; see `orca alerts show {alert.id}`", "red")
+    console.problem(f"the action did not help: {symptom}; see `orca alerts`", "red")
     return 1
 
 

@@ -69,4 +69,4 @@ def test_container_near_its_memory_limit_is_an_alert_until_it_is_gone(node):
     fixed = node.cli("alerts", "fix", "hog", "raise-memory", "--yes").good()
     assert "memory limit of hog from 64 MiB to 128 MiB" in fixed.err
     assert "memory-pressure" not in node.cli("alerts").out, "the fix resolves the alert"
-    assert "memory-pressure:default/hog" in node.cli("audit").out, "the audit log names the alert"
+    assert "memory-pressure:default/hog" in node.cli("history", "hog", "--json").out, "the revision names the alert"

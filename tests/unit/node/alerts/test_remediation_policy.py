@@ -99,7 +99,7 @@ class Quiet(FakeControl):
         return msgspec.structs.replace(reply, revisions=(second, first))
 
 
-async def test_bad_revision_is_rolled_back_once_and_the_alert_names_the_actor() -> None:
+async def test_bad_revision_is_rolled_back_and_the_alert_stays_unacknowledged() -> None:
     control = Quiet()
     control.output = ["KeyError: 'MODE'"]
     control.admitted.at_ms = control.observation().at_ms
@@ -114,7 +114,4 @@ async def test_bad_revision_is_rolled_back_once_and_the_alert_names_the_actor() 
     assert done is not None
     assert (done.action, done.revision) == (RemedyAction.ROLLBACK, 1)
     assert [(verb, actor) for verb, actor, _ in control.calls if verb == "rollback"] == [("rollback", "auto-remediate")]
-    assert await remedying.remediate_once() is None, "somebody sees to it"
-    (mark,) = control.alerts.marks.values()
-    assert mark.acknowledged is not None
-    assert mark.acknowledged.reason.startswith("automatic remediation: roll web back to revision 1")
+    assert not control.alerts.marks, "the alert still needs attention if the rollback does not help"

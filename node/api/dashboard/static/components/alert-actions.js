@@ -72,18 +72,15 @@ const REMEDIES = {
   },
 };
 
-/** The acknowledgement links the change to the alert in the audit log. */
+/** The alert is not acknowledged, because it still needs attention if the remedy does not help. */
 export function confirmRemedy(alert, remedy) {
-  const note = `dashboard fix: ${remedy.text}`;
+  const note = `dashboard fix of ${alert.id}: ${remedy.text}`;
   openDialog({
     title: "Apply this fix?",
     body: () => [el("p", el("strong", capitalize(remedy.text))), el("p", capitalize(remedy.because))],
     confirm: "Apply fix",
-    done: "Fix applied",
+    done: "Change started. Check that the service recovers.",
     isDestructive: true,
-    run: async () => {
-      await acknowledge(alert, note);
-      await REMEDIES[remedy.action](remedy, note);
-    },
+    run: () => REMEDIES[remedy.action](remedy, note),
   });
 }

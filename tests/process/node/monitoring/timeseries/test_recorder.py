@@ -12,8 +12,8 @@ from consensus.state.cluster import ClusterState
 from node.alerts.event_retention import RetainedEvents
 from node.alerts.possible_causes import possible_causes
 from node.app_data.space_usage import describe_largest
-from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.recorder import POLLS_PER_S, MetricsCollector
+from node.monitoring.timeseries.silent_failure_metrics import SilentFailures
 from node.monitoring.timeseries.store import SeriesStore
 from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.proxy.request_metrics import RequestMetrics, ServiceTraffic

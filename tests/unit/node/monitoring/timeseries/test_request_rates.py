@@ -13,9 +13,9 @@ from node.alerts.rule_engine import evaluate
 from node.cluster.membership.peer_facts import TRAFFIC_KEY, PeerFacts
 from node.core.observed_state import ObservedTable
 from node.core.traffic_report import encode_traffic
-from node.monitoring.silent_failures.watch import SilentFailures
 from node.monitoring.timeseries.recorder import MetricsCollector
 from node.monitoring.timeseries.request_rates import RequestRates
+from node.monitoring.timeseries.silent_failure_metrics import SilentFailures
 from node.monitoring.timeseries.thresholds import OpenCase
 from node.monitoring.timeseries.traffic_context import TrafficContext
 from node.proxy.request_metrics import RequestMetrics
