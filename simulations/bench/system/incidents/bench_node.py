@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import shutil
 import signal
 from pathlib import Path
 
@@ -21,6 +22,7 @@ def add_record_option(parser):
 
 def add_node_options(parser):
     parser.add_argument("--model", type=Path, help="GGUF file of the on-node model (default: no model)")
+    parser.add_argument("--model-cache", type=Path, metavar="DIR", help="start with a copy of this `model-cache`")
     parser.add_argument(
         "--ai", action="append", default=[], metavar="KEY=VALUE", help="another line for the node's [ai] table"
     )
@@ -36,6 +38,8 @@ def bench_node(options, *up_options, port_offset=PORT_OFFSET):
     try:
         with running_node(*up_options, config=config, port_offset=port_offset) as node:
             cluster = node.cluster
+            if options.model and options.model_cache:
+                shutil.copytree(options.model_cache, node.data / "model-cache", dirs_exist_ok=True)
             yield node
     finally:
         pinned = f"orca.invalid/{cluster}/*"

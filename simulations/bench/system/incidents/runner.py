@@ -17,6 +17,8 @@ SETTLE_S = 20.0
 ERROR_SURGE_S = 50.0
 """Minimum duration of an incident with traffic, so that the clients of a crashing service can raise alerts too."""
 SUMMARY_TIMEOUT_S = 300.0
+SUMMARY_POLL_S = 5.0
+"""Each poll diagnoses all alerts, which takes CPU time from the model."""
 MODEL_TURN = threading.Lock()
 """A node refuses to write many accounts at once, so the incidents take turns."""
 
@@ -100,7 +102,7 @@ def wait_for_diagnosis(project, *, has_traffic, include_resolved=False):
             summary_after_s = now - alerted_at
         if now >= settled_at and not any(summary.get("is_pending") for summary in summaries):
             break
-        pause(POLL_INTERVAL_S)
+        pause(SUMMARY_POLL_S)
     return {"alert_after_s": alerted_at - broken_at, "summary_after_s": summary_after_s}
 
 
