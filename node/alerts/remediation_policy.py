@@ -21,7 +21,7 @@ from orca.model.units import WallMs
 ACTOR: Final = REMEDIATION_ACTOR
 HOUR_MS: Final = 3_600_000
 _ACKNOWLEDGE_ACTION: Final = "acknowledge_alerts"
-"""The acknowledgement that accompanies a remedy does not count as an action."""
+"""Earlier releases also acknowledged the alert, which does not count as an action."""
 
 
 def candidates(

@@ -118,14 +118,7 @@ def service_view(
     lost = describe_losses(state, spec)
     blocked = lost or blocked  # only the leader knows other reasons
     wanted = [one for one in replicas if one.desired is DesiredStatus.RUNNING]
-    gone = completed_elsewhere(record, in_order)
-    has_finished = (
-        spec.restart.may_finish and bool(wanted or gone) and all(one.phase is Phase.COMPLETED for one in wanted)
-    )
-    if has_finished and is_exited_server(state, record):
-        gone = 0
-        has_finished = False
-    is_job = spec.is_job or has_finished
+    ready, is_job = _readiness(state, record, wanted, completed_elsewhere(record, in_order))
     schedule = schedule_of_run(state, spec)
     view = ServiceView(
         id=record.id,
@@ -137,7 +130,7 @@ def service_view(
         image_volumes=pin_of(spec).volumes,
         revision=record.current.revision,
         replicas=expected_replicas(state, record, in_order, alive or {}),
-        ready=gone + sum(one.is_ready or (is_job and one.phase is Phase.COMPLETED) for one in wanted),
+        ready=ready,
         is_stopped=record.is_stopped,
         is_job=is_job,
         sleeps=record.sleeps,
@@ -168,6 +161,19 @@ def service_view(
     if (group := group_of_service(state, record.id)) is not None and record.replicas:
         return group.with_status(view, in_order, statuses.get, state.nodes if alive is None else alive)
     return view
+
+
+def _readiness(state: ClusterState, record: ServiceRecord, wanted: list[AllocationView], gone: int) -> tuple[int, bool]:
+    """Return the number of ready replicas, and whether it counts as a job. `gone` have completed and were removed."""
+    ready = sum(replica.is_ready for replica in wanted)
+    if is_exited_server(state, record):
+        return ready, False
+
+    completed = sum(replica.phase is Phase.COMPLETED and not replica.is_ready for replica in wanted)
+    has_finished = record.spec.restart.may_finish and bool(wanted or gone) and completed == len(wanted)
+    if record.spec.is_job or has_finished:
+        return gone + ready + completed, True
+    return gone + ready, False
 
 
 def revision_views(record: ServiceRecord) -> tuple[RevisionView, ...]:

@@ -11,6 +11,7 @@ from node.alerts.ask import (
     data_answers,
     domain_answers,
     host_answers,
+    incident_answers,
     job_answers,
     service_answers,
     spec_answers,
@@ -21,7 +22,7 @@ from node.alerts.ask.fact_types import Facts
 from node.alerts.ask.question_parser import Question, not_found
 from node.alerts.ask.sources import sources_of
 from node.alerts.ask.subjects import KnownNames
-from node.alerts.ask.topics import HISTORY, THINGS, TROUBLE, Topic
+from node.alerts.ask.topics import HISTORY, TROUBLE, Topic
 from node.core.redaction import quotable
 from orca.model.ask_view import AnswerReply, Statement
 from orca.model.core_api_view import Observation, ServiceView
@@ -41,12 +42,20 @@ EXAMPLES: Final = (
     "what does web depend on?",
     "are the backups ok?",
     "can I lose a node?",
+    "what should I do first?",
     "is everything ok?",
 )
 _FROM_SPEC: Final = {
     Topic.SETTINGS: spec_answers.settings,
     Topic.DEPENDENCIES: spec_answers.dependencies,
 }
+_OF_INCIDENTS: Final = {
+    Topic.CAUSE: incident_answers.causing_change,
+    Topic.FIX: incident_answers.next_steps,
+    Topic.IMPACT: incident_answers.impact,
+    Topic.SINCE: incident_answers.onset,
+}
+"""Without a firing alert, these topics get the general answers."""
 _CHECKS: Final[dict[Topic, Callable[[Question, Facts], list[Statement]]]] = {
     Topic.BACKUPS: data_answers.backups,
     Topic.CLOCK: host_answers.clocks,
@@ -70,6 +79,8 @@ def unanswered(text: str, question: Question, known: KnownNames, observation: Ob
         reason = not_found(question.unknown, known)
     elif question.topic is None and not text.strip():
         reason = "the question is empty"
+    elif question.topic is None and question.left_out:
+        reason = f"Orca does not understand “{quotable(', '.join(question.left_out))}”; ask in other words"
     elif question.topic is None:
         reason = "the question was not recognized"
     else:
@@ -120,7 +131,7 @@ def _preface(question: Question, facts: Facts) -> list[Statement]:
         for word, services in question.ambiguous.items()
     ]
     texts += [f"{display_name(one)} is no longer deployed." for one in question.services if facts.service(one) is None]
-    if question.left_out and question.topic in {Topic.HEALTH, Topic.DOWN, Topic.NODES, *THINGS}:
+    if question.left_out:
         texts.append(f"Not checked: “{quotable(' '.join(question.left_out))}”, which Orca does not recognize.")
     return [state_statement(facts, text, "services", "orca ls") for text in texts]
 
@@ -130,6 +141,8 @@ def _statements(question: Question, topic: Topic, facts: Facts) -> list[Statemen
         named = [one for one in facts.services if one.id in question.services]
         primaries = [one for service in named for one in data_answers.postgres(facts, service)]
         return primaries or cluster_answers.leader(facts)
+    if topic in _OF_INCIDENTS and (found := _OF_INCIDENTS[topic](question, facts)):
+        return found
     if topic in _CHECKS:
         return _CHECKS[topic](question, facts)
     if topic is Topic.CERTIFICATES:
@@ -181,11 +194,8 @@ def _cluster_statements(question: Question, topic: Topic, facts: Facts) -> list[
         return [
             one for service in unwell for one in troubleshooting.readiness(facts, service)
         ] or troubleshooting.diagnose_cluster(question, facts)
-    # "Since when?" is about the incident, if there is one.
-    failing = [one for one in facts.services if topic is Topic.SINCE and facts.alerts_of(one.id)]
-    shown = slice(-1, None) if failing else slice(1)
-    services = (failing or facts.services)[:STATEMENTS_MAX]
-    return [one for service in services for one in _service_statements(question, facts, service)[shown]]
+    services = facts.services[:STATEMENTS_MAX]
+    return [one for service in services for one in _service_statements(question, facts, service)[:1]]
 
 
 def _examples(known: KnownNames) -> tuple[str, ...]:

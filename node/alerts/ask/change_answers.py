@@ -144,6 +144,9 @@ def _subjects(question: Question, facts: Facts, *, is_wide: bool) -> set[str]:
     services = (*question.services, *question.more_services)
     subjects: set[str] = {*services, *question.nodes, *question.secrets}
     subjects.update(one.id for one in facts.secrets if any(user in services for user in one.users))
+    if is_wide or question.refers_back:  # "who did that?" may be about the change of a neighbour
+        alerts = [alert for service in services for alert in facts.alerts_of(service)]
+        subjects.update(change.service for alert in alerts for change in alert.changes if change.is_blamed)
     if is_wide:
         subjects.update(used for one in question.services for used in facts.dependencies(one))
         subjects.update(facts.nodes_of(question.services))

@@ -116,11 +116,17 @@ def metric_statement(text: str, series: SeriesView, point: SeriesPoint, command:
     )
 
 
+def about_alert(alert: AlertView, text: str, at_ms: WallMs | None = None) -> Statement:
+    """Return a statement that cites an alert."""
+    command = shlex.join(("orca", "alerts", "show", alert.id))
+    return Statement(text=text, citation=Citation(kind=CitationKind.ALERT, text=alert.id, at_ms=at_ms), command=command)
+
+
 def resolved_statement(facts: Facts, alert: AlertView) -> Statement:
     """Return a statement about a resolved alert."""
     assert alert.resolved_at_ms is not None, "the alert is still firing"
     (said,) = alert_statements(alert, has_cause=False)
-    text = f"{alert.facts[0]} Resolved {format_duration((facts.now_ms - alert.resolved_at_ms) // 1000)} ago."
+    text = f"{alert.facts[0]} It began {ago(facts, alert.since_ms)}. Resolved {ago(facts, alert.resolved_at_ms)}."
     return Statement(text=text, citation=said.citation, command=said.command)
 
 
@@ -131,6 +137,8 @@ def alert_statements(alert: AlertView, *, has_cause: bool = True) -> list[Statem
         kind=CitationKind.ALERT, text=alert.quotes[0] if alert.quotes else alert.id, at_ms=alert.last_ms
     )
     found = [Statement(text=alert.headline_with_impact, citation=citation, command=shown)]
+    if has_cause and (taken := alert.acknowledged) is not None:
+        found.append(about_alert(alert, f"{taken.by} has acknowledged it{reason_of(taken.reason)}.", taken.at_ms))
     source = Citation(kind=CitationKind.ALERT, text=alert.id)
     for cause in alert.causes[:1] if has_cause else ():
         texts = [f"{one.text}." for one in alert.evidence if one.kind in _TELLING][:EVIDENCE_MAX]

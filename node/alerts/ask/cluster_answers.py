@@ -22,6 +22,7 @@ from orca.model.alert import AlertRule
 from orca.model.ask_view import Statement
 from orca.model.event import Severity
 from orca.model.member_view import MemberState, MemberView
+from orca.model.node_loss_view import LossTopic, NodeLoss
 from orca.model.quorum_view import QuorumRole
 from orca.model.units import format_bytes, format_cpu, format_duration
 
@@ -102,7 +103,7 @@ def tolerance(question: Question, facts: Facts) -> list[Statement]:
     losses = [one for one in (facts.loss.nodes if facts.loss else ()) if one.name in (question.nodes or [one.name])]
     leaving = [one for one in losses if one.is_alive and question.nodes]
     if len(facts.nodes) == 1:
-        text = "No: the cluster has only one node that is up, so every service stops with it."
+        text = "Not safe: the cluster has only one node that is up, so every service stops with it."
     elif any(not one.keeps_quorum for one in leaving) or sum(one.name in voters for one in leaving) > max(0, spare):
         names = listed([one.name for one in leaving])
         text = f"Not safe: {up}, and without {names} the cluster has no quorum, so nothing can fail over or change."
@@ -115,6 +116,9 @@ def tolerance(question: Question, facts: Facts) -> list[Statement]:
     found = [state_statement(facts, text, "Raft group", "orca quorum")]
     checks = []
     for node in losses:
+        if question.is_node_returning:
+            checks += _interruptions(node)
+            continue
         checks.append(Check(f"If {node.name} is lost: {node.summary}", node.severity is Severity.INFO))
         subjects = [name_of(one) for one in question.services]
         impacts = [one for one in node.impacts if one.subject in subjects or (question.nodes and not subjects)]
@@ -124,10 +128,31 @@ def tolerance(question: Question, facts: Facts) -> list[Statement]:
         ]
     command = f"orca doctor --if-lost {question.nodes[0]}" if len(question.nodes) == 1 else "orca doctor --if-lost"
     found += check_statements(facts, checks, "prediction", command)
-    if leaving:
+    if question.is_node_returning:
+        found.append(state_statement(facts, "A reboot or a drain keeps the data in volumes.", "prediction", command))
+    elif leaving:
         text = "The prediction is for the sudden loss of one node with its disk. A restart or a drain keeps the data."
         found.append(state_statement(facts, text, "prediction", command))
     return found
+
+
+def _interruptions(node: NodeLoss) -> list[Check]:
+    """Return what stops while a node is away with its disk intact."""
+    impacts = [impact for impact in node.impacts if impact.topic in {LossTopic.SERVICE, LossTopic.PORT}]
+    down = list(dict.fromkeys(impact.subject for impact in impacts if impact.stays_down))
+    brief = list(dict.fromkeys(impact.subject for impact in impacts if impact.down_s and impact.subject not in down))
+
+    checks = []
+    if down:
+        checks.append(Check(f"Down until {node.name} is back: {listed(down)}", False))
+    if brief:
+        checks.append(
+            Check(f"Without {node.name}, down for about {format_duration(node.down_s)}: {listed(brief)}", False)
+        )
+    for impact in node.impacts:
+        if impact.topic is LossTopic.ADDRESS and impact.severity is not Severity.INFO:
+            checks.append(Check(f"Without {node.name}, {impact.subject}: {impact.message}", False))
+    return checks or [Check(f"Every service keeps running while {node.name} is away")]
 
 
 def notifications(_: Question, facts: Facts) -> list[Statement]:

@@ -1,12 +1,11 @@
 """Summarize the firing alerts, or a period: what is broken, what changed and what to do first. No I/O."""
 
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from node.alerts.ask.change_answers import Change, all_changes
-from node.alerts.ask.cited_statements import ago, listed, state_statement
+from node.alerts.ask.cited_statements import about_alert, ago, listed, state_statement
 from node.alerts.ask.fact_types import Facts
 from node.alerts.ask.periods import Period
 from node.alerts.diagnosis.evidence import RECENT_MS
@@ -135,7 +134,7 @@ def _describe(facts: Facts, incident: _Incident) -> Statement:
         sentences.append(alert.impact.text)
     if incident.has_diagnosis and alert.causes:
         sentences.append(f"Possible cause: {alert.causes[0].cause}.")
-    return _about(alert, " ".join(sentences))
+    return about_alert(alert, " ".join(sentences))
 
 
 def _changed(facts: Facts, period: Period | None, incidents: Sequence[_Incident]) -> list[Statement]:
@@ -163,17 +162,18 @@ def _last_change_before(incident: _Incident, changes: Sequence[Change], facts: F
     return None
 
 
+def is_handled(alert: AlertView) -> bool:
+    """Return whether an alert is ending, or somebody has taken it on."""
+    return alert.is_recovering or alert.acknowledged is not None or alert.silence is not None
+
+
 def _first_step(facts: Facts) -> Statement | None:
     """Return the advice for the worst alert, preferring one that nobody has taken on."""
-
-    def is_handled(alert: AlertView) -> bool:
-        return alert.is_recovering or alert.acknowledged is not None or alert.silence is not None
-
     first = min(facts.firing, key=is_handled, default=None)
     if first is None:
         return None
     cause = f" Possible cause: {first.causes[0].cause}." if first.causes else ""
-    return _about(first, f"Look at {first.subject} first.{cause} {first.next_step}".rstrip())
+    return about_alert(first, f"Look at {first.subject} first.{cause} {first.next_step}".rstrip())
 
 
 def _gaps_in_history(facts: Facts, period: Period | None) -> list[str]:
@@ -192,8 +192,3 @@ def _gaps_in_history(facts: Facts, period: Period | None) -> list[str]:
     if frequent:
         gaps.append(f"Only the last {RUNS_MAX + 1} occurrences of {listed(frequent)} are known.")
     return gaps
-
-
-def _about(alert: AlertView, text: str) -> Statement:
-    command = shlex.join(("orca", "alerts", "show", alert.id))
-    return Statement(text=text, citation=Citation(kind=CitationKind.ALERT, text=alert.id), command=command)

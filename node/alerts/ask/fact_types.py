@@ -22,6 +22,7 @@ from orca.model.notification_channel_view import ChannelsReply
 from orca.model.placement_and_drain_view import WhyReply
 from orca.model.public_address import PublicAddressReply
 from orca.model.quorum_view import QuorumReply
+from orca.model.remedy import Remedy
 from orca.model.route_view import RoutesReply
 from orca.model.run_names import owner_of
 from orca.model.secret_view import SecretView
@@ -71,6 +72,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     specs: Mapping[ServiceId, ServiceSpec] = {}
     revisions: Mapping[ServiceId, tuple[RevisionView, ...]] = {}
     logs: Mapping[ServiceId, tuple[str, ...]] = {}
+    remedies: tuple[Remedy, ...] = ()
+    """Those for the most urgent alert in question."""
     quorum: QuorumReply | None = None
     events_from_ms: int = 0
     secrets: tuple[SecretView, ...] = ()

@@ -17,14 +17,13 @@ _CONTINUATION: Final = re.compile(
 _PRONOUN: Final = re.compile(r"(?i)\b(?:it|its|it's|that|this|they|them|their|there|those)\b")
 _OBJECT: Final = re.compile(r"(?i)(?<!\bis )\bit\b(?!')")
 _WHOLE_CLUSTER: Final = re.compile(
-    r"(?i)\b(?:everything|cluster|services|nodes|else|most|all(?! (?:the |its )?(?:requests|replicas))|"
+    r"(?i)\b(?:everything|cluster|services|nodes|else|other|most|first(?=\W*$)|"
+    r"(?<!this )(?<!it )all(?! (?:the |its )?(?:requests|replicas))|"
     r"anything(?! changed?\b| in\b)|(?:which|what) service)\b|^\W*what'?s? (?:is )?(?:wrong|broken|running)"
 )
 _POINTS_BACK: Final = re.compile(r"(?i)\b(?:its|their|(?:with|on|in|to|of|for|about) (?:it|them))\b")
 _OWN_SUBJECT: Final = (THINGS - {Topic.MEMORY, Topic.CPU}) | {Topic.SERVICES, Topic.TOLERANCE}
 """A question such as "are the backups ok?" needs no subject."""
-_SHORT_WORDS: Final = 4
-"""A question this short, such as "how come?", continues the subject even if no keyword gives its topic."""
 
 
 def parse_conversation(earlier: Sequence[str], text: str, known: KnownNames) -> Question:
@@ -52,7 +51,8 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
             if has_no_topic and last.topic and is_continuation
             else found
         )
-    if found.unknown or not _keeps_subject(found, text, is_continuation=bool(is_continuation)):
+    is_named = found.has_wrong_name or (found.unknown and not _PRONOUN.search(text))
+    if is_named or not _keeps_subject(found, text, is_continuation=bool(is_continuation)):
         return found
     topic = found.topic or (last.topic if found.span_s is not None else None)
     if topic is Topic.NODES and last.services:
@@ -61,6 +61,7 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
         found,
         topic=topic,
         wants_summary=found.wants_summary if found.topic else last.wants_summary,
+        refers_back=bool(_PRONOUN.search(text)),
         services=last.services,
         replicas=last.replicas,
         nodes=last.nodes,
@@ -78,8 +79,6 @@ def _keeps_subject(found: Question, text: str, *, is_continuation: bool) -> bool
         return False
     if is_continuation or _PRONOUN.search(text):
         return True
-    if found.topic is None:
-        return len(text.split()) <= _SHORT_WORDS
     return found.topic not in _OWN_SUBJECT
 
 

@@ -19,6 +19,8 @@ def ignored_parts(text: str, topics: Collection[Topic], names: Collection[str], 
     covered = {*topics, *(one for group in (TROUBLE, HISTORY) if not group.isdisjoint(topics) for one in group)}
     if Topic.TOLERANCE in topics:  # "can I restart n2, with n3 down?"
         covered |= TROUBLE | {Topic.LEADER}
+    if Topic.SINCE in topics:  # "when did it go down?"
+        covered |= TROUBLE | HISTORY
     found = []
     for clause in (one.strip() for one in _CLAUSE_END.split(text)):
         asked = set(topics_in(" ".join("…" if word in names else word for word in clause.split())))

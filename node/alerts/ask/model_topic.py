@@ -2,57 +2,71 @@
 
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from node.alerts.ask.question_parser import Question
+from node.alerts.ask.service_terms import DESCRIPTIONS
 from node.alerts.ask.topics import Topic
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.messages import Completion
 
 QUESTION_CHARACTERS_MAX: Final = 200
 _QUERIES: Final[tuple[tuple[str, Topic | None, str], ...]] = (
-    ("problems", Topic.DOWN, "people complain that checkout is dead"),
-    ("memory", Topic.MEMORY, "who is the biggest RAM hog"),
-    ("changes", Topic.CHANGES, "did anyone ship something this morning"),
-    ("fix", Topic.FIX, "what should I do now"),
-    ("location", Topic.WHERE, "which box is billing on"),
+    ("problem", Topic.DOWN, "why can nobody pay"),
+    ("memory", Topic.MEMORY, "who is the RAM hog"),
+    ("changes", Topic.CHANGES, "did anyone mess with blog"),
+    ("advice", Topic.FIX, "what is my best move"),
+    ("location", Topic.WHERE, "where does billing live"),
     ("latency", Topic.SLOW, "pages take forever"),
-    ("unrelated", None, "tell me a joke"),
+    ("offtopic", None, "tell me a joke"),
+    ("impact", Topic.IMPACT, "do buyers notice it"),
     ("address", Topic.ADDRESS, "how do I open blog in a browser"),
     ("logs", Topic.LOGS, "what is worker printing"),
-    ("version", Topic.VERSION, "which build of blog is live"),
-    ("replicas", Topic.REPLICAS, "how many of billing have we got"),
-    ("cpu", Topic.CPU, "what keeps the processor busy"),
-    ("dependencies", Topic.DEPENDENCIES, "what does billing talk to"),
-    ("restarts", Topic.RESTARTS, "is worker bouncing"),
+    ("version", Topic.VERSION, "which build is live"),
+    ("regression", Topic.CAUSE, "is my commit behind this"),
+    ("replicas", Topic.REPLICAS, "how many pods has billing got"),
+    ("cpu", Topic.CPU, "is the machine maxed out"),
+    ("dependencies", Topic.DEPENDENCIES, "what does billing need"),
+    ("restarts", Topic.RESTARTS, "does worker keep falling over"),
     ("disk", Topic.SPACE, "is the drive filling up"),
     ("settings", Topic.SETTINGS, "how is blog set up"),
-    ("redundancy", Topic.TOLERANCE, "is it safe to unplug a server"),
-    ("uptime", Topic.SINCE, "for how long has this been going on"),
+    ("maintenance", Topic.TOLERANCE, "is it safe to unplug a server"),
+    ("when", Topic.SINCE, "when did this kick off"),
+    ("health", Topic.HEALTH, "is worker keeping up with its backlog"),
+    ("advice", Topic.FIX, "which one needs me most"),
+    ("traffic", Topic.TRAFFIC, "how many hits do we get"),
+    ("backups", Topic.BACKUPS, "have we got a recent dump"),
     ("list", Topic.SERVICES, "what have we got deployed"),
-    ("health", Topic.HEALTH, "is billing happy"),
+    ("problem", Topic.DOWN, "anything on fire, or can I sleep"),
+    ("offtopic", None, "what does hosting cost"),
+    ("health", Topic.HEALTH, "is billing behaving"),
 )
 """Each query's label, topic and an example question."""
-_GENERAL: Final = frozenset({Topic.HEALTH, Topic.NODES})
-_PREFIX: Final = "Choose the query that answers each question about a server cluster.\n\n" + "".join(
-    f"Q: {example}\nQuery: {label}\n\n" for label, _, example in _QUERIES
+_GENERAL: Final = frozenset({Topic.HEALTH, Topic.DOWN, Topic.NODES})
+_PREFIX: Final = "Choose the query that answers each question of an on-call engineer.\n\n" + "".join(
+    f"Q: {example}\nQuery: {label}\n" for label, _, example in _QUERIES
 )
 
 
 def needs_model(text: str, question: Question) -> bool:
-    """Return whether keywords found no topic, or only the most general one in a question with unknown words."""
-    is_vague = question.topic is None or (question.topic in _GENERAL and bool(question.left_out))
-    return is_vague and bool(text.strip()) and not question.unknown
+    """Return whether the rules found no topic, or words that they do not know."""
+    is_unclear = question.topic is None or bool(question.left_out or question.unknown)
+    return is_unclear and bool(text.strip()) and not question.has_wrong_name
 
 
 def with_topic(question: Question, topic: Topic | None) -> Question:
-    """Apply the model's choice. Without one, a question that names a service is about its health."""
-    if topic is not None:
-        # A general check does not cover a thing that only the model has a word for.
-        unchecked = question.left_out if topic in {Topic.HEALTH, Topic.DOWN} else ()
-        return msgspec.structs.replace(question, topic=topic, left_out=unchecked)
-    is_about_health = question.topic is None and bool(question.services or question.nodes)
-    return msgspec.structs.replace(question, topic=Topic.HEALTH) if is_about_health else question
+    """Apply the model's choice. Without one there is no answer, since an unknown word can change the whole question."""
+    if topic is None:
+        return replace(question, topic=None)
+
+    # A specific keyword is as good a witness as a small model, so the answer covers both.
+    topics = [topic]
+    if question.topic is not None and question.topic not in _GENERAL:
+        topics = list(question.topics) if topic in _GENERAL else [*question.topics, topic]
+
+    # The model only chooses a query. It cannot find a thing that Orca has no name for.
+    unchecked = (*question.unknown, *(word for word in question.left_out if word in DESCRIPTIONS))
+    return replace(question, topic=topics[0], more_topics=tuple(topics[1:]), unknown=(), left_out=unchecked)
 
 
 def topic_request(question: str) -> Completion:

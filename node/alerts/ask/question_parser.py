@@ -23,6 +23,7 @@ from node.alerts.ask.topics import (
     change_kinds_of,
     phrase_words,
     supposes_node_loss,
+    supposes_return,
     topic_of,
     topics_in,
     without_node_loss,
@@ -65,8 +66,9 @@ _SPAN: Final = re.compile(
     r"|overnight|lately|recently|just now)\b"
 )
 _DAYS: Final = {"yesterday": 2 * _DAY, "last night": _DAY, "lately": _DAY, "recently": _DAY, "just now": _HOUR}
-_SUMMARY: Final = re.compile(r"\b(?:summar\w+|recap)\b")
+_SUMMARY: Final = re.compile(r"\b(?:summar\w+|recap|overview|status update|short version|catch me up)\b")
 _WHAT_HAPPENED: Final = re.compile(r"\b(?:happen\w*|broke|incidents?)\b")
+_WHEN: Final = re.compile(r"\b(?:when (?:\w+ )?(?:did|was|were)|since when|how long (?:ha|ago|wa)\w*|what time)\b")
 _NUMBER: Final = re.compile(r"\d{1,3}(?:[./]\d{1,3})?%?")
 _SHORT_SPAN: Final = re.compile(r"\d{1,6}(?:m|h|d|min)")
 
@@ -96,6 +98,12 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     time_range: str = ""
     """The words that gave `span_s`, such as "last night" or "since yesterday"."""
     wants_summary: bool = False
+    has_wrong_name: bool = False
+    """A word in `unknown` is surely meant as a name. The others only stand where a name could."""
+    is_node_returning: bool = False
+    """It is about a reboot or the like, which keeps the node's disk."""
+    refers_back: bool = False
+    """It has a pronoun in place of a subject."""
 
     @property
     def is_summary(self) -> bool:
@@ -133,6 +141,8 @@ def parse_question(text: str, known: KnownNames) -> Question:
         topic = topic_of(" ".join(words)) if len(words) > len(named) else None
     if supposes_node_loss(" ".join("node" if one in names.nodes else "…" if one in named else one for one in words)):
         topic, rest = Topic.TOLERANCE, without_node_loss(rest)
+    if _WHEN.search(rest) and (topic in TROUBLE - {Topic.CAUSE, Topic.FIX} or "happen" in rest):
+        topic = Topic.SINCE  # the symptom only says which moment is meant
     time_range = next((one[0] for one in _SPAN.finditer(rest)), "")
     span_s, rest = _span_of(rest)
     after_article = [word for before, word in itertools.pairwise(words) if before in {"the", "my", "our"}]
@@ -149,6 +159,7 @@ def parse_question(text: str, known: KnownNames) -> Question:
     secrets = tuple(secret for one in named for secret in names.secrets.get(one, ()))
     topic = Topic.SECRETS if secrets and not services and topic not in HISTORY else topic
     more_topics = _more_topics(topic, rest, named, names)
+    is_misspelled = any(_is_surely_a_name(word, names) for word in unknown[:COMPARED_MAX])
     return Question(
         topic=topic,
         more_topics=more_topics,
@@ -164,6 +175,8 @@ def parse_question(text: str, known: KnownNames) -> Question:
         time_range=f"since {time_range}" if time_range and f"since {time_range}" in text else time_range,
         wants_summary=bool(_SUMMARY.search(rest) or (span_s and _WHAT_HAPPENED.search(rest))),
         unknown=(*unknown, *(word for word, ones in meant.items() if not ones)),
+        has_wrong_name=is_misspelled or not all(meant.values()),
+        is_node_returning=supposes_return(text),
         is_topic_implied=is_implied,
         left_out=left_out,
         ignored=() if topic is None else ignored_parts(text, (topic, *more_topics), named, time_range),
@@ -174,6 +187,10 @@ def _more_topics(topic: Topic | None, rest: str, named: Sequence[str], names: Na
     """Return the other things to check, as in "are disks and backups ok?" or "is example.com up?"."""
     if topic is Topic.CHANGES and "happen" in rest:
         return (Topic.DOWN,)
+    if topic is Topic.SINCE and Topic.RESTARTS in topics_in(rest):
+        return (Topic.RESTARTS,)
+    if topic is Topic.RESTARTS and Topic.MEMORY in topics_in(rest):
+        return (Topic.MEMORY,)
     mentioned = topics_in(rest) if topic in THINGS or topic is Topic.FIX else []
     found = [one for one in mentioned if one in THINGS]
     if named:  # in "why does api crash on bad data?", the thing may be beside the point
@@ -185,6 +202,13 @@ def _more_topics(topic: Topic | None, rest: str, named: Sequence[str], names: Na
     elif topic in {Topic.ADDRESS, Topic.DEPENDENCIES} and len(named) > 1:  # "can web reach db?"
         found += [Topic.HEALTH, Topic.NETWORK]
     return tuple(one for one in dict.fromkeys(found) if one is not topic)
+
+
+def _is_surely_a_name(word: str, names: NameIndex) -> bool:
+    """Return whether `word` has the form of a name, or is a slip of the finger away from one."""
+    if re.search(r"[./]|^[a-z].*\d", word) or names.near(word, _TYPO_SIMILARITY):
+        return True
+    return any(sorted(name) == sorted(word) for name in names.near(word, _NAME_SIMILARITY))
 
 
 def not_found(words: Sequence[str], known: KnownNames) -> str:
@@ -210,20 +234,20 @@ def span_text(seconds: int) -> str:
 
 def _corrected(words: list[str], names: NameIndex) -> list[str]:
     """Correct typos that leave no doubt. Names with digits are never guessed: `web2` is not `web1`."""
-    doubtful = [
-        one
-        for one in dict.fromkeys(words)
-        if len(one) >= _TYPO_LETTERS_MIN
-        and one.isalpha()
-        and not (names.has(one) or one in STOP_WORDS or one in DESCRIPTIONS or topic_of(one))
-    ]
+    doubtful = [word for word in dict.fromkeys(words) if len(word) >= _TYPO_LETTERS_MIN and _is_doubtful(word, names)]
     spelled = [*KEYWORDS, *_UNITS, *(f"{one}s" for one in _UNITS), *(one for one in names.services if one.isalpha())]
     right = {
         one: match
         for one in doubtful[:COMPARED_MAX]
         for match in difflib.get_close_matches(one, spelled, n=1, cutoff=_TYPO_SIMILARITY)
+        if match[0] == one[0] and match != f"{one}d"  # "hogging" is not "logging", nor "place" "placed"
     }
+    right |= {word: name for word in words if _is_doubtful(word, names) and (name := names.with_stem(word))}
     return [right.get(one, one) for one in words]
+
+
+def _is_doubtful(word: str, names: NameIndex) -> bool:
+    return word.isalpha() and not (names.has(word) or word in STOP_WORDS or word in DESCRIPTIONS or topic_of(word))
 
 
 def _bare(word: str) -> str:

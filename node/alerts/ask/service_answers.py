@@ -7,6 +7,7 @@ from node.alerts.ask.cited_statements import (
     is_current,
     metric_statement,
     newest,
+    resolved_statement,
     series_of,
     state_statement,
     worst,
@@ -98,7 +99,7 @@ def placement(facts: Facts, service: ServiceView) -> list[Statement]:
 
 
 def since(facts: Facts, service: ServiceView) -> list[Statement]:
-    """Report when the replicas, the current revision and any alerts started."""
+    """Report when the replicas, the current revision and any resolved alerts started."""
     name = name_of(service)
     found = []
     for replica in [one for one in service.allocations if one.desired.value == "running"][:REPLICAS_MAX]:
@@ -107,10 +108,8 @@ def since(facts: Facts, service: ServiceView) -> list[Statement]:
             found.append(state_statement(facts, text, f"replica {replica.id}", f"orca ps {name}"))
     text = f"The rollout of {name} revision {service.revision} started {ago(facts, service.rollout.started_at_ms)}."
     found.append(state_statement(facts, text, f"rollout of {name}", f"orca history {name}"))
-    for alert in facts.alerts_of(service.id)[:2]:
-        text = f"{alert.facts[0]} The alert started {ago(facts, alert.since_ms)}."
-        found.append(state_statement(facts, text, alert.id, f"orca alerts show {alert.id}"))
-    return found
+    found += last_change(facts, service.id, CHANGED_S) if service.is_stopped else []
+    return [resolved_statement(facts, alert) for alert in facts.resolved_since(CHANGED_S, service.id)[:2]] + found
 
 
 def addresses(facts: Facts, service: ServiceView) -> list[Statement]:

@@ -72,6 +72,13 @@ class NameIndex:
         """Return the names similar to `word`."""
         return difflib.get_close_matches(word, [*self.services, *self.nodes], n=3, cutoff=similarity)
 
+    def with_stem(self, word: str) -> str:
+        """Return the service that is named after `word`, as `mailer` is after "mail" or "emails"; or ""."""
+        stem = word.removesuffix("s")
+        stems = (stem, "mail") if stem == "email" else (stem,)
+        names = (root + ending for root in stems for ending in ("", "s", "r", "er", "-worker", "-api", "-service"))
+        return next((name for name in names if name in self._exact), "")
+
     def is_project(self, word: str) -> bool:
         """Return whether `word` means a project."""
         return word in self._projects and word not in self._exact

@@ -30,6 +30,8 @@ class Topic(enum.Enum):
     NODES = "nodes"
     HEALTH = "health"
     FIX = "fix"
+    CAUSE = "causing change"
+    IMPACT = "impact"
     LOGS = "logs"
     DEPENDENCIES = "dependencies"
     SETTINGS = "settings"
@@ -62,7 +64,9 @@ class ChangeKind(enum.Enum):
     OTHER = "other changes"
 
 
-TROUBLE: Final = frozenset({Topic.HEALTH, Topic.DOWN, Topic.SLOW, Topic.ERRORS, Topic.RESTARTS, Topic.FIX})
+TROUBLE: Final = frozenset(
+    {Topic.HEALTH, Topic.DOWN, Topic.SLOW, Topic.ERRORS, Topic.RESTARTS, Topic.FIX, Topic.CAUSE, Topic.IMPACT}
+)
 HISTORY: Final = frozenset({Topic.AUTHOR, Topic.CHANGES})
 THINGS: Final = frozenset(
     {
@@ -76,7 +80,7 @@ THINGS: Final = frozenset(
 
 _NOT: Final = r"(?:not|n't|never|won't|cannot|(?:do|does|is|are|wo|ca|did)nt)"
 _WELL: Final = r"(?:work|respond|answer|reachable|ready|healthy|up|available|start|run|load|connect|com)"
-_NODE: Final = "(?:nodes?|hosts?|servers?|machines?)"
+_NODE: Final = "(?:nodes?|hosts?|servers?|machines?|box(?:es)?)"
 _ACTIONS: Final = (
     "deploy|chang|restart|stop|scal|remov|delet|roll|updat|promot|releas|start|paus|broke|touch|rotat|modif|edit|ship|"
     "push|revert|(?:un)?drain|(?:un)?cordon|label|add(?:ed)?\\b"
@@ -85,7 +89,7 @@ _SOME_NODE: Final = (
     rf"(?:(?:a|an|the|one|two|any|another|other|both|all|this|that|my|our|second|of) )*(?:{_NODE}|leader|voters?)"
 )
 _TAKE_AWAY: Final = (
-    r"(?:restart|reboot|drain|los[est]|losing|stop|shut|kill|remov|unplug|upgrad|updat|patch|decommission|retir|"
+    r"(?:restart|reboot|bounc|drain|los[est]|losing|stop|shut|kill|remov|unplug|upgrad|updat|patch|decommission|retir|"
     r"power|turn|switch|tak|bring|pull|mainten|without)\w*"
 )
 _SUPPOSING: Final = re.compile(
@@ -99,12 +103,18 @@ _NODE_LOSS: Final = re.compile(
     rf"\b{_NODE} (?:restart|reboot|drain|loss|shutdown|upgrade|maintenance)s?\b|"
     rf"\bif {_SOME_NODE}(?: \w+)? (?:dies|died|fails|failed|crashes|down|offline|away)\b"
 )
+_FOR_A_WHILE: Final = re.compile(r"\b(?:re(?:boot|start)|bounc|drain|upgrad|updat|patch|mainten|shut|power|turn|tak)")
+_A_CHANGE: Final = r"(?:(?:re)?deploy|releas|rollout|chang|updat|upgrad|push|ship)\w*"
+_BLAME: Final = r"(?:caus\w+|break|broken?|blame|because|due|related|responsible|fault|trigger\w*|culprit|to do with)"
+_A_REMEDY: Final = r"(?:roll|revert|restart|scal|redeploy)\w*"
+_BACKED_UP: Final = r"(?:we|orca|it) backing up|(?<!queue )(?<!jobs )(?<!requests )backed up"
+"""Queues back up too."""
 _SECRET: Final = "(?:secrets?|passwords?|credentials?)"  # noqa: S105
 _CHANGE_WORDS: Final = {
     ChangeKind.DEPLOY: r"(?:re)?deploy\w*|release[ds]?|ship(?:ped)?|push(?:ed)?|rollouts?",
-    ChangeKind.ROLLBACK: r"roll(?:ed)?(?: \S+)? ?backs?|revert\w*",
+    ChangeKind.ROLLBACK: r"roll(?:ed|ing)?(?: \S+)? ?backs?|revert\w*",
     ChangeKind.SCALING: r"(?:auto)?scal\w+",
-    ChangeKind.RESTART: "restart(?:ed)?",
+    ChangeKind.RESTART: "restart(?:ed|ing)?",
     ChangeKind.STOP: "stop(?:ped)?",
     ChangeKind.REMOVAL: "(?:remove|delete)d?",
     ChangeKind.SECRET: _SECRET,
@@ -113,7 +123,16 @@ _CHANGE_WORDS: Final = {
 _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
     (
         Topic.AUTHOR,
-        (rf"(?:who|by whom|whose)\b.*?\b(?:{_ACTIONS}|did|set)\w*",),
+        (rf"(?:who|by whom|whose)\b.*?\b(?:{_ACTIONS}|did|set|responsible)\w*",),
+    ),
+    (
+        Topic.CAUSE,
+        (
+            rf"{_A_CHANGE}\b(?:(?!before|since|after).)*\b{_BLAME}",
+            rf"{_BLAME}\b.*\b{_A_CHANGE}",
+            rf"(?:was|is) (?:it|this|that) (?:a|the|my|our|from)\b.*\b{_A_CHANGE}",
+            rf"(?:start|begin) (?:\w+ )?(?:after|with)\b.*\b{_A_CHANGE}",
+        ),
     ),
     (
         Topic.CHANGES,
@@ -123,7 +142,10 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             rf"(?:any|some)(?:one|body)\b.*\b(?:{_ACTIONS})\w*",
             r"(?:was|were|been|got|get|did)\b.*\b(?:scaled?|removed|deleted|added|join(?:ed)?|drained|cordoned|updated)",
             "what (?:was|got) restarted",
-            *(r"(?:did|have) (?:i|we) (?:roll|revert)\w*", "rolled back", "joined"),
+            r"(?:did|have) (?:i|we) (?:roll|revert)\w*",
+            "rolled back",
+            "joined",
+            "previous (?:version|image|revision)",
         ),
     ),
     (
@@ -133,43 +155,71 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             rf"if(?: \S+){{0,2}} {_NODE} (?:dies|fails|crashes|goes)",
             r"(?:if|when)(?: \S+){0,2} … (?:dies|fails|goes)",
             r"(?:can|if|to)(?: i| we)? (?:lose|reboot|unplug|turn off) …",
+            "(?:safe|ok|time) to reboot$",
             *(r"redundan\w+", "fault tolerance", "high(?:ly)? availab\\w+", "single points? of failure"),
         ),
     ),
+    (Topic.SINCE, (r"(?:happen\w*|seen)(?: \w+)? before$", "first time")),
     (
         Topic.FIX,
         (
-            r"fix\w*",
+            "fix(?:es|ing)?",
             r"repair\w*",
             "mend",
             "solve",
-            "what (?:should|can|do) (?:i|we) do",
-            "next step",
+            "(?:what|where|which)(?: \\S+){0,2} (?:i|we)(?: \\w+ to)? (?:do|start|begin|look|check|try)",
+            "(?:next|first) (?:steps?|thing)",
+            "what (?:now|next|to do)",
+            r"(?:should|do) (?:i|we)\b.*\bfirst",
+            "now what",
+            "urgent",
+            r"recommend\w*",
+            "rollback safe",
+            r"priorit\w+",
+            r"(?:get|bring)\b.*\b(?:back|again)",
+            rf"(?:will|would|does)\b.*\b{_A_REMEDY}\b.*\bhelp",
             "undo",
-            r"(?:should|do|can) (?:i|we) (?:roll|revert|restart)\w*",
+            rf"(?:(?:should|do|can) (?:i|we)(?: just| need to)?|(?:safe|command|how) to) {_A_REMEDY}",
         ),
     ),
-    (Topic.LOGS, ("logs?", "logged", "logging", "output", "stderr", "stdout", "stack ?traces?", "tracebacks?")),
+    (
+        Topic.LOGS,
+        (
+            "logs?(?! ?(?:in|on)(?: to\\b| why|$))",
+            "lines",
+            "logged",
+            "logging",
+            "output",
+            "stderr",
+            "stdout",
+            "stack ?traces?",
+            "tracebacks?",
+            "exceptions?",
+            "error messages?",
+        ),
+    ),
     (
         Topic.DEPENDENCIES,
         (
             r"depend\w*",
             r"rel(?:y|ies) on",
             "talks? to",
+            "does (?:the )?… (?:use|need) (?:it|(?:the )?…)",
+            r"if (?:i|we) (?:restart|stop|kill|remove|take down) (?:the )?…",
             "who (?:uses|needs|calls)",
             "(?:what|which)(?: services?)? uses(?= …)",
         ),
     ),
     (Topic.LEADER, ("leader", "quorum", "voters?", "votes?", "elected", "election", "leads", "decides")),
     (Topic.CERTIFICATES, ("certificates?", "certs?", "tls", "ssl", "https", "acme", r"expir\w*")),
-    (Topic.BACKUPS, ("back-?ups?", "back(?:ed|ing) up", "snapshots?", "restor(?:e|able)", r"data(?: \S+)? safe")),
+    (Topic.BACKUPS, ("back-?ups?", _BACKED_UP, "snapshots?", "restor(?:e|able)", r"data(?: \S+)? safe")),
     (
         Topic.REPLICATION,
         ("replicat(?:ion|ed|ing)", "standbys?", "primary", "fail(?:ed)? ?over", r"replicas? (?:lag\w*|in sync)"),
     ),
     (Topic.STORAGE, ("volumes?", "mounts?", r"persist\w*", "data", "how (?:big|large)")),
     (Topic.SPACE, ("disks?", "space", "inodes?", "storage", "drives?", "file ?systems?", "(?:volumes?|…) full")),
-    (Topic.JOBS, ("(?:cron)?jobs?", "crons?", "scheduled tasks?", "(?:last|next) run")),
+    (Topic.JOBS, (r"(?:cron)?jobs?(?! (?:queue|\w+ing up))", "crons?", "scheduled tasks?", "(?:last|next) run")),
     (Topic.SECRETS, (_SECRET,)),
     (
         Topic.DOMAINS,
@@ -188,6 +238,16 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (r"network\w*", "tunnels?", "wireguard", "vxlan", "mesh", "connectivity", r"partition\w*", "each other"),
     ),
     (Topic.RUNTIME, ("dockerd?(?! images?)", "podman", "engines?", "runtimes?")),
+    (
+        Topic.IMPACT,
+        (
+            r"affect\w*",
+            r"impact\w*",
+            "blast radius",
+            "how (?:bad|serious)",
+            r"(?:how many|share|percent\w*|endpoints?|paths?|pages?)\b.*\bfail\w*",
+        ),
+    ),
     (Topic.CLOCK, ("clocks?", "ntp", "skew", r"time (?:in )?sync\w*")),
     (Topic.NOTIFICATIONS, (r"notif\w+", "channels?", "alerting")),
     (
@@ -208,7 +268,16 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             *("(?:takes?|taking)(?: so| too)? long", "time ?outs?", "timing out", "hangs?", "hanging"),
         ),
     ),
-    (Topic.ERRORS, ("errors?", "5xx", "50[0-4]s?", "(?:failed|failing|bad) (?:requests?|answers?|responses?)")),
+    (
+        Topic.ERRORS,
+        (
+            "error(?:s|ing)?",
+            "[45]xx",
+            r"[45][0-2]\ds?",
+            r"reject\w*",
+            "(?:failed|failing|bad) (?:requests?|answers?|responses?)",
+        ),
+    ),
     (
         Topic.PLACEMENT,
         (
@@ -221,17 +290,14 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (
             *("down", "broken", "unavailable", "un?reachable", "offline", "dead", "unhealthy", r"fail\w*", "wrong"),
             *("problems?", "outages?", "stuck", "trouble", "issues?"),
-            *(
-                "going on",
-                "paged?",
-                "broke",
-                "degraded",
-                "affected",
-                "impacted",
-                "incidents?",
-                "root cause",
-                "caus(?:e|ed|ing)",
-            ),
+            "going on",
+            "paged?",
+            "broke",
+            "degraded",
+            "incidents?",
+            "root cause",
+            "culprit",
+            "caus(?:e|ed|ing)",
             rf"(?:\w+{_NOT}|{_NOT})\b(?: \S+)? {_WELL}\w*",
         ),
     ),
@@ -240,7 +306,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (
             *("change", "different", "what(?:'s| is| was)? new", r"happen\w*", r"deploy\w*", "updated?"),
             *("push(?:ed)?", "ship(?:ped)?", "rollouts?", "release[ds]?", "events?", "history"),
-            *(r"summar\w+", "recap"),
+            *(r"summar\w+", "recap", "overview", "short version", "catch me up", "went out"),
         ),
     ),
     (Topic.TRAFFIC, ("traffic", "requests?", "rps", "qps", "throughput")),
@@ -248,24 +314,38 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
     (Topic.VERSION, ("versions?", "images?", "revisions?", "tags?")),
     (Topic.ADDRESS, ("urls?", "ports?", "domains?", "address(?:es)?", "hostnames?", "routes?", "reach", "listen\\w*")),
     (Topic.REPLICAS, ("copies", "copy", "replicas?", "instances?", "how many services", "scaled?", "scaling")),
-    (Topic.WHERE, ("where", "(?:which|what) (?:nodes?|computers?|hosts?|machines?|servers?)(?=.*\\brun)")),
-    (Topic.SINCE, ("since when", "how long", "uptime", "when", "how old")),
+    (Topic.WHERE, ("where", rf"(?:which|what) (?:{_NODE}|computers?)(?=.*\brun)")),
+    (Topic.SINCE, ("since when", "how long", "uptime", "when", "what time", "timeline", "how old")),
     (Topic.SERVICES, ("list", "(?:what|which) (?:services|apps)", "what(?:'?s| is) (?:running|deployed)(?! on)")),
-    (Topic.NODES, ("nodes?", "members?", "computers?", "machines?", "hosts?", "servers?", "in (?:the|this) cluster")),
+    (
+        Topic.NODES,
+        (
+            "nodes?",
+            "members?",
+            "computers?",
+            "machines?",
+            "hosts?",
+            "servers?",
+            "box(?:es)?",
+            "in (?:the|this) cluster",
+        ),
+    ),
     (
         Topic.HEALTH,
         (
             *("how (?:is|are)", "ok", "okay", "healthy", "fine", "status", "health", "state", "doing", "up", "running"),
             *("alive", "alerts?", "well", "alright", "good", "working", "ready", "about", "why"),
-            *(
-                "succe(?:ed|eded|ssful|ssfully)",
-                "finish(?:ed)?",
-                "completed?",
-                "reachable",
-                "online",
-                "stopped",
-                "check",
-            ),
+            "succe(?:ed|eded|ssful|ssfully)",
+            "finish(?:ed)?",
+            "fixed",
+            "resolved",
+            r"recover\w*",
+            "back yet",
+            "completed?",
+            "reachable",
+            "online",
+            "stopped",
+            "check",
         ),
     ),
 )
@@ -289,6 +369,12 @@ _PLAIN_TEXT: Final = """
     project projects container containers valid safe happy normal normally properly correct correctly sync next new back
     accept accepts accepting writes through anywhere whole overall actually set fully almost nearly filling behind night
     connect respond responding answering serving start starting returning throwing giving time lose worry worried
+    first begin began started went took take taking put side part users user customers customer clients people
+    visitors seeing keeping loading losing hmm oh ugh quick quickly real basically anyway kindly worst biggest main
+    reason explain mean means firing open active live prod production system stack we're we've i've here's less
+    ago second clue usual eat eats eating hog hogging leak leaking handle handling several related break breaks
+    progress previous exact actual level amount left remaining
+    already earlier before were times number count close near hit hitting coming staying itself we'll
     nightly daily weekly hourly usage renew renewed daemon
 """
 STOP_WORDS: Final = frozenset(_PLAIN_TEXT.split())
@@ -321,6 +407,11 @@ def topics_in(text: str) -> list[Topic]:
 def supposes_node_loss(text: str) -> bool:
     """Return whether lower-case `text`, with "node" for each node's name, asks what taking a node away would do."""
     return bool(_NODE_LOSS.search(text) and _SUPPOSING.search(text)) and not _PAST.search(text)
+
+
+def supposes_return(text: str) -> bool:
+    """Return whether lower-case `text` is about a node that comes back with its disk."""
+    return bool(_FOR_A_WHILE.search(text))
 
 
 def without_node_loss(text: str) -> str:

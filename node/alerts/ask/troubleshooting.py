@@ -53,7 +53,7 @@ _CHANGES: Final = frozenset(
 _ENDS: Final = frozenset({EventKind.ALLOCATION_EXITED, EventKind.ALLOCATION_RESTARTING})
 _FIRST: Final = {
     Topic.SLOW: (AlertRule.SLOW_ANSWERS, AlertRule.QUEUE_FULL, AlertRule.MEMORY_PRESSURE),
-    Topic.ERRORS: (AlertRule.ERROR_SURGE,),
+    Topic.ERRORS: (AlertRule.ERROR_SURGE, AlertRule.REQUESTS_REJECTED),
     Topic.RESTARTS: (AlertRule.OUT_OF_MEMORY, AlertRule.CRASH_LOOP, AlertRule.START_FAILED),
 }
 """The alerts to list first for each topic."""
@@ -338,7 +338,15 @@ def _cluster_problems(question: Question, facts: Facts) -> list[Statement]:
         services = "No services are deployed" if not count else f"All {count} services have their desired replicas"
         text = f"{services if count != 1 else 'The only service has its desired replicas'}, and no alerts are firing."
         found.append(state_statement(facts, text, "status and alerts", "orca status"))
-    return found
+    return found + (working_services(facts) if alerts else [])
+
+
+def working_services(facts: Facts) -> list[Statement]:
+    """Report the services that are not part of any incident."""
+    running = [view for view in facts.services if view.ready and not is_job(view) and not is_degraded(view)]
+    names = [name_of(view) for view in running if not facts.alerts_of(view.id)]
+    text = f"Ready and without an alert: {listed(names)}."
+    return [state_statement(facts, text, "status", "orca ls")] if names else []
 
 
 def is_degraded(service: ServiceView) -> bool:

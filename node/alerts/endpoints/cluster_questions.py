@@ -8,10 +8,10 @@ import msgspec
 import trio
 
 from node.alerts.ask.answer_builder import answer, unanswered
-from node.alerts.ask.cited_statements import state_statement
 from node.alerts.ask.digest import digest, digest_statements
 from node.alerts.ask.fact_types import NEEDS, Facts, SeriesNeed
 from node.alerts.ask.follow_up import parse_conversation
+from node.alerts.ask.incident_answers import asked_alerts, in_view_of
 from node.alerts.ask.model_topic import chosen_topic, needs_model, topic_request, with_topic
 from node.alerts.ask.periods import Period, asked_period, period_between
 from node.alerts.ask.question_parser import Question
@@ -52,7 +52,8 @@ from orca.model.run_names import owner_of
 from orca.model.timeseries import SeriesView
 
 POINTS: Final = 60
-MODEL_TIMEOUT_S: Final = 20.0
+MODEL_TIMEOUT_S: Final = 150.0
+"""On two busy cores, the model may first have to load, finish an account and read the examples."""
 SOURCE_TIMEOUT_S: Final = 15.0
 HISTORIES_MAX: Final = 30
 LOG_TAIL: Final = 100
@@ -103,16 +104,19 @@ class AskEndpoints:
         )
         observation = status.observation
         # In a thread: suggestions compare a word with the names of thousands of services.
-        parsed = await trio.to_thread.run_sync(parse_conversation, call.query.earlier, text, known)
-        topic, failure = await self._topic_by_model(text) if needs_model(text, parsed) else (None, "")
-        question = with_topic(parsed, topic)
+        question = await trio.to_thread.run_sync(parse_conversation, call.query.earlier, text, known)
+        topic, failure = None, ""
+        if needs_model(text, question):
+            topic, failure = await self._topic_by_model(text)
+            question = with_topic(question, topic)
         without = await trio.to_thread.run_sync(unanswered, text, question, known, observation)
         if without is not None:
-            return msgspec.structs.replace(without, reason=failure or without.reason)
+            return msgspec.structs.replace(without, reason=without.reason + failure)
         if question.is_summary:
             return await self._answer_with_summary(call, question, page)
 
         alerts = await self.queries.evaluate(call.caller, page)
+        question = in_view_of(alerts.alerts, question)
         series, silent = await self._series(call, question)
         whys, revisions = self._service_details(question, status.services)
         facts = Facts(
@@ -126,17 +130,19 @@ class AskEndpoints:
             whys=whys,
             specs=specs,
             revisions=revisions,
-            logs=await self._logs(call.caller, question, observation.at_ms) if question.topic is Topic.LOGS else {},
+            logs=await self._logs(call.caller, question, observation.at_ms) if Topic.LOGS in question.topics else {},
             secrets=secrets,
             events_from_ms=page.events[0].at_ms if page.earlier and page.events else 0,
             quorum=self.quorum.describe(observation),
             **await self._read_sources(call, question),
         )
+        if Topic.FIX in question.topics and (urgent := asked_alerts(question, facts)):
+            with suppress(NotFoundError):  # it has just resolved
+                proposed = await self.queries.remedies(call.caller, urgent[0].id)
+                facts = msgspec.structs.replace(facts, remedies=proposed.remedies)
+
         missing = {one.node: one for one in (*page.silent, *silent)}
         found = await trio.to_thread.run_sync(answer, text, question, facts, observation)
-        if failure:
-            note = state_statement(facts, f"This is only a general check: {failure}.", "language model", "orca model")
-            found = msgspec.structs.replace(found, statements=(note, *found.statements))
         return msgspec.structs.replace(found, silent=tuple(missing.values()), model=self.model.name if topic else "")
 
     @route(
@@ -197,7 +203,7 @@ class AskEndpoints:
         return await trio.to_thread.run_sync(digest, facts, period, page.observation, page.silent)
 
     async def _topic_by_model(self, text: str) -> tuple[Topic | None, str]:
-        """Return the model's choice, and the explanation if the request failed."""
+        """Return the model's choice, and a remark for the end of a sentence if the request failed."""
         if self.model.unavailable_reason():
             return None, ""
         try:
@@ -205,7 +211,7 @@ class AskEndpoints:
         except NotAvailableError as error:
             # A model that is still available was only slow or busy.
             advice = "" if self.model.unavailable_reason() else "; it may still be starting, so ask again in a minute"
-            return None, f"the question was not interpreted ({error.message}){advice}"
+            return None, f" ({error.message}{advice})"
 
     async def _read_sources(self, call: Call[Any, Any], question: Question) -> dict[str, Any]:
         """Return the fields of the facts that come from other routes."""
@@ -294,7 +300,7 @@ class AskEndpoints:
             with suppress(NotFoundError):
                 whys[service] = self.admin.explain_placement(service)
         latest = [one.id for one in sorted(services, key=lambda one: -one.updated_at_ms) if owner_of(one.id) == one.id]
-        for service in (*question.services, *latest[:HISTORIES_MAX]) if question.topic in HISTORY else ():
+        for service in (*question.services, *latest[:HISTORIES_MAX]) if HISTORY & set(question.topics) else ():
             with suppress(NotFoundError):
                 revisions[service] = self.services.history(service).revisions
         return whys, revisions

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from orca.model.ask_view import AnswerReply, Citation
 
 EXIT_UNKNOWN: Final = 3
-_TIMEOUT_S: Final = 45.0
+_TIMEOUT_S: Final = 180.0
+"""Longer than a node waits for its model."""
 CONVERSATION: Final[ContextVar["Conversation | None"]] = ContextVar("conversation", default=None)
 """The questions asked so far, while a shell is running."""
 

@@ -32,6 +32,7 @@ async def test_question_is_answered_from_node_state() -> None:
             reply = await client.ask("why does web restart?")
             assert (reply.about, reply.topic) == (("web",), "restarts")
             assert any("web keeps restarting" in one.text for one in reply.statements)
+            assert "first" in (await client.ask("what should I do first?")).statements[0].text
             assert not (await client.ask("tell me a joke")).statements
         done = await orca(f"{host}:{port}", "ask", "why", "is", "web", "down?")
         assert (done.returncode, b"orca alerts show crash-loop:default/web" in done.stdout) == (0, True)
@@ -47,14 +48,14 @@ async def test_slow_model_is_reported_and_a_repeated_question_is_answered(monkey
     async with serving(control, ApiListen(host="127.0.0.1")) as addresses:
         host, port = addresses.tcp[0]
         async with open_client(NodeAddress(host=host, port=port)) as client:
-            assert (await client.ask("anything yoyoing?")).reason == "the question was not recognized"
+            assert (await client.ask("anything yoyoing?")).reason.startswith("Orca does not understand “yoyoing”")
             control.model.reason, control.model.text = "", " restarts"
             with monkeypatch.context() as patch:
                 patch.setattr(control.model, "complete", time_out)
                 vague, named = await client.ask("anything yoyoing?"), await client.ask("is web yoyoing?")
-            for text in (vague.reason, named.statements[0].text):
-                assert "within 20s); it may still be starting, so ask again" in text
-            assert any("web keeps restarting" in one.text for one in named.statements)
+            for text in (vague.reason, named.reason):
+                assert "within 20s; it may still be starting, so ask again" in text
+            assert not named.statements, "it would answer another question"
             assert (await client.ask("anything yoyoing?")).topic == "restarts"
 
 

@@ -190,7 +190,7 @@ def test_named_time_span_includes_resolved_incidents() -> None:
         for at in range(3)
     )
     text = sentences(asked("did anything fail today?", well(), events=events))
-    assert "web restarted 3 times within 2s: 1 replica on alpha. Resolved 1h49m ago." in text
+    assert "web restarted 3 times within 2s: 1 replica on alpha. It began 1h59m ago. Resolved 1h49m ago." in text
     assert "restarted" not in sentences(asked("did anything fail?", well(), events=events))
 
 

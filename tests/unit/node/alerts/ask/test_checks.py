@@ -225,7 +225,7 @@ def loss_facts(*alive):
 def test_taking_a_node_away_is_answered_with_the_quorum_first(text, alive, verdict):
     reply = answer(text, parse_question(text, KNOWN), replace(FACTS, **loss_facts(*alive.split())), OBSERVATION)
     assert reply.statements[0].text.startswith(verdict)
-    assert "If n2 is lost: it depends." in sentences(reply)
+    assert "Every service keeps running while n2 is away." in sentences(reply)
     assert reply.left_out == ()
 
 

@@ -57,7 +57,7 @@ def test_model_chooses_the_topic_only_when_keywords_do_not():
     clear, vague = "why is web1 slow", "web1 takes ages"
     assert [needs_model(one, parse_conversation([], one, KNOWN)) for one in (clear, vague)] == [False, True]
     parsed = parse_conversation([], vague, KNOWN)
-    assert [with_topic(parsed, one).topic for one in (Topic.SLOW, None)] == [Topic.SLOW, Topic.HEALTH]
+    assert [with_topic(parsed, one).topic for one in (Topic.SLOW, None)] == [Topic.SLOW, None]
 
 
 def test_description_means_the_service_in_the_project_of_the_last_question():

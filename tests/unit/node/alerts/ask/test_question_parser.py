@@ -113,7 +113,7 @@ def test_unknown_name_suggests_similar_or_existing_names() -> None:
 
 def test_unrecognized_words_are_listed() -> None:
     found = parse_question("why is web slow for customers in Norway", KNOWN)
-    assert (found.topic, found.left_out) == (Topic.SLOW, ("customers", "norway"))
+    assert (found.topic, found.left_out) == (Topic.SLOW, ("norway",))
 
 
 @pytest.mark.parametrize(

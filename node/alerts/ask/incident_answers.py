@@ -1,0 +1,125 @@
+"""Answers about an incident: when it began, whom it affects, which change caused it, and what to do. No I/O."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.alerts.ask.cited_statements import about_alert, ago, alert_statements, listed, state_statement
+from node.alerts.ask.digest import is_handled
+from node.alerts.ask.fact_types import Facts, name_of
+from node.alerts.ask.question_parser import Question
+from node.alerts.ask.topics import ChangeKind, Topic
+from node.alerts.ask.troubleshooting import working_services
+from node.monitoring.alert_rules import SPECS
+from orca.model.alert import AlertState, AlertView
+from orca.model.ask_view import Statement
+from orca.model.remedy import RemedyAction
+
+ALERTS_MAX: Final = 3
+_OF_ONE_SERVICE: Final = frozenset(
+    {Topic.AUTHOR, Topic.DEPENDENCIES, Topic.REPLICAS, Topic.SETTINGS, Topic.VERSION, Topic.WHERE}
+)
+_ACTIONS: Final = {
+    ChangeKind.RESTART: (RemedyAction.RESTART, "a restart"),
+    ChangeKind.ROLLBACK: (RemedyAction.ROLLBACK, "a rollback"),
+    ChangeKind.SCALING: (RemedyAction.SCALE, "scaling"),
+}
+
+
+def in_view_of(alerts: Sequence[AlertView], question: Question) -> Question:
+    """Take "it" or "the logs" to mean the worst incident, and recognize the words of the paths that fail."""
+    firing = [alert for alert in alerts if alert.state is AlertState.FIRING]
+    paths = " ".join(path for alert in firing if alert.impact for path in alert.impact.failing_paths)
+    left_out = tuple(word for word in question.left_out if f"/{word.removesuffix('s')}" not in paths)
+    question = replace(question, left_out=left_out)
+
+    needs_subject = question.topic is Topic.LOGS or (question.refers_back and question.topic in _OF_ONE_SERVICE)
+    if not (needs_subject and firing) or question.services or question.nodes or question.secrets or left_out:
+        return question
+    root = firing[0].root_service or firing[0].service
+    return question if root is None else replace(question, services=(root,))
+
+
+def asked_alerts(question: Question, facts: Facts) -> list[AlertView]:
+    """Return the firing alerts of the question's subjects, the most urgent first."""
+    alerts = list(facts.firing)
+    if question.services:
+        own = {alert.id for service in question.services for alert in facts.alerts_of(service)}
+        alerts = [alert for alert in alerts if alert.id in own]
+    elif question.nodes:
+        alerts = [alert for alert in alerts if (alert.root_node or alert.subject) in question.nodes]
+    return sorted(alerts, key=is_handled)[:ALERTS_MAX]
+
+
+def onset(question: Question, facts: Facts) -> list[Statement]:
+    """Report when each incident began, and its steps."""
+    found = []
+    for alert in asked_alerts(question, facts):
+        began = SPECS[alert.rule].began or f"raised the alert {alert.rule.value}"
+        text = f"{alert.subject} {began} {ago(facts, alert.since_ms)}, and the alert is still firing."
+        found.append(about_alert(alert, text, alert.since_ms))
+        if len(alert.timeline) > 1:
+            steps = "; ".join(f"{step.text} {ago(facts, step.at_ms)}" for step in alert.timeline)
+            found.append(about_alert(alert, f"In order: {steps}."))
+        earlier = [ago(facts, run.since_ms) for run in alert.earlier if run.alert == alert.id]
+        text = f"It also fired {listed(earlier)}." if earlier else "No earlier occurrence is recorded."
+        found.append(about_alert(alert, text))
+    return found
+
+
+def impact(question: Question, facts: Facts) -> list[Statement]:
+    """Report what each incident breaks, and what still works."""
+    found = []
+    for alert in asked_alerts(question, facts):
+        names = listed([name_of(service) for service in alert.services]) or alert.subject
+        effect = "No effect on requests was measured." if alert.impact is None else alert.impact.text
+        found.append(about_alert(alert, f"Affected: {names}. {effect}"))
+        found.append(about_alert(alert, alert.headline))
+    return found + working_services(facts) if found else []
+
+
+def causing_change(question: Question, facts: Facts) -> list[Statement]:
+    """Report whether the diagnosis blames a change. A question may name the suspect instead of what fails."""
+    alerts = asked_alerts(question, facts) or facts.firing[:ALERTS_MAX]
+    found = []
+    for alert in alerts:
+        change = alert.blamed_change
+        if change is not None:
+            text = f"A change probably broke {alert.subject}: {change.text}, {ago(facts, change.at_ms)}."
+        elif alert.changes:
+            change = alert.changes[0]
+            text = (
+                f"No evidence ties the failure of {alert.subject} to a deploy, although {change.text}, "
+                f"{ago(facts, change.at_ms)}."
+            )
+        else:
+            text = f"No deploy is known to have changed anything shortly before the failure of {alert.subject}."
+        found += [about_alert(alert, text), *alert_statements(alert, has_cause=False)]
+
+    involved = {service for alert in alerts for service in alert.services}
+    involved |= {change.service for alert in alerts for change in alert.changes if change.is_blamed}
+    if alerts and (cleared := [name_of(service) for service in question.services if service not in involved]):
+        found.insert(0, state_statement(facts, f"No evidence points to {listed(cleared)}.", "alerts", "orca alerts"))
+    return found
+
+
+def next_steps(question: Question, facts: Facts) -> list[Statement]:
+    """Report what to do about the most urgent alert, whether an action that was asked about helps, and what follows."""
+    alerts = asked_alerts(question, facts)
+    if not alerts:
+        return []
+    first, *later = alerts
+
+    found = []
+    for kind, (action, name) in _ACTIONS.items():
+        if kind in question.change_kinds and all(remedy.action is not action for remedy in facts.remedies):
+            found.append(about_alert(first, f"Orca does not propose {name} for {first.subject}."))
+
+    if later or not question.services:
+        found.append(about_alert(first, f"Look at {first.subject} first."))
+    for remedy in facts.remedies[:1]:
+        text = f"The proposed fix is to {remedy.text}, because {remedy.because}."
+        found.append(state_statement(facts, text, first.id, f"orca alerts fix {first.id}"))
+    found += alert_statements(first)
+    return found + [about_alert(alert, f"After that: {alert.headline_with_impact}") for alert in later]

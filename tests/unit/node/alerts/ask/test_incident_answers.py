@@ -1,0 +1,78 @@
+"""The questions of someone who has just been paged."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.alerts.ask.answer_builder import answer, unanswered
+from node.alerts.ask.follow_up import parse_conversation
+from node.alerts.ask.incident_answers import in_view_of
+from node.alerts.ask.model_topic import needs_model, with_topic
+from node.alerts.ask.topics import Topic
+from orca.model.event import Severity
+from orca.model.incident_evidence import ChangeSupport, RecentChange
+from orca.model.node_loss_view import LossImpact, LossTopic
+from tests.support.orca.commands.views import NOW_MS, OBSERVATION
+from tests.unit.node.alerts.ask.test_answer_builder import sentences
+from tests.unit.node.alerts.ask.test_checks import FACTS, KNOWN, loss_facts, said
+from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, alert
+
+CHANGE = RecentChange(
+    service="crm/api", revision=2, at_ms=NOW_MS - 360_000, key="env.A", text="A was set", support=ChangeSupport.LIKELY
+)
+OUTAGE = replace(alert(LOOP, "crm/api", NOW_MS - 300_000), service="crm/api", changes=(CHANGE,))
+
+
+@pytest.mark.parametrize("earlier", [[], ["is api ok?"]])
+@pytest.mark.parametrize(
+    ("text", "start"),
+    [
+        ("What should I do first?", "Look at crm/api first."),
+        ("will restarting it help?", "Orca does not propose a restart"),
+        ("when did it go down?", "crm/api began to restart repeatedly 5m ago"),
+        ("how long has it been failing?", "crm/api began to restart repeatedly 5m ago"),
+        ("did a deploy cause it?", "A change probably broke crm/api: A was set, 6m ago."),
+        ("was it the metrics release?", "No evidence points to shop/metrics."),
+        ("are customers affected?", "Affected: crm/api."),
+        ("where does it run?", "crm/api.1 is on n1"),
+    ],
+)
+def test_answer_starts_with_what_was_asked(earlier, text, start):
+    question = in_view_of([OUTAGE], parse_conversation(earlier, text, KNOWN))
+    reply = answer(text, question, replace(FACTS, alerts=(OUTAGE,)), OBSERVATION)
+    assert sentences(reply).startswith(start)
+    assert not reply.left_out
+    assert not needs_model(text, question)
+
+
+def test_deploy_that_is_only_near_in_time_is_not_blamed():
+    outage = replace(OUTAGE, changes=(replace(CHANGE, support=ChangeSupport.POSSIBLE),))
+    assert said("did a deploy cause it?", alerts=(outage,)).startswith("No evidence ties")
+
+
+def test_unknown_words_are_named_unless_the_model_chooses_a_query():
+    text = "is the api queue backing up?"
+    question = parse_conversation([], text, KNOWN)
+    assert needs_model(text, question)
+    assert "“queue, backing”" in unanswered(text, with_topic(question, None), KNOWN, OBSERVATION).reason
+
+    chosen = with_topic(question, Topic.SLOW)
+    assert (chosen.topics, chosen.left_out) == ((Topic.SLOW,), ("queue",))
+
+
+@pytest.mark.parametrize("text", ["why is wbe slow", "is n3 ok", "is shop/cart up"])
+def test_model_cannot_talk_a_wrong_name_away(text):
+    assert not needs_model(text, parse_conversation([], text, KNOWN))
+
+
+def test_reboot_interrupts_services_but_only_a_loss_takes_data():
+    impacts = (
+        LossImpact(topic=LossTopic.SERVICE, severity=Severity.ERROR, subject="db", message="stops", stays_down=True),
+        LossImpact(topic=LossTopic.DATA, severity=Severity.ERROR, subject="files", message="loses data"),
+    )
+    facts = loss_facts("n1", "n2", "n3")
+    facts["loss"] = replace(facts["loss"], nodes=(replace(facts["loss"].nodes[0], impacts=impacts),))
+
+    reboot = said("Is it safe to reboot n1?", **facts)
+    assert "Down until n1 is back: db." in reboot
+    assert "loses data" not in reboot
+    assert "loses data" in said("what if n1 dies?", **facts)
