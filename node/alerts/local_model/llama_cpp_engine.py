@@ -82,6 +82,8 @@ class Engine:
         self._cache = PrefixCache(Path(cache_dir), Path(path), llama_cpp.__version__) if cache_dir else None
         self._prefix: list[int] = []
         """The tokens at the start of the context."""
+        self._rated: list[int] = []
+        """The tokens that follow them, if the last request was a rating."""
         self._evaluated = 0
 
     def _listen(self, level: int, text: bytes, _: object) -> None:
@@ -102,8 +104,7 @@ class Engine:
         if not prompt or len(prefix) + len(prompt) + request.tokens_max > CONTEXT_TOKENS:
             raise NotAvailableError("the prompt does not fit the model's context")
         if request.labels is not None:
-            self._start_with(prefix, request.prefix)
-            return Answer(log_odds=self._log_odds(request.prompt, request.labels), tokens=self._evaluated)
+            return Answer(log_odds=self._log_odds(prefix, request, request.labels), tokens=self._evaluated)
         grammar = self._api.llama_sampler_init_grammar(self._vocabulary, request.grammar.encode(), b"root")
         if not grammar:
             raise NotAvailableError(f"invalid grammar: {self._reason()}")
@@ -115,13 +116,22 @@ class Engine:
             self._api.llama_sampler_free(grammar)
         return Answer(text=text, tokens=self._evaluated)
 
-    def _log_odds(self, prompt: str, labels: tuple[str, str]) -> float:
+    def _log_odds(self, prefix: list[int], request: Completion, labels: tuple[str, str]) -> float:
         """Compare the first tokens in which the two continuations differ."""
-        first, second = (self._tokenize(prompt + one, is_first=False) for one in labels)
+        first, second = (self._tokenize(request.prompt + one, is_first=False) for one in labels)
         shared = next((at for at, (a, b) in enumerate(zip(first, second, strict=False)) if a != b), 0)
         if not shared:
             raise NotAvailableError("the model cannot tell the labels apart")
-        self._decode(first[:shared])
+
+        # The ratings of changes all begin with the same error, which is then evaluated only once.
+        kept = _common_length(self._rated, first[: shared - 1]) if prefix == self._prefix else 0
+        self._rated = []
+        if not (kept and self._api.llama_memory_seq_rm(self._memory, 0, len(prefix) + kept, -1)):
+            kept = 0
+            self._start_with(prefix, request.prefix)
+        self._decode(first[kept:shared])
+        self._rated = first[:shared]
+
         logits = self._api.llama_get_logits_ith(self._context, -1)
         return float(logits[first[shared]] - logits[second[shared]])
 
@@ -159,6 +169,7 @@ class Engine:
 
     def _start_with(self, tokens: list[int], text: str) -> None:
         """Make the context hold exactly the prefix: from the last request, from the cache, or by evaluating it."""
+        self._rated = []
         if tokens == self._prefix and self._api.llama_memory_seq_rm(self._memory, 0, len(tokens), -1):
             return
         self._prefix = []
@@ -207,3 +218,8 @@ class Engine:
             if self._api.llama_decode(self._context, self._api.llama_batch_get_one(array, len(piece))):
                 raise NotAvailableError(f"the model failed to decode the input: {self._reason()}")
         self._evaluated += len(tokens)
+
+
+def _common_length(first: Sequence[int], second: Sequence[int]) -> int:
+    length = min(len(first), len(second))
+    return next((at for at in range(length) if first[at] != second[at]), length)

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from node.alerts.local_model.messages import Completion
+from node.alerts.summaries.decisive_line import LOG_ODDS_MIN
 from orca.model.alert import AlertView
 from orca.model.incident_evidence import ChangeSupport
 
@@ -56,4 +57,4 @@ def decisive_change(failure: str, changes: Sequence[str], ratings: Mapping[Compl
         return ""
     reference, *rated = (ratings[request] for request in requests)
     best = max(rated)
-    return changes[rated.index(best)] if best > max(0, reference + MARGIN) else ""
+    return changes[rated.index(best)] if best > max(LOG_ODDS_MIN, reference + MARGIN) else ""
