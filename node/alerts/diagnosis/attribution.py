@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.log_analysis import Line, is_exception
+from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, Line, is_exception
 from node.alerts.diagnosis.observations import AFTERMATH_MS, SLOW_RULES, Observation
 from node.alerts.diagnosis.server_limits import server_limit
 from node.core.service_references import addresses_in, dependencies_of, serves, service_named
@@ -47,7 +47,9 @@ def is_tied(seen: Observation, kind: CauseKind | None) -> bool:
 
 def outside_error(seen: Observation, specs: Sequence[ServiceSpec]) -> str:
     """Return the best line, or one just before it, if it reports a failed call to a server outside the cluster."""
-    for line in (*seen.lines[:1], *(line for line in seen.lines if line.is_lead_up)):
+    # What a program complained of at its start is no reason for its crash, unless it called that an error.
+    lead_up = [line for line in seen.lines if line.is_lead_up and (line.weight >= ERROR_WEIGHT or not seen.has_exited)]
+    for line in (*seen.lines[:1], *lead_up):
         has_failed = any(match.is_strong and match.cause.kind in _OF_CALLS for match in line.matches)
         addresses = addresses_in(line.text)
         if not addresses or line.is_background or not (has_failed or SERVER_ERROR.search(line.text)):

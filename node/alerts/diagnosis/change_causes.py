@@ -13,8 +13,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.alerts.diagnosis.attribution import SERVER_ERROR, outside_error
-from node.alerts.diagnosis.changed_fields import describe_field, fields_of, governs, is_inert, is_named_in, is_program
-from node.alerts.diagnosis.evidence import RECENT_MS, recent_secrets
+from node.alerts.diagnosis.changed_fields import (
+    describe_field,
+    fields_of,
+    governs,
+    is_confinement,
+    is_inert,
+    is_named_in,
+    is_program,
+)
+from node.alerts.diagnosis.evidence import RECENT_MS, changed_ms, recent_secrets
 from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project
 from node.alerts.log_message import message_of
@@ -78,8 +86,12 @@ class _ChangeCheck:
         best = changes[0]
         if best.service != found.root:
             found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.CHANGE, text=best.text)))
-        if best.shared and found.kind in _UNEXPLAINED:
-            found = replace(found, is_clear=False)
+        is_own_code = best.service == found.root and is_program(best)
+        if found.kind is _K.APPLICATION_ERROR and not is_own_code:
+            # Unchanged code that begins to fail after a change need not have a bug.
+            cause = replace(found.causes[0], cause="it cannot handle its settings or its data")
+            advice = "Compare the error with the recent changes"
+            found = replace(found, causes=(cause, *found.causes[1:]), advice=advice, is_clear=False)
         return self._blaming(found, best) if best.is_blamed else found
 
     def _changes_of(self, changed: Observation) -> Iterator[RecentChange]:
@@ -142,7 +154,7 @@ class _ChangeCheck:
         if self._is_own(changed):
             support = self._own_support(field)
         elif shared:
-            support = self._neighbour_support(changed, field)
+            support = self._neighbour_support(changed, revision, field)
         else:
             # The specs do not show every client of a server.
             support = _S.POSSIBLE if self._server or changed.view.id in self._root.dependencies else _S.UNRELATED
@@ -163,7 +175,7 @@ class _ChangeCheck:
         if is_named_in(field, self._error):
             return _S.CONFIRMED
 
-        if governs(field, self._kinds):
+        if governs(field, self._kinds) or (is_confinement(field) and kind in _UNEXPLAINED):
             fits = True
         elif is_program(field) and self._found.affected and not (root.failures or root.dependencies):
             fits = kind not in _OF_DATA  # a server is the surroundings of its clients
@@ -179,7 +191,7 @@ class _ChangeCheck:
             return _S.POSSIBLE
         return _S.CONFIRMED if root.is_shielded else _S.LIKELY
 
-    def _neighbour_support(self, changed: Observation, field: FieldChange) -> ChangeSupport:
+    def _neighbour_support(self, changed: Observation, revision: RevisionView, field: FieldChange) -> ChangeSupport:
         kind = self._found.kind
         if self._root.is_shielded or self._found.start_error:
             return _S.UNRELATED
@@ -190,7 +202,11 @@ class _ChangeCheck:
 
         is_through_server = self._server is not None or (bool(self._found.affected) and not self._root.failures)
         if kind in _UNEXPLAINED:
-            fits = self._server is not None and field is not _CREATED
+            is_beside = self._root.view.id not in changed.dependencies and revision.created_at_ms > changed_ms(
+                self._root
+            )
+            is_tied = self._server is not None or (is_program(field) and bool(self._error))
+            fits = is_beside and is_tied and field is not _CREATED
         elif is_through_server or kind in _OF_DATA:
             fits = is_program(field) or governs(field, self._kinds)
         else:
@@ -210,6 +226,7 @@ class _ChangeCheck:
                 root=change.service,
                 affected=tuple(service for service in (*found.affected, found.root) if service != change.service),
                 causes=(replace(cause, cause=f"{changed.name} changed how it uses {change.shared}"),),
+                is_clear=False,
                 advice=f"Undo that change, and repair what it has left in {change.shared}",
             )
 

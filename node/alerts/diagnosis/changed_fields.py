@@ -8,6 +8,7 @@ from node.core.redaction import QUOTE_CHARACTERS_MAX, READ_CHARACTERS_MAX, Redac
 from node.core.service_references import addresses_in
 from orca.model.alert import CauseKind
 from orca.model.core_api_view import FieldChange, RevisionView
+from orca.model.incident_evidence import RecentChange
 
 SHORT_VALUE_CHARACTERS: Final = 60
 CONTEXT_WORDS: Final = 2
@@ -17,6 +18,8 @@ _INERT: Final = re.compile(
     r"stop_timeout_s|drain_timeout_s|source\.pull|source\.stop_signal)\b"
 )
 _PROGRAM: Final = re.compile(r"source\.(?:image|digest|module|command|entrypoint|args)$|(?:files|mounts)\..*content$")
+_CONFINEMENT: Final = re.compile(r"source\.(?:read_only|user|cap_drop|working_dir)|mounts\..*\.read_only")
+_LIMIT: Final = re.compile(r"^resources|ulimits|_bytes|timeout", re.IGNORECASE)
 _PROBES: Final = "^startup|^readiness|^liveness|^healthcheck"
 _ADDRESSES: Final = r"host|addr|ur[il]|dsn|(?<![a-z])port|bind|listen|endpoint|upstream|^network|^aliases|^internal"
 _PATHS: Final = r"^mounts|^files|(?<![a-z])(?:path|dir|file)"
@@ -60,15 +63,27 @@ def is_inert(field: FieldChange) -> bool:
     return _INERT.match(field.key) is not None
 
 
-def is_program(field: FieldChange) -> bool:
+def is_program(field: FieldChange | RecentChange) -> bool:
     """Return whether the field is the image, the command or a shipped file, which can change any behaviour."""
     return _PROGRAM.match(field.key) is not None
 
 
+def is_confinement(field: FieldChange) -> bool:
+    """Return whether the field limits what the program may do. Programs report such a refusal in any words."""
+    return _CONFINEMENT.match(field.key) is not None
+
+
+def _raises_limit(field: FieldChange) -> bool:
+    before, after = field.before.strip('"'), field.after.strip('"')
+    return bool(_LIMIT.search(field.key)) and before.isdecimal() and after.isdecimal() and float(after) > float(before)
+
+
 def governs(field: FieldChange, kinds: Iterable[CauseKind]) -> bool:
     """Return whether the field is a setting for one of these kinds of cause, as a memory limit is for an OOM kill."""
+    if is_program(field) or _raises_limit(field):
+        return False
     patterns = [_SUBJECTS[kind] for kind in kinds if kind in _SUBJECTS]
-    return not is_program(field) and any(re.search(pattern, field.key, re.IGNORECASE) for pattern in patterns)
+    return any(re.search(pattern, field.key, re.IGNORECASE) for pattern in patterns)
 
 
 def is_named_in(field: FieldChange, error: str) -> bool:

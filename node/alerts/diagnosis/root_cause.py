@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.attribution import as_seen_by, is_tied
+from node.alerts.diagnosis.attribution import as_seen_by, is_tied, outside_error
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
 from node.alerts.diagnosis.change_causes import with_changes
 from node.alerts.diagnosis.dependency_causes import DependencyCheck
@@ -140,6 +140,8 @@ def _diagnose_service(seen: Observation, project: Project, path: tuple[ServiceId
         return own_diagnosis(seen, [*unreachable, *logs.causes[: logs.is_clear]])
     if logs.kind in {None, _K.APPLICATION_ERROR, _K.INVALID_CONFIG} and (setting := setting_causes(seen, logs.line)):
         return own_diagnosis(seen, setting, logs)
+    if logs.kind in {_K.APPLICATION_ERROR, _K.OTHER} and (line := outside_error(seen, project.specs)):
+        return _of_outside_server(seen, replace(logs, line=line))
     blamed = _blame_dependency(seen, logs, project, (*path, seen.view.id), done)
     limits, exits = limit_causes(seen), exit_causes(seen)
     if seen.rule is AlertRule.ERROR_SURGE and logs.is_error and logs.kind is not _K.TIMEOUT:
@@ -152,6 +154,16 @@ def _diagnose_service(seen: Observation, project: Project, path: tuple[ServiceId
     if specific:
         return own_diagnosis(seen, [*specific, *logs.causes], logs if logs.is_error else None)
     return replace(own_diagnosis(seen, [*logs.causes, *exits], logs), is_clear=False)
+
+
+def _of_outside_server(seen: Observation, logs: LogCauses) -> Diagnosis:
+    cause = PossibleCause(
+        cause="a server outside the project fails",
+        because="its log shows a failed call",
+        command=f"orca logs {seen.name} --tail 50",
+        kind=_K.DEPENDENCY_UNREACHABLE,
+    )
+    return replace(own_diagnosis(seen, [cause, *logs.causes], logs), advice="Check that server", is_clear=False)
 
 
 def _blame_dependency(

@@ -88,6 +88,9 @@ def test_restart_is_not_rolled_back(rule):
         ("FATAL: password authentication failed", IMAGE, "possible"),
         ("FATAL: password authentication failed", ("env.DB_PASSWORD", "a", "b"), "likely"),
         ("urllib.error.HTTPError: HTTP Error 500: Broken", IMAGE, "possible"),
+        ("sqlite3.OperationalError: unable to open database file", ("source.read_only", False, True), "likely"),
+        ("MemoryError", ("resources.memory_bytes", 200, 100), "likely"),
+        ("MemoryError", ("resources.memory_bytes", 100, 200), "possible"),
         (OUTSIDE, IMAGE, "unrelated"),
         (OUTSIDE, ("env.RATES", "https://fx.example.com", "https://rates.example.com"), "likely"),
     ],
@@ -162,3 +165,14 @@ def test_long_command_is_shortened_to_its_difference_without_secrets():
     field = FieldChange(key="source.command", before=before, after=after)
     described = describe_field(field, lambda text: text.replace("swordfish", "***"))
     assert described == "changed source.command from … --as *** 10 to … --as *** 99"
+
+
+def test_exception_after_a_failed_outside_call_is_not_called_a_bug():
+    view, rollbacks = incident(deployed(web(OUTSIDE.replace("ERROR", "INFO"), BUG), IMAGE))
+    assert (view.causes[0].cause, rollbacks) == ("a server outside the project fails", [])
+
+
+def test_new_code_of_a_neighbour_is_blamed_unless_the_service_was_deployed_with_it():
+    others = (REDIS, deployed(client("importer"), IMAGE))
+    assert incident(web(BUG), *others)[0].root_service == "default/importer"
+    assert incident(deployed(web(BUG), THEME), *others)[0].root_service == "default/web"
