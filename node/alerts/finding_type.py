@@ -3,6 +3,7 @@
 import msgspec
 
 from orca.model.alert import AlertRule
+from orca.model.event import VolumeSize
 from orca.model.ids import SpecRevision
 
 
@@ -10,8 +11,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """The counts and names of one alert.
 
     `count` events from `replicas` replicas on `nodes` within `span_s`. `exit_codes` pairs each code with its count.
-    `new_revision` was deployed shortly before the first event. `words` holds the newest event messages in lower case;
-    it is searched for the largest volume. `figures` are the metrics of those events, and `reason` is the last error.
+    `new_revision` was deployed shortly before the first event. `figures` are the metrics of the newest events,
+    and `reason` is the last error.
     """
 
     rule: AlertRule
@@ -24,7 +25,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     span_s: int
     exit_codes: tuple[tuple[int, int], ...] = ()
     new_revision: SpecRevision | None = None
-    words: str = ""
+    largest_volume: VolumeSize | None = None
     reason: str = ""
     figures: frozenset[str] = frozenset()
     failed_runs: int = 0

@@ -14,6 +14,7 @@ from node.monitoring.alert_rules import SPECS
 from node.monitoring.alert_rules.services import STALL_STREAK
 from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.failure_hints import split_hint
+from orca.model.units import format_bytes
 
 CAUSES_MAX: Final = 4
 _K = CauseKind
@@ -103,8 +104,8 @@ _START_ERRORS: Final = (
     ),
 )
 """Patterns in the error of a failed start, most specific first."""
-_LARGEST_VOLUME: Final = re.compile(r"largest volumes: ([\w.-]+/[\w.-]+) ([\d.]+) ([gt])ib", re.ASCII)
-"""The first volume in an event about space. One of less than a gibibyte is unlikely to be what fills a disk."""
+LARGE_VOLUME_BYTES: Final = 2**30
+"""A smaller volume is unlikely to be what fills a disk."""
 
 
 def possible_causes(finding: Finding) -> tuple[PossibleCause, ...]:
@@ -134,9 +135,10 @@ def _marker_causes(finding: Finding) -> list[PossibleCause]:
         case AlertRule.DISK_PRESSURE if "inode_free_share" in finding.figures:
             cause = _cause("many small files have used up its inodes", "few inodes are free", "orca doctor")
             return [msgspec.structs.replace(cause, kind=_K.DISK_FULL)]
-        case AlertRule.DISK_PRESSURE if largest := _LARGEST_VOLUME.findall(finding.words):
-            name, amount, unit = largest[-1]
-            text = f"volume {name} takes {amount} {unit.upper()}iB, the most of any on that node"
+        case AlertRule.DISK_PRESSURE if (
+            largest := finding.largest_volume
+        ) and largest.size_bytes >= LARGE_VOLUME_BYTES:
+            text = f"volume {largest.name} takes {format_bytes(largest.size_bytes)}, the most of any on that node"
             cause = _cause(text, "little space is free", "orca volume ls")
             return [msgspec.structs.replace(cause, kind=_K.DISK_FULL)]
         case _:

@@ -8,7 +8,7 @@ working replica before its replacement is healthy. It changes the service in whi
   that leaves the service its data and the protection of it. Only a confirmed change is undone without an operator.
 - Double the memory limit, if replicas reach it.
 - Add 50% more replicas, if they reach their CPU limit or fill their request queue.
-- Replace the replicas, if they hang or have used up their files or processes.
+- Replace the replicas, if they hang, have used up their files or processes, or stopped working in a past outage.
 
 A symptom alone, such as errors or slow responses, justifies none of these.
 """
@@ -46,6 +46,8 @@ _OUTSIDE_REPLICAS: Final = {
 
 def service_to_fix(alert: AlertView) -> ServiceId | None:
     """Return the service whose change is to be undone, or else the one in which the incident started."""
+    if _needs_only_restart(alert):
+        return alert.service
     change = _change_to_undo(alert)
     return change.service if change else alert.root_service or alert.service
 
@@ -97,6 +99,10 @@ def why_no_remedy(alert: AlertView) -> str:
 
 def _command(alert: AlertView) -> str:
     return alert.causes[0].command if alert.causes else ""
+
+
+def _needs_only_restart(alert: AlertView) -> bool:
+    return _command(alert) == f"orca restart {alert.subject}"
 
 
 def _kind(alert: AlertView) -> CauseKind:
@@ -193,9 +199,17 @@ def _restart(alert: AlertView, service: ServiceView) -> Remedy | None:
 
     if _kind(alert) in _LEAKS:
         because = "new replicas start below the limit that these have reached; if they leak, they will reach it again"
+    elif _needs_only_restart(alert):
+        because = "what stopped their work is over, but they do not resume it"
     elif _is_unexplained(alert) and alert.rule is AlertRule.UNHEALTHY and alert.blamed_change is None:
         because = "they are running but not responding correctly"
     else:
         return None
     text = f"replace all replicas of {display_name(service.id)}"
-    return Remedy(action=RemedyAction.RESTART, service=service.id, text=text, because=because)
+    return Remedy(
+        action=RemedyAction.RESTART,
+        service=service.id,
+        text=text,
+        because=because,
+        needs_operator=_needs_only_restart(alert),
+    )

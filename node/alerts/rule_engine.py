@@ -468,5 +468,5 @@ def _finding(case: _Case, book: _Evaluation, names: Mapping[NodeId, str]) -> Fin
         new_revision=deployed.revision if deployed is not None and is_new else None,
         reason=failure_reason(last),
         figures=frozenset(one.figure for one in events[-QUOTES_MAX:]),
-        words=" ".join(one.message.lower() for one in events[-QUOTES_MAX:]),
+        largest_volume=last.largest_volume,
     )

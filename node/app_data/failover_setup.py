@@ -16,6 +16,7 @@ from node.cluster.setup import ClusterServices
 from node.core.wakeup import Wakeup
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
+from orca.model.event import VolumeSize
 from orca.model.failover import WriteHold
 
 
@@ -68,7 +69,7 @@ class Failover:
         await self._replica.read_barrier()
         await self._shared.ownership.record_copy()
 
-    async def largest_volumes(self, only_pooled: bool) -> str:
+    async def largest_volumes(self, only_pooled: bool) -> tuple[str, VolumeSize | None]:
         """Describe the volumes that take the most space on this node, or only in its pool."""
         return await largest_volumes(self._shared, only_pooled=only_pooled)
 

@@ -10,13 +10,14 @@ from node.app_data.pool.context import PoolContext
 from node.app_data.pool.set_aside import entry_name
 from node.app_data.volumes.transfer.local_volumes import disk_usage
 from node.app_data.volumes.volume_inventory import SIZES_S, InventoryRequest, list_local_volumes
+from orca.model.event import VolumeSize
 from orca.model.ids import ProjectName
 from orca.model.units import format_bytes
 
 NAMED_MAX: Final = 3
 
 
-async def largest_volumes(shared: PoolContext, *, only_pooled: bool) -> str:
+async def largest_volumes(shared: PoolContext, *, only_pooled: bool) -> tuple[str, VolumeSize | None]:
     """Measure this node's volumes and its standby copies, and describe the largest. This takes a limited time."""
     sizes: dict[str, int | None] = {}
     if not only_pooled:
@@ -37,11 +38,8 @@ async def largest_volumes(shared: PoolContext, *, only_pooled: bool) -> str:
     return describe_largest(shared.transfers.state, sizes)
 
 
-def describe_largest(state: ClusterState, sizes: Mapping[str, int | None]) -> str:
-    """Return a text such as `largest volumes: shop/db 2.0 GiB`; empty if no volume is known to have data.
-
-    `node.alerts.possible_causes` reads the first volume from this text.
-    """
+def describe_largest(state: ClusterState, sizes: Mapping[str, int | None]) -> tuple[str, VolumeSize | None]:
+    """Return a text such as `largest volumes: shop/db 2.0 GiB`, and the first volume, if any is known to have data."""
     ranked = sorted(((size, name) for name, size in sizes.items() if size), reverse=True)
     parts = []
     for size, name in ranked[:NAMED_MAX]:
@@ -49,6 +47,7 @@ def describe_largest(state: ClusterState, sizes: Mapping[str, int | None]) -> st
         origin = "" if preview is None else f" (in a preview of {preview.source})"
         parts.append(f"{name} {format_bytes(size)}{origin}")
     if not parts:
-        return ""
+        return "", None
     which = "largest measured volumes" if None in sizes.values() else "largest volumes"
-    return f"{which}: {', '.join(parts)}"
+    size, name = ranked[0]
+    return f"{which}: {', '.join(parts)}", VolumeSize(name=name, size_bytes=size)

@@ -44,6 +44,7 @@ from node.network.setup import Network
 from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch
 from orca.model.doctor import DoctorReply, Finding
+from orca.model.event import VolumeSize
 from orca.model.ids import AllocationId
 from orca.model.member_view import GossipReply, NodesReply
 from orca.version import VERSION
@@ -59,7 +60,7 @@ class Monitored:
     measure_replicas: Measure
     backup_metrics: Callable[[], dict[str, float]]
     pool_metrics: Callable[[], dict[str, float]]
-    largest_volumes: Callable[[bool], Awaitable[str]]
+    largest_volumes: Callable[[bool], Awaitable[tuple[str, VolumeSize | None]]]
     backup_findings: Callable[[], Awaitable[list[Finding]]]
     engine_root: Callable[[], Awaitable[str]] | None
     network: Network

@@ -133,6 +133,13 @@ class Severity(enum.Enum):
     ERROR = "error"
 
 
+class VolumeSize(msgspec.Struct, frozen=True, kw_only=True):
+    """The space that a volume takes on a node that is short of it."""
+
+    name: str
+    size_bytes: int
+
+
 class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One entry of a node's event log.
 
@@ -163,3 +170,4 @@ class NodeEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     fingerprint: int | None = None
     reason: str = ""
     is_side_effect: bool = False
+    largest_volume: VolumeSize | None = None

@@ -150,7 +150,7 @@ async def test_preview_runs_out_at_its_budget_and_can_go_on_with_more_or_after_d
     with pytest.raises(OSError, match="quota"):
         write(host.preview / "more", 16 * MIB)
     shared = SimpleNamespace(stores=host.stores, transfers=SimpleNamespace(state=host.state))
-    text = await largest_volumes(shared, only_pooled=True)
+    text, _ = await largest_volumes(shared, only_pooled=True)
     assert text.startswith("largest volumes: pr/files 9")
     assert text.endswith("(in a preview of shop), shop/files 40 MiB")
 

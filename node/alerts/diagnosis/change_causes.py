@@ -23,12 +23,13 @@ from node.alerts.diagnosis.changed_fields import (
     is_program,
 )
 from node.alerts.diagnosis.evidence import RECENT_MS, changed_ms, recent_secrets
+from node.alerts.diagnosis.log_analysis import SUSPECT_WEIGHT, Line
 from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project
-from node.alerts.log_message import message_of
+from node.alerts.log_message import is_message, message_of
 from node.core.redaction import quotable
 from node.core.service_references import is_server_of
-from orca.model.alert import CauseKind, Evidence, EvidenceKind, PossibleCause
+from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
 from orca.model.ids import display_name
 from orca.model.incident_evidence import ChangeSupport, RecentChange
@@ -68,7 +69,7 @@ class _ChangeCheck:
         self._seen = seen
         self._root = root
         self._services = {other.view.id: other for other in (*project.changed, root)}
-        self._kinds = [cause.kind for cause in found.causes]
+        self._kinds = (*(cause.kind for cause in found.causes), seen.rule if found.kind in _UNEXPLAINED else None)
         self._error = message_of(found.line) or found.start_error
         self._outside_error = outside_error(root, project.specs)
 
@@ -87,7 +88,7 @@ class _ChangeCheck:
         if best.service != found.root:
             found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.CHANGE, text=best.text)))
         is_own_code = best.service == found.root and is_program(best)
-        if found.kind is _K.APPLICATION_ERROR and not is_own_code:
+        if found.kind is _K.APPLICATION_ERROR and not (is_own_code or found.advice):
             # Unchanged code that begins to fail after a change need not have a bug.
             cause = replace(found.causes[0], cause="it cannot handle its settings or its data")
             advice = "Compare the error with the recent changes"
@@ -172,7 +173,9 @@ class _ChangeCheck:
 
     def _own_support(self, field: FieldChange) -> ChangeSupport:
         root, kind = self._root, self._found.kind
-        if is_named_in(field, self._error):
+        # A program may put a setting, such as its version, into every line.
+        mentions = sum(is_named_in(field, line.text) for line in root.lines if _is_routine(line))
+        if is_named_in(field, self._error) and mentions <= 1:
             return _S.CONFIRMED
 
         if governs(field, self._kinds) or (is_confinement(field) and kind in _UNEXPLAINED):
@@ -182,10 +185,11 @@ class _ChangeCheck:
         elif kind in _OF_SURROUNDINGS or SERVER_ERROR.search(self._error):
             fits = False
         else:
-            # Any setting may be at fault if nothing points elsewhere. Delays have too many silent causes for that.
-            is_silent = kind is _K.OTHER and not self._error and self._seen.rule not in SLOW_RULES
+            # A slow service whose log shows what it waits for would wait with any code.
             is_waiting = kind is _K.OTHER and bool(self._error) and self._seen.rule in SLOW_RULES
-            fits = (is_program(field) and not is_waiting) or is_silent or root.is_shielded
+            fits = is_program(field) and not is_waiting
+            if root.is_shielded and not fits:
+                return _S.LIKELY
 
         if not fits:
             return _S.POSSIBLE
@@ -241,6 +245,12 @@ class _ChangeCheck:
             return ""
         if changed.view.rollout.is_way_back or changed.revision != changed.view.revision or change.key == "replicas":
             return ""
+        if self._seen.rule is AlertRule.WORK_STALLED and change.service != self._seen.view.id:
+            return ""  # its thread would stay dead
         if any(not secret.is_deployed for secret in recent_secrets(changed)):
             return ""  # a rollback keeps the new value
         return changed.name if changed.rollback_scope is None else changed.rollback_scope
+
+
+def _is_routine(line: Line) -> bool:
+    return line.weight <= SUSPECT_WEIGHT and is_message(line.text)

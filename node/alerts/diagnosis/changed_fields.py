@@ -6,7 +6,7 @@ from typing import Final
 
 from node.core.redaction import QUOTE_CHARACTERS_MAX, READ_CHARACTERS_MAX, Redact, quotable
 from node.core.service_references import addresses_in
-from orca.model.alert import CauseKind
+from orca.model.alert import AlertRule, CauseKind
 from orca.model.core_api_view import FieldChange, RevisionView
 from orca.model.incident_evidence import RecentChange
 
@@ -24,7 +24,11 @@ _PROBES: Final = "^startup|^readiness|^liveness|^healthcheck"
 _ADDRESSES: Final = r"host|addr|ur[il]|dsn|(?<![a-z])port|bind|listen|endpoint|upstream|^network|^aliases|^internal"
 _PATHS: Final = r"^mounts|^files|(?<![a-z])(?:path|dir|file)"
 _CONCURRENCY: Final = "pool|conn|worker|thread|concurren"
-_SUBJECTS: Final = {
+_SUBJECTS: Final[dict[CauseKind | AlertRule | None, str]] = {
+    AlertRule.REQUESTS_REJECTED: "^routes|^ingress|max|limit|size|quota|allow|auth|token|secret|key$|prefix|origin",
+    AlertRule.ROLLOUT_FAILED: f"^placement|{_PROBES}",
+    AlertRule.SERVICE_BLOCKED: "^placement",
+    AlertRule.UNHEALTHY: _PROBES,
     _K.AUTHENTICATION: "pass|pwd|user|auth|token|secret|credential|key$|dsn|(?:database|db|redis)_ur[il]",
     _K.CERTIFICATE: "cert|ssl|tls",
     _K.CONNECTION_LIMIT: f"{_CONCURRENCY}|clients|^replicas",
@@ -44,7 +48,7 @@ _SUBJECTS: Final = {
     _K.UNKNOWN_HOST: _ADDRESSES,
     _K.WRONG_PORT: f"{_ADDRESSES}|{_PROBES}",
 }
-"""For each kind of cause, the keys of the settings that govern it."""
+"""For each kind of cause, or symptom without a known cause, the keys of the settings that govern it."""
 _SENSITIVE: Final = re.compile("pass|pwd|secret|token|key|credential|authorization", re.IGNORECASE)
 _DIGEST: Final = re.compile(r'"(?:sha256|content):[0-9a-f]{64}"')
 _TOKEN: Final = re.compile(r"\w(?:[\w.-]*\w)?")
@@ -78,7 +82,7 @@ def _raises_limit(field: FieldChange) -> bool:
     return bool(_LIMIT.search(field.key)) and before.isdecimal() and after.isdecimal() and float(after) > float(before)
 
 
-def governs(field: FieldChange, kinds: Iterable[CauseKind]) -> bool:
+def governs(field: FieldChange, kinds: Iterable[CauseKind | AlertRule | None]) -> bool:
     """Return whether the field is a setting for one of these kinds of cause, as a memory limit is for an OOM kill."""
     if is_program(field) or _raises_limit(field):
         return False

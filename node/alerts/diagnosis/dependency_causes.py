@@ -25,7 +25,7 @@ from node.alerts.diagnosis.replica_causes import (
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import ServerLimit, server_limit
 from node.core.service_references import Address, addresses_in, is_server_of, serves, service_named
-from orca.model.alert import CauseKind, PossibleCause, RankedBy
+from orca.model.alert import AlertRule, CauseKind, PossibleCause, RankedBy
 from orca.model.ids import ServiceName, display_name, service_id
 
 _K = CauseKind
@@ -156,6 +156,10 @@ class DependencyCheck:
         for used in candidates if seen.rule is not None else ():
             is_back = used.ready_ms > max(seen.onset_ms, seen.since_ms if seen.failures else seen.ready_ms)
             if is_back and seen.is_quiet_since(used.ready_ms):
+                if seen.rule is AlertRule.WORK_STALLED:
+                    # The outage is over, but the thread that it ended does not come back.
+                    found = self._down(used, "was not available for a while", f"orca restart {seen.name}")
+                    return replace(found, advice="That is over, so resume the work")
                 found = self._down(used, "was not available", f"orca events --service {used.name}")
                 return replace(found, is_recovering=True)
         return None

@@ -57,7 +57,7 @@ _AFTERMATH: Final = re.compile(
     r"(?i)traceback \(most recent|during handling of the above|the above exception was|exception in worker process|"
     r"error handling request|exception on /|internal server error|worker failed to boot|app failed to load|"
     r"haltserver|shutting down: master|exited with code|was sent sig(?:term|abrt)|application startup failed|"
-    r"aborting startup due to|startup process \(pid|^systemexit|retrying in \d+ second|"
+    r"aborting startup due to|startup process \(pid|^systemexit|^exception in thread .*:$|retrying in \d+ second|"
     r"\] FATAL: +(?:the database system is|terminating (?:connection|walreceiver)|role \"root\" does not exist|"
     r"connection to client lost)|could not receive data from client|unexpected EOF on client|incomplete startup packet"
 )

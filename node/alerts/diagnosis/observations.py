@@ -85,7 +85,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     def is_quiet_since(self, at_ms: int) -> bool:
         """Return whether its alert may be only the remainder of a cause that ended at `at_ms`."""
         last_ms = max(self.logged_ms, self.failures[-1].at_ms if self.failures else 0)
-        return last_ms <= at_ms + QUIET_AFTER_MS and (self.has_exited or self.now_ms <= at_ms + AFTERMATH_MS)
+        has_ended = self.has_exited or self.rule is AlertRule.WORK_STALLED
+        return last_ms <= at_ms + QUIET_AFTER_MS and (has_ended or self.now_ms <= at_ms + AFTERMATH_MS)
 
     @property
     def first_logged_ms(self) -> int:

@@ -111,7 +111,8 @@ def _diagnose_with_hosts(seen: Observation, project: Project, path: tuple[Servic
     elif kind in CONNECTION_ERRORS or found.is_recovering or not (found.is_clear or found.line):
         used = [project.observed[one] for one in seen.dependencies if one in project.observed]
         fault = disturbing_fault(seen, used, project.faults)
-    return found if fault is None else _of_host(found, fault)
+    is_outlasted = fault is not None and fault.until_ms is not None and seen.rule is AlertRule.WORK_STALLED
+    return found if fault is None or is_outlasted else _of_host(found, fault)
 
 
 def _of_host(found: Diagnosis, fault: HostFault) -> Diagnosis:
@@ -140,8 +141,6 @@ def _diagnose_service(seen: Observation, project: Project, path: tuple[ServiceId
         return own_diagnosis(seen, [*unreachable, *logs.causes[: logs.is_clear]])
     if logs.kind in {None, _K.APPLICATION_ERROR, _K.INVALID_CONFIG} and (setting := setting_causes(seen, logs.line)):
         return own_diagnosis(seen, setting, logs)
-    if logs.kind in {_K.APPLICATION_ERROR, _K.OTHER} and (line := outside_error(seen, project.specs)):
-        return _of_outside_server(seen, replace(logs, line=line))
     blamed = _blame_dependency(seen, logs, project, (*path, seen.view.id), done)
     limits, exits = limit_causes(seen), exit_causes(seen)
     if seen.rule is AlertRule.ERROR_SURGE and logs.is_error and logs.kind is not _K.TIMEOUT:
@@ -173,6 +172,9 @@ def _blame_dependency(
         if (key := (used.view.id, used.lines)) not in done:
             done[key] = _diagnose(used, project, path, done)
         return done[key]
+
+    if logs.kind in {_K.APPLICATION_ERROR, _K.OTHER} and (line := outside_error(seen, project.specs)):
+        return _of_outside_server(seen, replace(logs, line=line))
 
     dependencies = seen.dependencies if len(path) < CHAIN_MAX else ()
     used = [project.observed[one] for one in dependencies if one in project.observed and one not in path]

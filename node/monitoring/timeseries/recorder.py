@@ -31,7 +31,7 @@ from orca.errors import OrcaError
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import StatsView
 from orca.model.custom_alert_rule import CUSTOM_RULE_PREFIX, OwnRule
-from orca.model.event import EventKind, Severity
+from orca.model.event import EventKind, Severity, VolumeSize
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.units import Instant
 
@@ -108,7 +108,7 @@ class MetricsCollector:
         clock_offset_s: Callable[[], float],
         own_rules: Callable[[], Mapping[str, OwnRule]] = dict,
         faults: Callable[[], dict[str, dict[str, float]]] = dict,
-        largest_volumes: Callable[[bool], Awaitable[str]] | None = None,
+        largest_volumes: Callable[[bool], Awaitable[tuple[str, VolumeSize | None]]] | None = None,
     ) -> None:
         self._name = name
         self._clock = clock
@@ -132,8 +132,8 @@ class MetricsCollector:
         self._faults = faults
         self._silent_failures = silent_failures
         self._largest_volumes = largest_volumes
-        self._space_users: dict[str, tuple[str, float]] = {}
-        """For each metric of free space that is low: its largest volumes, and when they are measured again."""
+        self._space_users: dict[str, tuple[str, float, VolumeSize | None]] = {}
+        """For each metric of free space that is low: its largest volumes, when to measure again, and the first."""
         self._figures = TrafficFigures()
         self._ticks = 0
         self._slow: Mapping[str, float] = {}
@@ -227,8 +227,9 @@ class MetricsCollector:
             severity = change.severity if isinstance(change, Exceeded) else Severity.INFO
             is_own = change.figure.startswith(CUSTOM_RULE_PREFIX)
             message = self._own.message(change, subject) if is_own else threshold_message(change, subject, self._name)
-            if is_worse and (users := self._space_users.get(change.figure)) and users[0]:
-                message += f"; {users[0]}"
+            users, _, largest = self._space_users.get(change.figure, ("", 0.0, None))
+            if is_worse and users:
+                message += f"; {users}"
             self._events.append(
                 EventKind.FIGURE_EXCEEDED if is_worse else EventKind.FIGURE_SETTLED,
                 message,
@@ -237,6 +238,7 @@ class MetricsCollector:
                 service=subject.service,
                 allocation=subject.allocation,
                 figure=change.figure,
+                largest_volume=largest,
                 subject=subject.peer or subject.status,
             )
             (_log.warning if is_worse else _log.info)(message)
@@ -293,10 +295,10 @@ class MetricsCollector:
                 continue
 
             # A hung disk or engine must not keep the alert from being raised.
-            text = ""
+            text, largest = "", None
             with trio.move_on_after(VOLUMES_TIMEOUT_S), suppress(OrcaError, OSError):
-                text = await self._largest_volumes(figure == "pool_free_share")
-            self._space_users[figure] = (text, trio.current_time() + VOLUMES_S)
+                text, largest = await self._largest_volumes(figure == "pool_free_share")
+            self._space_users[figure] = (text, trio.current_time() + VOLUMES_S, largest)
 
 
 def _by_subject(values: Mapping[ServiceId, float]) -> dict[str, float]:

@@ -235,5 +235,7 @@ async def test_space_alert_names_the_largest_volume(world, environment, autojump
 
     (raised,) = events.told
     assert f"; largest volumes: {name} " in raised.message
-    finding = SimpleNamespace(rule=AlertRule.DISK_PRESSURE, name="n1", words=raised.message.lower(), figures={figure})
+    finding = SimpleNamespace(
+        rule=AlertRule.DISK_PRESSURE, name="n1", largest_volume=raised.largest_volume, figures={figure}
+    )
     assert possible_causes(finding)[0].cause.startswith(f"volume {name} takes ")

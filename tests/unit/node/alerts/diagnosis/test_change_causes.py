@@ -15,6 +15,7 @@ from node.alerts.summaries.summarizer import Summarizer
 from orca.model.alert import AlertRule, AlertSummary, CauseKind, SummaryAuthor
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
 from tests.support.node.api.fake_model import FakeModel, InstantCompletions
+from tests.support.orca.commands.views import allocation_view
 from tests.unit.node.alerts.diagnosis.test_root_cause import LOOP, SURGE, alert, project_of, service
 
 SINCE_MS = 1_000_000
@@ -176,3 +177,21 @@ def test_new_code_of_a_neighbour_is_blamed_unless_the_service_was_deployed_with_
     others = (REDIS, deployed(client("importer"), IMAGE))
     assert incident(web(BUG), *others)[0].root_service == "default/importer"
     assert incident(deployed(web(BUG), THEME), *others)[0].root_service == "default/web"
+
+
+def test_rejected_requests_are_blamed_on_the_limit_that_changed():
+    view, rollbacks = incident(deployed(web(rule=AlertRule.REQUESTS_REJECTED), THEME, ("env.UPLOAD_MAX", "9", "1")))
+    assert (view.blamed_change.key, rollbacks) == ("env.UPLOAD_MAX", [("web", 1)])
+
+
+def test_thread_that_died_in_a_past_outage_needs_a_restart():
+    worker = web("ConnectionError: redis:6379: Connection refused", rule=AlertRule.WORK_STALLED)
+    replica = replace(allocation_view("redis", 0, 1, ready=True), since_ms=SINCE_MS - 20_000)
+    view, _ = incident(worker, replace(REDIS, view=replace(REDIS.view, allocations=(replica,))))
+    assert service_to_fix(view) == "default/web"
+    assert [remedy.action.value for remedy in remedies_of(view, worker.view, worker.spec, ())] == ["restart"]
+
+
+def test_value_in_every_log_line_confirms_nothing():
+    seen = web("INFO r2041 started", "INFO r2041 sent mail", "ERROR r2041 the vault is sealed")
+    assert incident(deployed(seen, ("env.RELEASE", "r2040", "r2041")))[1] == []
