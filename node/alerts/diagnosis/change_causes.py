@@ -58,6 +58,8 @@ def with_changes(found: Diagnosis, seen: Observation, project: Project) -> Diagn
     root = project.observed.get(found.root)
     if root is None or found.is_recovering or found.kind in {_K.DEPENDENCY_DOWN, _K.REPLICATION}:
         return found
+    if root.rule is AlertRule.VOLUME_LOST:
+        return found  # a rollback brings no data back
     return _ChangeCheck(found, seen, root, project).diagnosis()
 
 
@@ -88,7 +90,7 @@ class _ChangeCheck:
         if best.service != found.root:
             found = replace(found, evidence=(*found.evidence, Evidence(kind=EvidenceKind.CHANGE, text=best.text)))
         is_own_code = best.service == found.root and is_program(best)
-        if found.kind is _K.APPLICATION_ERROR and not (is_own_code or found.advice):
+        if found.kind is _K.APPLICATION_ERROR and best.revision > 1 and not (is_own_code or found.advice):
             # Unchanged code that begins to fail after a change need not have a bug.
             cause = replace(found.causes[0], cause="it cannot handle its settings or its data")
             advice = "Compare the error with the recent changes"
@@ -203,14 +205,14 @@ class _ChangeCheck:
             return _S.LIKELY
         if changed.view.id in self._found.affected:
             return _S.POSSIBLE  # it is a victim, whatever else it may be
+        if field is _CREATED and kind not in _HELD:
+            return _S.POSSIBLE
 
         is_through_server = self._server is not None or (bool(self._found.affected) and not self._root.failures)
         if kind in _UNEXPLAINED:
-            is_beside = self._root.view.id not in changed.dependencies and revision.created_at_ms > changed_ms(
-                self._root
-            )
-            is_tied = self._server is not None or (is_program(field) and bool(self._error))
-            fits = is_beside and is_tied and field is not _CREATED
+            is_new_code = is_program(field) and revision.created_at_ms > changed_ms(self._root)
+            is_tied = self._server is not None or (is_new_code and bool(self._error))
+            fits = is_tied and self._root.view.id not in changed.dependencies
         elif is_through_server or kind in _OF_DATA:
             fits = is_program(field) or governs(field, self._kinds)
         else:
@@ -235,7 +237,10 @@ class _ChangeCheck:
             )
 
         first, *others = found.causes or (cause,)
-        if scope := self._rollback_scope(changed, change):
+        suspects = {other.service for other in found.changes if other.support is change.support}
+        if len(suspects) == 1 and (scope := self._rollback_scope(changed, change)):
+            if scope == changed.name and change.revision < changed.revision:
+                scope += f" --to {change.revision - 1}"
             first = replace(first, command=f"orca rollback {scope}")
         return replace(found, causes=(first, *others))
 

@@ -103,7 +103,12 @@ def test_own_change_is_rolled_back_only_if_it_fits_the_error(line, change, suppo
 
 
 def test_rollback_goes_back_before_the_blamed_change():
-    assert incident(deployed(deployed(web(BUG), IMAGE, ago_s=60), THEME))[1] == [("web", 1)]
+    view, rollbacks = incident(deployed(deployed(web(BUG), IMAGE, ago_s=60), THEME))
+    assert (view.causes[0].command, rollbacks) == ("orca rollback web --to 1", [("web", 1)])
+
+
+def test_nothing_is_rolled_back_if_two_services_are_equally_suspect():
+    assert incident(deployed(web(WRONG_TYPE), IMAGE), REDIS, deployed(client("importer"), IMAGE))[1] == []
 
 
 def test_change_is_not_blamed_if_it_worked_for_minutes_or_the_error_is_older():

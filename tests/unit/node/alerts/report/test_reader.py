@@ -12,6 +12,7 @@ from node.alerts.report.reader import ReportReader
 from orca.errors import NotAvailableError
 from orca.model.alert import AlertImpact, AlertRule
 from orca.model.core_api_view import FieldChange, LogRecord, RevisionView
+from orca.model.incident_evidence import ChangeSupport, RecentChange
 from orca.specs.text_loader import load_text
 from simulations.bench.summaries.unfamiliar_logs import alert_with_log
 
@@ -144,3 +145,15 @@ async def test_log_that_cannot_be_read_is_tried_again_before_it_is_reported_miss
 
     (gap,) = (await Cluster(line, faults=[fault, fault]).report()).gaps
     assert gap.startswith("cannot read the log of web")
+
+
+async def test_report_has_the_change_and_the_new_lines_of_a_suspect_neighbour():
+    cluster = Cluster(("unrelated", -5, "rewrote the prices"), deployed_s=-30)
+    history = cluster.history("default/web")
+    cluster.history = lambda service: history
+    change = RecentChange(
+        service="default/unrelated", revision=2, at_ms=0, key="image", text="", support=ChangeSupport.LIKELY
+    )
+    report = await cluster.report(replace(ALERT, changes=(change,)))
+    assert texts(report, "changes")[0] == "revision 2 of unrelated changed image from a to b"
+    assert texts(report) == ["unrelated logged: rewrote the prices"]
