@@ -60,7 +60,8 @@ def erase_posts_and_uploads(blog):
     blog.visitors.wait_for_writes()
     promised, at = set(blog.visitors.acknowledged), time.time() + 11
     wait_for(lambda: time.time() > at, "a later snapshot than those writes is in the history")
-    blog.execute("wordpress", "rm -rf wp-content/uploads/*")
+    # Visitors keep uploading, so a directory may never be empty enough to remove.
+    blog.execute("wordpress", "find wp-content/uploads -ignore_readdir_race -type f -delete")
     blog.shell(blog.ERASE).good()
     blog.visitors.wait_for_writes()  # these confirm that a standby has the damage too
     assert promised.isdisjoint(blog.stored())
