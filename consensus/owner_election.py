@@ -1,9 +1,9 @@
 """Elect the next owner of replicated data, so that no acknowledged write is lost. No I/O and no clock.
 
-The owner acknowledges a write only once a standby has it. The *witnesses* are all members that may be the only standby
-with such a write. An election has a version. Each witness stores that version, refuses the old owner from then on, and
-only then reports its final position. Once all have done so, the old owner can acknowledge nothing, whether or not it is
-reachable, and the witness with the highest position has every acknowledged write.
+The owner acknowledges a write only once a standby has it. The *guarantors* are all members that may be the only standby
+with such a write. An election has a version. Each guarantor stores that version, refuses the old owner from then on,
+and only then reports its final position. Once all have done so, the old owner can acknowledge nothing, whether or not
+it is reachable, and the guarantor with the highest position has every acknowledged write.
 
 A position is any ordered value, such as the end of a log or the number of a snapshot.
 """
@@ -30,7 +30,7 @@ class FinalReport(NamedTuple, Generic[Position]):
 
 
 class Winner(NamedTuple):
-    """The member that takes over, and the witnesses that remain as its standbys."""
+    """The member that takes over, and the guarantors that remain as its standbys."""
 
     data_id: str
     node: NodeId
@@ -38,7 +38,7 @@ class Winner(NamedTuple):
 
 
 def elect_owner(
-    witnesses: Mapping[str, NodeId],
+    guarantors: Mapping[str, NodeId],
     version: int,
     reports: Mapping[NodeId, FinalReport[Position]],
     *,
@@ -48,32 +48,32 @@ def elect_owner(
 ) -> Winner | None:
     """Return the winner of the election `version`; None while no member is proved to have every acknowledged write.
 
-    The caller must know that each such write is on one of the `witnesses`. A position below `oldest` dates from before
+    The caller must know that each such write is on one of the `guarantors`. A position below `oldest` dates from before
     the last owner, and cannot win. `preferred` and `unfit` only decide between equal positions.
     """
     positions = {
         data_id: report.position
-        for data_id, node in sorted(witnesses.items())
+        for data_id, node in sorted(guarantors.items())
         if (report := reports.get(node)) is not None and (report.data_id, report.version) == (data_id, version)
     }
-    if not _is_complete(witnesses, positions) or max(positions.values()) < oldest:
+    if not _is_complete(guarantors, positions) or max(positions.values()) < oldest:
         return None
-    winner = _most_current(witnesses, positions, preferred, unfit)
-    standbys = {data_id: witnesses[data_id] for data_id in positions if data_id != winner}
-    return Winner(winner, witnesses[winner], standbys)
+    winner = _most_current(guarantors, positions, preferred, unfit)
+    standbys = {data_id: guarantors[data_id] for data_id in positions if data_id != winner}
+    return Winner(winner, guarantors[winner], standbys)
 
 
-def _is_complete(witnesses: Mapping[str, NodeId], positions: Mapping[str, Position]) -> bool:
-    return bool(positions) and positions.keys() == witnesses.keys()
+def _is_complete(guarantors: Mapping[str, NodeId], positions: Mapping[str, Position]) -> bool:
+    return bool(positions) and positions.keys() == guarantors.keys()
 
 
 def _most_current(
-    witnesses: Mapping[str, NodeId],
+    guarantors: Mapping[str, NodeId],
     positions: Mapping[str, Position],
     preferred: NodeId | None,
     unfit: Container[NodeId],
 ) -> str:
     return max(
         positions,
-        key=lambda data_id: (positions[data_id], witnesses[data_id] == preferred, witnesses[data_id] not in unfit),
+        key=lambda data_id: (positions[data_id], guarantors[data_id] == preferred, guarantors[data_id] not in unfit),
     )

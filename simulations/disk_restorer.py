@@ -19,7 +19,7 @@ _VOTERS_MIN: Final = 3
 class DiskRestorer:
     """Takes snapshots of all disks, and rolls back one node at a time.
 
-    A restored node that hears neither from all voters nor from a witness of its loss cannot tell it from a restart.
+    A restored node that hears neither from all voters nor from an observer of its loss cannot tell it from a restart.
     The fault leaves that case out: until the node has recovered, it waits for missing voters without a limit.
     """
 

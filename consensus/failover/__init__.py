@@ -9,25 +9,26 @@ These rules keep every confirmed write, and none depends on a clock:
 
 1. The ingress releases a response only when a `synchronous` standby has its writes on disk, in a snapshot or in its
    journal, and has said so under the epoch in which the request began.
-2. A standby becomes a *witness* in the same Raft entry that makes it synchronous. It stays one until the owner confirms
-   that it no longer counts, and that a remaining one has everything up to that moment.
+2. A standby becomes a *guarantor* in the same Raft entry that makes it synchronous. It stays one until the owner
+   confirms that it no longer counts, and that a remaining one has everything up to that moment.
 3. In an election (`consensus.owner_election`), a member stores the group's version, stops taking and accepting
    snapshots, turns its journal into snapshots, and only then reports its newest. Without the owner's report, the
-   election waits for every witness.
+   election waits for every guarantor.
 4. An owner whose pool was mounted again may have lost unsynced writes, so it needs an election and a new epoch too.
 5. An owner that did not step down may still be running. The entry that replaces it therefore also stops the project's
    replicas on all other nodes, which could still write to it.
 
 So an old owner cannot confirm a write after a takeover, even if it is cut off and never hears of it. It needs a standby
-that it believes to be synchronous (1). Each of those is a witness (2), and has stopped accepting its snapshots before
-the takeover (3). A write that it confirmed earlier is in the newest snapshot of the witnesses, which wins the election.
-Nor can the new owner confirm a write that went to the old one, because that request began in another epoch (1).
+that it believes to be synchronous (1). Each of those is a guarantor (2), and has stopped accepting its snapshots before
+the takeover (3). A write that it confirmed earlier is in the newest snapshot of the guarantors, which wins the
+election. Nor can the new owner confirm a write that went to the old one, because that request began in another epoch
+(1).
 
 While nothing changes, a standby's earlier word counts for a second, and it delays its report (3) for that long. This
 *lease* keeps reads current. `node.app_data.replication` says why no write depends on it.
 
 There are two exceptions. An owner that may confirm alone (`is_asynchronous`) is never replaced automatically. And an
-operator can force a takeover without the witnesses (`accepts_loss`), which gives up the guarantee.
+operator can force a takeover without the guarantors (`accepts_loss`), which gives up the guarantee.
 
 A project that only keeps history holds no responses, so nothing takes over from its owner but a switchover. It has a
 standby only for that. While it has none, its owner serves without waiting for the election of rule 4.

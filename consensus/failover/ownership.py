@@ -13,9 +13,9 @@ from orca.model.ids import NodeId
 from orca.model.units import WallMs, is_in_future
 
 PATIENCE_MS: Final = 5_000
-"""Time for a fault of the owner to pass, for a standby to follow it, and for the witnesses to report."""
+"""Time for a fault of the owner to pass, for a standby to follow it, and for the guarantors to report."""
 SILENCE_MS: Final = 30_000
-"""Time for an owner whose node is alive to report at all, and for the first witness to report before it resumes."""
+"""Time for an owner whose node is alive to report at all, and for the first guarantor to report before it resumes."""
 STEP_DOWN_MS: Final = 180_000
 """Time for the writers to stop, and for the successor to get the last snapshot."""
 RETRY_MS: Final = 600_000
@@ -91,7 +91,7 @@ def in_quorum(group: FailoverGroup, quorum_epoch: int, now_ms: WallMs) -> Failov
     if not group.mount:  # no owner is known to have served
         return replace(group, version=first_version, epoch=first_version)
 
-    # A discarded entry may have named another owner or witness, so the recorded ones prove nothing.
+    # A discarded entry may have named another owner or guarantor, so the recorded ones prove nothing.
     return replace(_electing(group, now_ms), version=first_version, recovered_at=first_version, is_protected=False)
 
 
@@ -137,21 +137,23 @@ def _supervise(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> F
         return group
     if owner.is_confirmed:
         # Until now, a former synchronous standby may have been the only one with a confirmed write (rule 2).
-        group = replace(group, witnesses=group.synchronous, is_protected=True)
+        group = replace(group, guarantors=group.synchronous, is_protected=True)
 
     following = following_standbys(group, evidence.reports)
     if not following:
         return _without_standby(group, evidence)
     group = replace(group, since_ms=None)
 
-    # A witness with a fault could hold up an election, so such a standby counts only if there is no other.
+    # A guarantor with a fault could hold up an election, so such a standby counts only if there is no other.
     unfit = _unfit(evidence)
     fit = [node for node in following if node not in unfit]
     synchronous = tuple(fit or following)
     if synchronous != group.synchronous:
         # One entry changes both. Otherwise a standby could confirm a write, and an election not ask it (rule 2).
-        witnesses = tuple(dict.fromkeys((*group.witnesses, *synchronous)))
-        return group.revised(synchronous=synchronous, witnesses=witnesses, is_asynchronous=False, has_had_standby=True)
+        guarantors = tuple(dict.fromkeys((*group.guarantors, *synchronous)))
+        return group.revised(
+            synchronous=synchronous, guarantors=guarantors, is_asynchronous=False, has_had_standby=True
+        )
     return _begin_switchover(group, owner, evidence, fit)
 
 
@@ -169,7 +171,7 @@ def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
         return replace(group, since_ms=group.since_ms or evidence.now_ms)
 
     # The same entry ends the protection. Otherwise a standby could take over from an owner that still confirms alone.
-    return group.revised(synchronous=(), witnesses=(), is_protected=False, is_asynchronous=True, since_ms=None)
+    return group.revised(synchronous=(), guarantors=(), is_protected=False, is_asynchronous=True, since_ms=None)
 
 
 def _unfit(evidence: Evidence) -> frozenset[NodeId]:
@@ -270,17 +272,17 @@ def _candidates(group: FailoverGroup, evidence: Evidence, reporting: tuple[NodeI
 
     if group.owner in reporting:
         # The owner has stopped confirming. It has every write unless its disk was put back to an earlier state, so
-        # the witnesses get some time to show a newer snapshot.
-        missing = [node for node in group.witnesses if node not in reporting]
-        wait_ms = PATIENCE_MS if len(missing) < len(group.witnesses) else SILENCE_MS
+        # the guarantors get some time to show a newer snapshot.
+        missing = [node for node in group.guarantors if node not in reporting]
+        wait_ms = PATIENCE_MS if len(missing) < len(group.guarantors) else SILENCE_MS
         if missing and not _has_waited(group, evidence, wait_ms):
             return ()
         return reporting
 
-    # The owner may still be running. If one witness were left out, the owner could go on confirming writes with it,
+    # The owner may still be running. If one guarantor were left out, the owner could go on confirming writes with it,
     # and the winner would lack them (rule 3).
     if group.is_protected and (group.holds_responses or group.is_switching_over):
-        return group.witnesses
+        return group.guarantors
     return ()
 
 
@@ -290,7 +292,7 @@ def _hand_over(
     """Begin a new epoch, in which `owner` serves from its snapshot in `finals`."""
     base = finals[owner]
     report = evidence.reports[owner]
-    standbys = tuple(node for node in group.witnesses if node != owner and node in finals)
+    standbys = tuple(node for node in group.guarantors if node != owner and node in finals)
     earlier_epochs = (ancestor for ancestor in group.ancestors if ancestor.epoch < base.epoch)
 
     takeover = Takeover(
@@ -312,7 +314,7 @@ def _hand_over(
         accepts_loss=False,
         since_ms=None,
         synchronous=standbys,
-        witnesses=standbys,
+        guarantors=standbys,
         # If every standby is behind, a second takeover would lose the confirmed writes that only this owner has.
         is_protected=any(finals[node] == base for node in standbys),
         change=None,

@@ -46,11 +46,11 @@ def is_electable(report: CopyReport | None) -> bool:
     return report is not None and report.has_data and report.fault in {CopyFault.NONE, CopyFault.FULL}
 
 
-def absent_witnesses(group: FailoverGroup, reports: Reports) -> list[NodeId]:
-    """Return the witnesses that could not take part in an election now."""
-    return [node for node in group.witnesses if not is_electable(reports.get(node))]
+def absent_guarantors(group: FailoverGroup, reports: Reports) -> list[NodeId]:
+    """Return the guarantors that could not take part in an election now."""
+    return [node for node in group.guarantors if not is_electable(reports.get(node))]
 
 
 def can_fail_over(group: FailoverGroup, reports: Reports) -> bool:
     """Return whether a standby could be proved to have every confirmed write."""
-    return group.holds_responses and group.is_protected and not absent_witnesses(group, reports)
+    return group.holds_responses and group.is_protected and not absent_guarantors(group, reports)

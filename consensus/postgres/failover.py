@@ -14,7 +14,7 @@ from orca.model.postgres import MemberFault, PostgresReport, PostgresRole, Prima
 from orca.model.units import WallMs
 
 PATIENCE_MS: Final = 5_000
-"""Time for a primary on a live node to respond again, and for the witnesses to report before it resumes."""
+"""Time for a primary on a live node to respond again, and for the guarantors to report before it resumes."""
 STEP_DOWN_MS: Final = 120_000
 """Time for a primary to write its checkpoint and shut down, and in a restart, to start again."""
 _VERSIONS_PER_QUORUM: Final = 1 << 32
@@ -25,7 +25,7 @@ Reports = Mapping[NodeId, PostgresReport]
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """What the leader knows. `reports` are from reachable members, and may be late. `leaving` members are to go.
 
-    `primary_given_up_at_ms` is set while the primary's node is sick and a witness's is not. Its server may still
+    `primary_given_up_at_ms` is set while the primary's node is sick and a guarantor's is not. Its server may still
     confirm small commits, but clients on other nodes cannot rely on it.
     """
 
@@ -46,7 +46,7 @@ class _Verdict(enum.Enum):
 def advance(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
     """Return the group after one step, or unchanged if it has to wait."""
     if _waits_in_vain(group, evidence.reports):
-        return _give_up_witnesses(group)
+        return _give_up_guarantors(group)
     match group.phase:
         case GroupPhase.PROMOTING:
             return _await_promotion(group, evidence)
@@ -108,11 +108,11 @@ def streaming_members(group: PostgresGroup, reports: Reports) -> dict[str, NodeI
     return {data_id: node for data_id, node in sorted(known.items()) if data_id in lags and node in group.members}
 
 
-def absent_witnesses(group: PostgresGroup, reports: Reports) -> list[NodeId]:
-    """Return the nodes of the witnesses that could not take part in an election now."""
+def absent_guarantors(group: PostgresGroup, reports: Reports) -> list[NodeId]:
+    """Return the nodes of the guarantors that could not take part in an election now."""
     return sorted(
         node
-        for data_id, node in group.witnesses.items()
+        for data_id, node in group.guarantors.items()
         if (report := reports.get(node)) is None
         or (report.copy, report.role) != (data_id, PostgresRole.STANDBY)
         or report.fault in {MemberFault.UNSEEN, MemberFault.FAILED}
@@ -129,27 +129,27 @@ def standbys_see_commits(group: PostgresGroup, reports: Reports) -> bool:
     own = reports.get(group.primary)
     if own is not None and own.fault is not MemberFault.UNSEEN:
         return False
-    return any(report.primary is PrimaryState.WORKS for report in _witness_reports(group, reports))
+    return any(report.primary is PrimaryState.WORKS for report in _guarantor_reports(group, reports))
 
 
 def can_fail_over(group: PostgresGroup, reports: Reports) -> bool:
     """Return whether a standby could be proved to have every acknowledged commit."""
-    return group.is_protected and not absent_witnesses(group, reports)
+    return group.is_protected and not absent_guarantors(group, reports)
 
 
 def _waits_in_vain(group: PostgresGroup, reports: Reports) -> bool:
-    """Return whether the stopped primary cannot compare its WAL with that of any witness."""
+    """Return whether the stopped primary cannot compare its WAL with that of any guarantor."""
     own = reports.get(group.primary)
     if own is None or not own.lacks_standbys or (own.version, own.copy) != (group.version, group.primary_copy):
         return False
-    is_heard = any(report.position is not None for report in _witness_reports(group, reports))
-    return bool(group.witnesses) and not is_heard and group.phase in {GroupPhase.SERVING, GroupPhase.PROMOTING}
+    is_heard = any(report.position is not None for report in _guarantor_reports(group, reports))
+    return bool(group.guarantors) and not is_heard and group.phase in {GroupPhase.SERVING, GroupPhase.PROMOTING}
 
 
-def _give_up_witnesses(group: PostgresGroup) -> PostgresGroup:
+def _give_up_guarantors(group: PostgresGroup) -> PostgresGroup:
     """Their copies are set aside, because they may have commits that a restored primary lacks."""
-    members = {node: slot for node, slot in group.members.items() if node not in group.witnesses.values()}
-    return _revised(group, members=members, synchronous={}, witnesses={}, is_protected=False)
+    members = {node: slot for node, slot in group.members.items() if node not in group.guarantors.values()}
+    return _revised(group, members=members, synchronous={}, guarantors={}, is_protected=False)
 
 
 def _await_promotion(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
@@ -172,7 +172,7 @@ def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence
     if primary.version != group.version:
         return group
     if primary.is_confirmed:
-        group = replace(group, witnesses=group.synchronous, is_protected=True)
+        group = replace(group, guarantors=group.synchronous, is_protected=True)
     streaming = streaming_members(group, evidence.reports)
     wanted = streaming
     for unwanted in (faulty_members(evidence.reports), evidence.leaving):
@@ -189,11 +189,11 @@ def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence
 
 
 def _synchronize(group: PostgresGroup, wanted: dict[str, NodeId]) -> PostgresGroup:
-    return _revised(group, synchronous=wanted, witnesses=group.witnesses | wanted, is_asynchronous=False)
+    return _revised(group, synchronous=wanted, guarantors=group.guarantors | wanted, is_asynchronous=False)
 
 
 def _go_alone(group: PostgresGroup) -> PostgresGroup:
-    return _revised(group, synchronous={}, witnesses={}, is_protected=False, is_asynchronous=True)
+    return _revised(group, synchronous={}, guarantors={}, is_protected=False, is_asynchronous=True)
 
 
 def _check_primary(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
@@ -207,7 +207,7 @@ def _check_primary(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
 
 def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
     """Believe the primary's node if it can see the server, and otherwise the standbys, which are its clients."""
-    own, standbys = evidence.reports.get(group.primary), _witness_reports(group, evidence.reports)
+    own, standbys = evidence.reports.get(group.primary), _guarantor_reports(group, evidence.reports)
     findings = {report.primary for report in standbys}
     if (own is not None and own.fault is MemberFault.FAILED) or _is_given_up(group, evidence):
         return _Verdict.FAILED
@@ -227,8 +227,8 @@ def _judge(group: PostgresGroup, evidence: Evidence) -> _Verdict:
 
 
 def _outvotes_primary(group: PostgresGroup, evidence: Evidence) -> bool:
-    """Return whether the primary is to blame if no WAL reaches the witnesses, and one of them could take over."""
-    standbys = _witness_reports(group, evidence.reports)
+    """Return whether the primary is to blame if no WAL reaches the guarantors, and one of them could take over."""
+    standbys = _guarantor_reports(group, evidence.reports)
     if not can_fail_over(group, evidence.reports) or any(report.fault is not MemberFault.NONE for report in standbys):
         return False
     return len(standbys) >= (2 if evidence.primary_given_up_at_ms is None else 1)
@@ -241,15 +241,15 @@ def _is_given_up(group: PostgresGroup, evidence: Evidence) -> bool:
     if evidence.primary_given_up_at_ms is not None and evidence.now_ms >= evidence.primary_given_up_at_ms:
         return True
 
-    standbys = _witness_reports(group, evidence.reports)
+    standbys = _guarantor_reports(group, evidence.reports)
     is_any_starved = any(report.is_starved for report in standbys)
     is_any_fed = any(not report.is_starved and report.primary is not PrimaryState.UNREACHABLE for report in standbys)
     return is_any_starved and not is_any_fed
 
 
-def _witness_reports(group: PostgresGroup, reports: Reports) -> list[PostgresReport]:
+def _guarantor_reports(group: PostgresGroup, reports: Reports) -> list[PostgresReport]:
     return [
-        reports[node] for data_id, node in group.witnesses.items() if node in reports and reports[node].copy == data_id
+        reports[node] for data_id, node in group.guarantors.items() if node in reports and reports[node].copy == data_id
     ]
 
 
@@ -260,7 +260,7 @@ def _has_recovered(group: PostgresGroup, reports: Reports) -> bool:
         return False
     if own is not None and own.fault in {MemberFault.FAILED, MemberFault.DISK_FULL}:
         return False
-    standbys = _witness_reports(group, reports)
+    standbys = _guarantor_reports(group, reports)
     return any((report.version, report.primary) == (group.version, PrimaryState.WORKS) for report in standbys)
 
 
@@ -281,7 +281,7 @@ def _elect(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
             primary=winner.node,
             primary_copy=winner.data_id,
             synchronous=winner.standbys,
-            witnesses=winner.standbys,
+            guarantors=winner.standbys,
             is_protected=False,
         )
     may_resume = _has_stopped(group, evidence.reports) and evidence.reports[group.primary].copy == group.primary_copy
@@ -297,7 +297,7 @@ def _winner(group: PostgresGroup, evidence: Evidence) -> Winner | None:
         if report.final is not None
     }
     return elect_owner(
-        group.witnesses,
+        group.guarantors,
         group.version,
         finals,
         oldest=WalPosition(group.timeline, 0),

@@ -43,10 +43,10 @@ class PostgresGroup(
     major: int = 0
     synchronous: dict[str, NodeId] = msgspec.field(default_factory=dict)
     """The copies of which the primary is to wait for any one."""
-    witnesses: dict[str, NodeId] = msgspec.field(default_factory=dict)
+    guarantors: dict[str, NodeId] = msgspec.field(default_factory=dict, name="witnesses")  # the stored name is released
     """The copies that may be the only standby with some commit. They include `synchronous`."""
     is_protected: bool = False
-    """Every acknowledged commit is on one of the `witnesses`."""
+    """Every acknowledged commit is on one of the `guarantors`."""
     is_asynchronous: bool = False
     successor: NodeId | None = None
     """The standby to switch over to, or the primary itself while it is restarted in place."""

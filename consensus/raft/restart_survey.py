@@ -18,12 +18,12 @@ class LogEnd(NamedTuple):
 class RestartSurvey:
     """Collects the responses to one `RestartQuery`.
 
-    `witnesses` are asked in place of other voters if there are none. `term`, `log_end` and `commit_index` are the
+    `observers` are asked in place of other voters if there are none. `term`, `log_end` and `commit_index` are the
     highest reported. `is_rolled_back` means that the loss of data is proven. `deferred` is the latest append that
     arrived meanwhile, which the leader would otherwise take two heartbeats to repeat.
     """
 
-    def __init__(self, node: NodeId, query: RestartQuery, witnesses: tuple[NodeId, ...]) -> None:
+    def __init__(self, node: NodeId, query: RestartQuery, observers: tuple[NodeId, ...]) -> None:
         self.query = query
         self.term = query.term
         self.log_end = LogEnd(Term(0), LogIndex(0))
@@ -33,7 +33,7 @@ class RestartSurvey:
         self.quorum_responded_at: Instant | None = None
         self.deferred: tuple[NodeId, AppendEntries] | None = None
         self._node = node
-        self._witnesses = witnesses
+        self._observers = observers
         self._contacts: dict[NodeId, None] = {}
         self._responded: dict[NodeId, None] = {}
         self._reported_voters: tuple[NodeId, ...] = ()
@@ -70,7 +70,7 @@ class RestartSurvey:
         """Decide whether enough peers have responded, and return those that have yet to."""
         voters = self._reported_voters if self.log_end > own_end and self._reported_voters else own_voters
         others = [voter for voter in voters if voter != self._node]
-        needed = others or [*self._witnesses, *self._contacts]
+        needed = others or [*self._observers, *self._contacts]
         responded = sum(voter in self._responded for voter in others)
         quorum = quorum_size(len(voters))
         if self.quorum_responded_at is None and responded + (self._node in voters) >= quorum:

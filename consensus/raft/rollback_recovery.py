@@ -46,7 +46,7 @@ from consensus.raft.restart_survey import LogEnd, RestartSurvey
 from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 
-WITNESSES_MAX: Final = 6
+OBSERVERS_MAX: Final = 6
 """The number of other nodes that a sole voter asks."""
 _QUERY_TERM: Final = Term(0)
 """The term of a PreVote that carries a query. Releases before 0.3.0 echo it, which identifies their response."""
@@ -81,9 +81,9 @@ class RollbackRecovery(Elections):
         self._become_follower(self.term, None)
         query = RestartQuery(query_id=int(self._rng.random() * 2**53), term=self.term, last_index=self.last_index)
         self._sole_voter_since = self.term if self._is_sole_voter else None
-        witnesses = [node for node in nodes if node != self.node] if self.membership.voters == (self.node,) else []
-        if witnesses or self.membership.voters != (self.node,):
-            self._survey = RestartSurvey(self.node, query, tuple(witnesses[:WITNESSES_MAX]))
+        observers = [node for node in nodes if node != self.node] if self.membership.voters == (self.node,) else []
+        if observers or self.membership.voters != (self.node,):
+            self._survey = RestartSurvey(self.node, query, tuple(observers[:OBSERVERS_MAX]))
             self._survey_at = self._now
 
     @property
@@ -146,9 +146,9 @@ class RollbackRecovery(Elections):
         if survey.is_rolled_back and not was_known:
             self._note_rollback(sender)
 
-    def _note_rollback(self, witness: NodeId) -> None:
+    def _note_rollback(self, observer: NodeId) -> None:
         self._note(
-            f"the data directory was rolled back: it lacks data that {witness} saw this node store; "
+            f"the data directory was rolled back: it lacks data that {observer} saw this node store; "
             "this node rejoins the quorum once it has heard from the other voters and caught up"
         )
 

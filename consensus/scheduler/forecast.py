@@ -101,7 +101,7 @@ class Forecast:
     def lose(self, node: NodeId, winner: int | None = None, only: set[ProjectName] | None = None) -> None:
         """Reschedule as if `node` failed for good, and every node that is down already stayed so.
 
-        In each election, the witness with the index `winner` has the newest data. By default all have the same.
+        In each election, the guarantor with the index `winner` has the newest data. By default all have the same.
         With `only`, the other projects stay as they are.
         """
         observed = self._observed
@@ -231,7 +231,7 @@ def follow_group(
     reports = {node: fresh for node in group.members if node in alive and node not in known}
     reports |= reports_of(group, alive)
     following = tuple(node for node in group.standbys if is_electable(reports.get(node)))
-    newest = group.witnesses[winner % len(group.witnesses)] if winner is not None and group.witnesses else None
+    newest = group.guarantors[winner % len(group.guarantors)] if winner is not None and group.guarantors else None
 
     found = {}
     for node, report in reports.items():

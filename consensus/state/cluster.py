@@ -296,11 +296,11 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                 assert transfer.source != transfer.target, f"transfer {name} has one node"
         for service, group in self.postgres.items():
             assert group.primary in group.members, f"the primary of {service} is no member"
-            assert group.synchronous.items() <= group.witnesses.items(), f"{service} has an unknown witness"
+            assert group.synchronous.items() <= group.guarantors.items(), f"{service} has an unknown guarantor"
         for project, pool in self.failover.items():
             assert pool.project == project, f"the group of {project} is stored under the wrong key"
             assert pool.owner in pool.members, f"the owner of {project} is no member"
-            assert {*pool.synchronous} <= {*pool.witnesses} <= {*pool.standbys}, f"{project} has an unknown witness"
+            assert {*pool.synchronous} <= {*pool.guarantors} <= {*pool.standbys}, f"{project} has an unknown guarantor"
         for key, leftover in self.leftovers.items():
             assert leftover.key == key, f"leftover {key} is stored under the wrong key"
             assert leftover.node in self.nodes, f"leftover {key} is on a removed node"

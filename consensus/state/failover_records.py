@@ -3,6 +3,7 @@
 import enum
 from typing import Any, Final
 
+from msgspec import field
 from msgspec.structs import replace
 
 from consensus.state.records import Record
@@ -73,8 +74,8 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     recovery. No earlier epoch may go on, because it may have ended in an entry that was discarded.
 
     One of the `synchronous` standbys confirms a write, or the owner alone if the group `is_asynchronous`. If it
-    `is_protected`, every confirmed write is on one of the `witnesses`. `successor` is the standby that is meant to take
-    over, and with `accepts_loss` it does so whatever it lacks. `since_ms` is when the present wait began. Until
+    `is_protected`, every confirmed write is on one of the `guarantors`. `successor` is the standby that is meant to
+    take over, and with `accepts_loss` it does so whatever it lacks. `since_ms` is when the present wait began. Until
     `retry_at_ms`, nothing stops the replicas again after the `failure` of a switchover or a change. A group without
     volumes lasts until its `deletion` can no longer be undone.
 
@@ -100,7 +101,7 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     accepts_loss: bool = False
     since_ms: WallMs | None = None
     synchronous: tuple[NodeId, ...] = ()
-    witnesses: tuple[NodeId, ...] = ()
+    guarantors: tuple[NodeId, ...] = field(default=(), name="witnesses")  # the stored name is released
     is_protected: bool = False
     is_asynchronous: bool = True
     has_had_standby: bool = False

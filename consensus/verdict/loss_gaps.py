@@ -54,7 +54,7 @@ def loss_gaps(state: ClusterState, observed: ObservedState, now_ms: WallMs, name
 
             # Chance decides which standby has the newest data and so takes over. Each of them has to work.
             winner += 1
-            concerned = {group.project for group in owned if winner < len(group.witnesses)}
+            concerned = {group.project for group in owned if winner < len(group.guarantors)}
     return {name: list(by_kind.values()) for name, by_kind in gaps.items()}
 
 

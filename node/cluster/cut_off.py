@@ -2,7 +2,7 @@
 
 A node that loses most of its peers cannot know which side is at fault. It reports them all the same, and marks these
 events with `cut_off_observer`. Readers discard a marked event if a node that was not cut off reported its author absent
-at that time. The reports of a lone survivor have no such witness, and stand.
+at that time. The reports of a lone survivor have no such observer, and stand.
 """
 
 import math
@@ -38,7 +38,7 @@ def may_be_cut_off(members: Iterable[MemberView], health_score: int) -> bool:
 
 
 def cut_off_wording(member: str, observer: str) -> Wording:
-    """Return the text of a marked event. Its own fingerprint keeps it from hiding a witness's report as a duplicate."""
+    """Return the text of a marked event. Its own fingerprint keeps it from hiding a peer's report as a duplicate."""
     return Wording(
         f"{member} is out of reach of {observer}, which may itself be cut off",
         f"{member} is out of reach of a node that may be cut off",

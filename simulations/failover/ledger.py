@@ -27,7 +27,7 @@ class Ledger:
         self.acknowledged: Writes = 0
         self.weakened: Writes = 0
         self.is_rebuilding = False
-        """Whether a witness may lack writes because its copy was destroyed, although none may be lost."""
+        """Whether a guarantor may lack writes because its copy was destroyed, although none may be lost."""
         self.whole_copies: list[NodeId] = []
         self._last: Writes = PRESENT
         self._historic: set[SnapshotId] = set()
@@ -91,9 +91,9 @@ class Ledger:
             self._require(self.acknowledged, served.writes, "the data that is served")
         if group is not None and group.volumes and group.is_protected and not self.is_rebuilding:
             held = 0
-            for node in group.witnesses:
+            for node in group.guarantors:
                 held |= self._stored(node, group)
-            self._require(self.acknowledged & ~self.weakened, held, f"every witness of version {group.version}")
+            self._require(self.acknowledged & ~self.weakened, held, f"every guarantor of version {group.version}")
         for machine in self._machines.values():
             for directory in machine.directories.values():
                 self._historic.update(directory.record.history.snapshots[:-1])
@@ -127,7 +127,7 @@ class Ledger:
             self.acknowledged &= 0 if directory is None else directory.snapshots.get(after.ancestors[-1], 0)
             return
         offered = 0
-        for node in (after.owner, *after.witnesses):
+        for node in (after.owner, *after.guarantors):
             offered |= self._stored(node, after)
         self.acknowledged &= offered | ~self.weakened
 

@@ -87,12 +87,12 @@ CopiesAnyVolume                  3  prunes     ownership
 ElectsTheFirstToReport           1  postgres   durability
 IgnoresPositions                 2  postgres   durability
 ReportsWhileConnected            3  postgres   durability
-DropsWitnessesEarly              1  postgres   durability
+DropsGuarantorsEarly             1  postgres   durability
 StaysProtectedAlone             38  postgres   durability
 SkipsRewind                      1  postgres   durability
 KeepsTheFirstSlot                1  postgres   durability
 TrustsItsDisk                    1  postgres   durability
-ElectsWithoutAllWitnesses        1  failover   durability
+ElectsWithoutAllGuarantors       1  failover   durability
 ElectsAnOlderSnapshot            1  failover   durability
 ReceivesWhileElecting            1  failover   durability
 ConfirmsInALaterEpoch            1  failover   durability
@@ -101,7 +101,7 @@ CountsAnEarlierRound             1  failover   durability
 ConfirmsUnchangedAlone          29  failover   durability
 LeasesDespiteFrontends          29  failover   durability
 OutlastsItsLease                 4  failover   lease
-ForgetsAWitness                 21  failover   durability
+ForgetsAGuarantor               21  failover   durability
 FailsOverAfterGoingAlone         2  failover   durability
 KeepsTheFrontends                1  failover   durability
 StartsBeforeTheMount             1  failover   handover

@@ -34,12 +34,12 @@ _rejection_of: Final = record_changes.rejection_of
 _with_received: Final = record_changes.with_received
 
 
-class ElectsWithoutAllWitnesses(ElectsTheFirstToReport):
-    """Hands the volumes to a standby before all witnesses have reported."""
+class ElectsWithoutAllGuarantors(ElectsTheFirstToReport):
+    """Hands the volumes to a standby before all guarantors have reported."""
 
 
 class ElectsAnOlderSnapshot(IgnoresPositions):
-    """Hands the volumes to any witness instead of the one with the newest snapshot."""
+    """Hands the volumes to any guarantor instead of the one with the newest snapshot."""
 
 
 class ReceivesWhileElecting:
@@ -107,14 +107,14 @@ class OutlastsItsLease:
     """Lets an owner use a lease for longer than the standby stays out of an election."""
 
 
-class ForgetsAWitness:
-    """Drops a witness before the owner has confirmed that it no longer counts."""
+class ForgetsAGuarantor:
+    """Drops a guarantor before the owner has confirmed that it no longer counts."""
 
     @staticmethod
     def put(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> FailoverGroup:
-        """Replace the witnesses instead of adding to them."""
+        """Replace the guarantors instead of adding to them."""
         after = _supervise(group, owner, evidence)
-        return replace(after, witnesses=after.synchronous)
+        return replace(after, guarantors=after.synchronous)
 
 
 class FailsOverAfterGoingAlone:
@@ -122,8 +122,8 @@ class FailsOverAfterGoingAlone:
 
     @staticmethod
     def put(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
-        """Keep the witnesses."""
-        return replace(_without_standby(group, evidence), witnesses=group.witnesses, is_protected=group.is_protected)
+        """Keep the guarantors."""
+        return replace(_without_standby(group, evidence), guarantors=group.guarantors, is_protected=group.is_protected)
 
 
 class KeepsTheFrontends:
@@ -226,7 +226,7 @@ class StartsWhatItCannotStore:
 
 
 BUGS: Final = (
-    NodeBug(part=ElectsWithoutAllWitnesses, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
+    NodeBug(part=ElectsWithoutAllGuarantors, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
     NodeBug(part=ElectsAnOlderSnapshot, place=owner_election, name="_most_current", put=IgnoresPositions.put),
     NodeBug(part=ReceivesWhileElecting, place=record_changes, name="rejection_of", put=ReceivesWhileElecting.put),
     NodeBug(part=ConfirmsInALaterEpoch, place=member, name="may_confirm", put=ConfirmsInALaterEpoch.put),
@@ -235,7 +235,7 @@ BUGS: Final = (
     NodeBug(part=ConfirmsUnchangedAlone, place=Shipping, name="end_round", put=ConfirmsUnchangedAlone.put),
     NodeBug(part=LeasesDespiteFrontends, place=lease, name="is_confined_to_owner", put=LeasesDespiteFrontends.put),
     NodeBug(part=OutlastsItsLease, place=lease, name="LEASE_S", put=5.0),
-    NodeBug(part=ForgetsAWitness, place=ownership, name="_supervise", put=ForgetsAWitness.put),
+    NodeBug(part=ForgetsAGuarantor, place=ownership, name="_supervise", put=ForgetsAGuarantor.put),
     NodeBug(part=FailsOverAfterGoingAlone, place=ownership, name="_without_standby", put=FailsOverAfterGoingAlone.put),
     NodeBug(part=KeepsTheFrontends, place=failover_controller, name="_stops", put=KeepsTheFrontends.put),
     NodeBug(part=StartsBeforeTheMount, place=StartGate, name="_reason", put=StartsBeforeTheMount.put),

@@ -21,19 +21,19 @@ from simulations.mutations.nodes import NodeBug
 
 
 class ElectsTheFirstToReport:
-    """Promotes a standby before all witnesses have reported."""
+    """Promotes a standby before all guarantors have reported."""
 
     @staticmethod
-    def put(_witnesses: object, finals: Mapping[str, WalPosition]) -> bool:
+    def put(_guarantors: object, finals: Mapping[str, WalPosition]) -> bool:
         """Accept any report as proof."""
         return bool(finals)
 
 
 class IgnoresPositions:
-    """Promotes any witness instead of the one with the most WAL."""
+    """Promotes any guarantor instead of the one with the most WAL."""
 
     @staticmethod
-    def put(_witnesses: object, finals: Mapping[str, WalPosition], _preferred: object, _unfit: object) -> str:
+    def put(_guarantors: object, finals: Mapping[str, WalPosition], _preferred: object, _unfit: object) -> str:
         """Choose by name."""
         return min(finals)
 
@@ -47,13 +47,13 @@ class ReportsWhileConnected:
         return seen.server is not None
 
 
-class DropsWitnessesEarly:
-    """Forgets a witness before the primary has stopped counting it."""
+class DropsGuarantorsEarly:
+    """Forgets a guarantor before the primary has stopped counting it."""
 
     @staticmethod
     def put(group: PostgresGroup, wanted: dict[str, NodeId]) -> PostgresGroup:
-        """Replace the witnesses instead of adding to them."""
-        return replace(group, version=group.version + 1, synchronous=wanted, witnesses=wanted, is_asynchronous=False)
+        """Replace the guarantors instead of adding to them."""
+        return replace(group, version=group.version + 1, synchronous=wanted, guarantors=wanted, is_asynchronous=False)
 
 
 class StaysProtectedAlone:
@@ -61,7 +61,7 @@ class StaysProtectedAlone:
 
     @staticmethod
     def put(group: PostgresGroup) -> PostgresGroup:
-        """Keep the witnesses."""
+        """Keep the guarantors."""
         return replace(group, version=group.version + 1, synchronous={}, is_asynchronous=True)
 
 
@@ -82,7 +82,7 @@ class TrustsItsDisk:
         """Return a check that is never updated with a standby's report."""
         check = StartupCheck()
         update = check.update
-        check.update = lambda group, seen, _peers, *rest: update(replace(group, witnesses={}), seen, {}, *rest)  # type: ignore[method-assign]
+        check.update = lambda group, seen, _peers, *rest: update(replace(group, guarantors={}), seen, {}, *rest)  # type: ignore[method-assign]
         return check
 
 
@@ -100,7 +100,7 @@ BUGS: Final = (
     NodeBug(part=ElectsTheFirstToReport, place=owner_election, name="_is_complete", put=ElectsTheFirstToReport.put),
     NodeBug(part=IgnoresPositions, place=owner_election, name="_most_current", put=IgnoresPositions.put),
     NodeBug(part=ReportsWhileConnected, place=member, name="_is_fenced", put=ReportsWhileConnected.put),
-    NodeBug(part=DropsWitnessesEarly, place=failover, name="_synchronize", put=DropsWitnessesEarly.put),
+    NodeBug(part=DropsGuarantorsEarly, place=failover, name="_synchronize", put=DropsGuarantorsEarly.put),
     NodeBug(part=StaysProtectedAlone, place=failover, name="_go_alone", put=StaysProtectedAlone.put),
     NodeBug(part=SkipsRewind, place=member, name="_shares_history", put=SkipsRewind.put),
     NodeBug(part=TrustsItsDisk, place=member, name="StartupCheck", put=TrustsItsDisk.put),

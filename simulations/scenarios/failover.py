@@ -152,7 +152,7 @@ class Failover:
     def _take_over(self, fault: str) -> bool:
         before = self._group
         self.cluster.ledger.whole_copies.clear()
-        self._suffer("blip", self._rng.pick(before.standbys), 1.5)  # so that the witnesses differ
+        self._suffer("blip", self._rng.pick(before.standbys), 1.5)  # so that the guarantors differ
         undo = self._nemesis.begin(fault, before.owner)
         self._await_successor(before.owner, fault)
         undo()
@@ -404,8 +404,8 @@ class Failover:
         if (owner := owner_report(group, reports)) is None or not can_fail_over(group, reports):
             return "it is not protected"
         wanted = min(group.settings.standbys, len(state.nodes) - 1)
-        if not len(group.standbys) == len(group.witnesses) == len(owner.following) == wanted:
-            return f"of {group.standbys}, {group.witnesses} are witnesses and {owner.following} follow"
+        if not len(group.standbys) == len(group.guarantors) == len(owner.following) == wanted:
+            return f"of {group.standbys}, {group.guarantors} are guarantors and {owner.following} follow"
         if faulty := [node for node, report in reports.items() if report.fault is not CopyFault.NONE]:
             return f"the copy on {faulty[0]} has a fault"
         replicas = [one for one in state.allocations.values() if one.desired is DesiredStatus.RUNNING]

@@ -139,7 +139,7 @@ async def create_stores(directory):
         volumes=(VolumeRef(id="shop/data"),),
         mount=pools[0].mount,
         synchronous=("standby",),
-        witnesses=("standby",),
+        guarantors=("standby",),
         is_protected=True,
         is_asynchronous=False,
         has_had_standby=True,

@@ -248,7 +248,7 @@ class Site:
         def is_settled():
             group, reports = self.group, self.reports
             is_safe = accepts_writes(group, reports) and failover.can_fail_over(group, reports)
-            return is_safe and len(group.witnesses) == len(failover.streaming_members(group, reports)) == standbys
+            return is_safe and len(group.guarantors) == len(failover.streaming_members(group, reports)) == standbys
 
         await self.until(is_settled, f"{standbys} standbys could take over")
 

@@ -131,7 +131,7 @@ def adjust_members(
         return _adjust_for_move(situation, project, group, going, overdue | removed)
     staying = [node for node in group.standbys if node not in going]
     is_complete = group.is_protected and sum(node in group.synchronous for node in staying) >= group.settings.standbys
-    dropped = (going if is_complete else removed) - {group.owner, *group.witnesses}
+    dropped = (going if is_complete else removed) - {group.owner, *group.guarantors}
     if dropped:
         return group.revised(members=tuple(node for node in group.members if node not in dropped))
     if len(staying) < group.settings.standbys and (node := _next_standby(situation, project, group)) is not None:
@@ -155,7 +155,7 @@ def _adjust_for_move(
         return group.revised(
             members=tuple(node for node in group.members if node not in dropped),
             synchronous=synchronous,
-            witnesses=synchronous,
+            guarantors=synchronous,
             is_protected=False,
             is_asynchronous=not synchronous,
         )

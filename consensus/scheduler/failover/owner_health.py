@@ -123,7 +123,7 @@ class OwnerHealth:
         return self.outage_since_ms(node) is None and (report is None or report.fault is CopyFault.NONE)
 
     def _successors(self) -> list[NodeId]:
-        return [node for node in self._group.witnesses if self.outage_since_ms(node) is None]
+        return [node for node in self._group.guarantors if self.outage_since_ms(node) is None]
 
     def _stall(self) -> str:
         """Return the present sign of a stall; empty if there is none."""

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from consensus.failover.ownership import Evidence, is_pausing, working_owner
-from consensus.failover.reports import absent_witnesses, can_fail_over, following_standbys, is_electable
+from consensus.failover.reports import absent_guarantors, can_fail_over, following_standbys, is_electable
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.controller import gather_evidence
 from consensus.scheduler.failover.members import first_owner, standby_obstacles
@@ -205,7 +205,7 @@ class _GroupStatus:
         survivors = [node for node in group.standbys if is_electable(self._reports.get(node))]
         if not survivors:
             return FailoverState.DOWN, f"{text}; no reachable standby has a complete copy"
-        best = [node for node in survivors if node in group.witnesses] or survivors
+        best = [node for node in survivors if node in group.guarantors] or survivors
         target = self._names(best) if len(best) == 1 else "NODE"
         return FailoverState.DOWN, (
             f"{text}. Only if it is gone for good, give up the latest writes: "
@@ -232,7 +232,7 @@ class _GroupStatus:
     def _lacking_proof(self) -> str:
         if not self._group.is_protected:
             return "no standby is known to have the latest writes"
-        absent = self._names(absent_witnesses(self._group, self._reports), " or ")
+        absent = self._names(absent_guarantors(self._group, self._reports), " or ")
         return f"the latest writes may be on no standby but that on {absent}, which is not available"
 
     def _standby_trouble(self) -> str:

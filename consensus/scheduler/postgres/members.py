@@ -53,7 +53,7 @@ def adjust_members(
     staying = group.members.keys() - leaving_members(situation, spec, group, reports) - overdue
     dropped = lost_members(situation.state, group) & standbys
     if len(staying & (streaming | {group.primary})) >= spec.instances:
-        dropped |= standbys - staying - set(group.witnesses.values())
+        dropped |= standbys - staying - set(group.guarantors.values())
     if dropped:
         return replace(group, members={node: slot for node, slot in group.members.items() if node not in dropped})
     return _grow(situation, spec, group, spec.instances - len(staying))
@@ -89,7 +89,7 @@ def rebuild_times(
 
 
 def primary_given_up_at_ms(situation: SchedulingContext, group: PostgresGroup) -> WallMs | None:
-    """Return when a primary on a sick node is replaced; None if its node is not sick, or no witness's is healthy."""
+    """Return when a primary on a sick node is replaced; None if its node is not sick, or no guarantor's is healthy."""
     since_ms = situation.places.runtime_outages.get((group.primary, RuntimeKind.DOCKER))
     site = situation.places.sites.get(group.primary)
     # A node that has only lost its engine still accepts work, and its server runs on.
@@ -97,7 +97,7 @@ def primary_given_up_at_ms(situation: SchedulingContext, group: PostgresGroup) -
         return None
 
     stable_since = situation.observed.stable_since
-    healthy = [stable_since.get(node, since_ms) for node in group.witnesses.values() if is_usable(situation, node)]
+    healthy = [stable_since.get(node, since_ms) for node in group.guarantors.values() if is_usable(situation, node)]
     return WallMs(max(since_ms, min(healthy)) + RESTART_GRACE_MS) if healthy else None
 
 

@@ -34,7 +34,7 @@ def write_outage(loss: NodeLoss, spec: ServiceSpec) -> WriteOutage:
         return WriteOutage(math.inf, "no standby is promoted without a quorum")
     if not can_fail_over(group, reports):
         return WriteOutage(math.inf, describe_problem(loss.state, spec.id, reports), REPAIR_FIX)
-    standbys = set(group.witnesses.values())
+    standbys = set(group.guarantors.values())
     full = {node for node, report in reports.items() if report.has_reserve} - standbys
     if len(standbys | full) < 2:
         return _without_standby(loss, spec, group)

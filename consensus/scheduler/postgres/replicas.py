@@ -229,7 +229,7 @@ class _Members:
     def _may_rest(self, node: NodeId) -> bool:
         """A member that is to go stops once others protect the data. It starts again if they no longer do."""
         group = self._group
-        if node == group.primary or node in group.witnesses.values():
+        if node == group.primary or node in group.guarantors.values():
             return False
         return bool(self._streaming - self._leaving) if self._is_serving else node not in self._replicas
 

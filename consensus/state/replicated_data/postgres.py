@@ -39,10 +39,10 @@ class PostgresDatabase(MemberGroup):
         ]
 
     def has_every_write(self, nodes: Collection[NodeId]) -> bool:
-        """Return whether `nodes` have the intact copy of the primary, or those of all witnesses."""
+        """Return whether `nodes` have the intact copy of the primary, or those of all guarantors."""
         group = self._group
         intact = (group.members.keys() - lost_members(self._state, group)).intersection(nodes)
-        return group.primary in intact or (group.is_protected and intact.issuperset(group.witnesses.values()))
+        return group.primary in intact or (group.is_protected and intact.issuperset(group.guarantors.values()))
 
     def takeover_command(self, volume: str) -> str:
         """Return the forced switchover, which applies to all volumes."""
@@ -60,7 +60,7 @@ class PostgresDatabase(MemberGroup):
         return allocation.node == self.owner and self._group.phase in {GroupPhase.SERVING, GroupPhase.STEPPING_DOWN}
 
     def survives_owner(self) -> bool:
-        """Return whether every acknowledged commit is on one of the witnesses."""
+        """Return whether every acknowledged commit is on one of the guarantors."""
         return self._group.is_protected
 
     def accepts_writes(self, status_of: StatusOf, alive: Container[NodeId]) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from consensus.postgres.failover import (
     Reports,
-    absent_witnesses,
+    absent_guarantors,
     can_fail_over,
     is_restarting,
     primary_report,
@@ -38,7 +38,7 @@ def _describe_fault(state: ClusterState, group: PostgresGroup, reports: Reports)
     fault = f"the primary on {_names(state, [group.primary])}: {reports[group.primary].problem or 'no response yet'}"
     if not can_fail_over(group, reports):
         return f"{fault}; it cannot fail over: {_lacking_proof(state, group, reports)}"
-    if all(reports[node].fault is MemberFault.DISK_FULL for node in (group.primary, *group.witnesses.values())):
+    if all(reports[node].fault is MemberFault.DISK_FULL for node in (group.primary, *group.guarantors.values())):
         return f"{fault}, and so is that of every standby that could take over"
     return f"{fault}; a standby can take over"
 
@@ -51,9 +51,9 @@ def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) 
         return f"restarting the primary on {primary}{detail}"
     if group.phase is GroupPhase.STEPPING_DOWN or group.successor is not None:
         return f"switching over from {primary}"
-    if _waits_for_witnesses(group, reports):
+    if _waits_for_guarantors(group, reports):
         return (
-            f"the primary on {primary} waits for the standby on {_names(state, group.witnesses.values())}, to check "
+            f"the primary on {primary} waits for the standby on {_names(state, group.guarantors.values())}, to check "
             "that its own data is complete. It starts after a minute without one, and their copies are set aside"
         )
     if not group.primary_copy or (own is not None and own.copy and not own.problem):
@@ -73,10 +73,10 @@ def _describe_outage(state: ClusterState, service: ServiceId, reports: Reports) 
     )
 
 
-def _waits_for_witnesses(group: PostgresGroup, reports: Reports) -> bool:
+def _waits_for_guarantors(group: PostgresGroup, reports: Reports) -> bool:
     own = reports.get(group.primary)
     is_stopped = own is not None and (own.role, own.copy) == (PostgresRole.STOPPED, group.primary_copy)
-    return is_stopped and bool(group.witnesses) and reports.keys().isdisjoint(group.witnesses.values())
+    return is_stopped and bool(group.guarantors) and reports.keys().isdisjoint(group.guarantors.values())
 
 
 def _best_survivor(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
@@ -121,7 +121,7 @@ def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> 
 def _lacking_proof(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
     if not group.is_protected:
         return "no standby is known to have the latest commits"
-    absent = _names(state, absent_witnesses(group, reports))
+    absent = _names(state, absent_guarantors(group, reports))
     return f"the latest commits may be on no standby but that on {absent}, which is not available"
 
 

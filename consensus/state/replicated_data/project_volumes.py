@@ -16,16 +16,16 @@ class ProjectVolumes(ReplicatedData):
         self.volumes, self.owner = group.volume_ids, group.owner
 
     def standbys(self) -> list[StandbyCopy]:
-        """Return the other members. Only the copy of a witness is known to be complete."""
+        """Return the other members. Only the copy of a guarantor is known to be complete."""
         nodes = self._state.nodes
         return [
-            StandbyCopy(node, nodes[node].name if node in nodes else node, is_complete=node in self._group.witnesses)
+            StandbyCopy(node, nodes[node].name if node in nodes else node, is_complete=node in self._group.guarantors)
             for node in self._group.standbys
         ]
 
     def has_every_write(self, nodes: Collection[NodeId]) -> bool:
-        """Return whether `nodes` include the owner, or all witnesses."""
-        return self.owner in nodes or (self._group.is_protected and all(one in nodes for one in self._group.witnesses))
+        """Return whether `nodes` include the owner, or all guarantors."""
+        return self.owner in nodes or (self._group.is_protected and all(one in nodes for one in self._group.guarantors))
 
     def takeover_command(self, volume: str) -> str:
         """Return the forced switchover, which applies to all volumes."""

@@ -34,7 +34,7 @@ def must_stop_writers(group: FailoverGroup, standby_silence_s: float, quorum_sil
 
     No confirmed write depends on this. It keeps the project's workers from running on two nodes for long.
     """
-    may_be_replaced = bool(group.witnesses) and group.settings.needs_standby
+    may_be_replaced = bool(group.guarantors) and group.settings.needs_standby
     return may_be_replaced and min(standby_silence_s, quorum_silence_s) >= ISOLATION_S
 
 

@@ -72,7 +72,7 @@ def _conditions(state: ClusterState, service: ServiceId, reports: Reports) -> It
     if is_unseen(group, reports):
         yield UNMONITORED, problem
     elif not accepts_writes(group, reports):
-        if group.witnesses or group.epoch > 1 or not is_deploying:  # a new database is still being created
+        if group.guarantors or group.epoch > 1 or not is_deploying:  # a new database is still being created
             yield DOWN, problem
     elif not is_deploying and (problem := problem or _standby_problem(state, service, reports)):
         yield DEGRADED, problem

@@ -415,7 +415,7 @@ def _is_fenced(seen: Observation) -> bool:
 
 def _shares_history(group: PostgresGroup, seen: Observation) -> bool:
     """Return whether a standby has no WAL that the primary lacks. Any other data has to be rewound first."""
-    is_known = seen.timeline == group.timeline or seen.copy in group.witnesses
+    is_known = seen.timeline == group.timeline or seen.copy in group.guarantors
     return bool(seen.copy) and seen.is_standby_data and is_known
 
 

@@ -50,13 +50,13 @@ class StartupCheck:
         if seen.contact is Contact.PENDING:
             return  # its result may be older than the standbys' reports
         reports = [
-            peers[node] for data_id, node in group.witnesses.items() if node in peers and peers[node].copy == data_id
+            peers[node] for data_id, node in group.guarantors.items() if node in peers and peers[node].copy == data_id
         ]
         positions = [report.position for report in reports if report.position is not None]
-        self._has_all, self._has_any = len(positions) == len(group.witnesses), bool(positions)
+        self._has_all, self._has_any = len(positions) == len(group.guarantors), bool(positions)
         self._is_one_starting = any(report.role is PostgresRole.STARTING for report in reports)
         self._have_all_responded = all(
-            _has_responded(peers.get(node), data_id) for data_id, node in group.witnesses.items()
+            _has_responded(peers.get(node), data_id) for data_id, node in group.guarantors.items()
         )
         for position in positions:
             if position.timeline == group.timeline and (self.required is None or position > self.required):

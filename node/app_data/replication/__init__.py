@@ -27,7 +27,7 @@ three kinds of request, and this is why each stays safe:
   if, after the app's response, the states of both the ingress and the owner have the request's epoch and all of the
   project's replicas on the owner (`lease.is_confined_to_owner`). The request then stayed on a node that knows no way to
   a new owner. Other requests get a standby's response, so again no clock is involved.
-- One that only read. Its output is current unless another owner has begun to serve. The standby is a witness, and
+- One that only read. Its output is current unless another owner has begun to serve. The standby is a guarantor, and
   reports in no election until the lease has run out. The owner counts from before its offer, and the standby from its
   response or its own restart, for a tenth longer.
 

@@ -99,5 +99,5 @@ class Journal(NamedTuple):
             if record.group.accepts_loss:
                 return own
 
-        # The election takes the newest snapshot of its witnesses for proof that no confirmed write is left behind.
+        # The election takes the newest snapshot of its guarantors for proof that no confirmed write is left behind.
         return replace(own, final=None, final_at_ms=None)

@@ -36,7 +36,7 @@ def pool_outage(scenario: Scenario, spec: ServiceSpec) -> WriteOutage | None:
     outage = WriteOutage(0, f"its volumes are on {owner}")
     if after.owner != group.owner:
         seconds = detection_s(scenario) + TAKEOVER_AFTER_MS / 1000 + ELECTION_S + start_s(scenario, spec)
-        heirs = node_names(scenario.state, (one for one in group.witnesses if one in scenario.remaining), " or ")
+        heirs = node_names(scenario.state, (one for one in group.guarantors if one in scenario.remaining), " or ")
         outage = WriteOutage(seconds, f"the standby on {heirs or owner} takes over")
     if group.is_asynchronous or any(one in scenario.remaining and one != after.owner for one in group.synchronous):
         return outage

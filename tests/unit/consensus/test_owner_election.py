@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from consensus.owner_election import FinalReport, Winner, elect_owner
 
-WITNESSES = {"copy-a": "a", "copy-b": "b"}
+GUARANTORS = {"copy-a": "a", "copy-b": "b"}
 VERSION = 7
 
 
@@ -17,9 +17,9 @@ def reports(**positions):
 @given(st.integers(0, 3), st.integers(0, 3), st.sampled_from([None, "a", "b"]), st.sets(st.sampled_from("ab")))
 def test_no_preference_outweighs_a_higher_position(a, b, preferred, unfit):
     found = reports(a=a, b=b)
-    winner = elect_owner(WITNESSES, VERSION, found, oldest=0, preferred=preferred, unfit=unfit)
+    winner = elect_owner(GUARANTORS, VERSION, found, oldest=0, preferred=preferred, unfit=unfit)
     assert found[winner.node].position == max(a, b)
-    assert {winner.data_id: winner.node, **winner.standbys} == WITNESSES
+    assert {winner.data_id: winner.node, **winner.standbys} == GUARANTORS
 
 
 @pytest.mark.parametrize(
@@ -27,17 +27,17 @@ def test_no_preference_outweighs_a_higher_position(a, b, preferred, unfit):
     [{}, {"b": FinalReport("copy-b", VERSION - 1, 9)}, {"b": FinalReport("replaced", VERSION, 9)}],
     ids=["silent", "earlier election", "another copy"],
 )
-def test_nobody_wins_until_every_witness_has_reported(other):
-    assert elect_owner(WITNESSES, VERSION, reports(a=5) | other, oldest=0) is None
+def test_nobody_wins_until_every_guarantor_has_reported(other):
+    assert elect_owner(GUARANTORS, VERSION, reports(a=5) | other, oldest=0) is None
 
 
-def test_nobody_wins_without_witnesses_or_with_copies_from_before_the_last_owner():
+def test_nobody_wins_without_guarantors_or_with_copies_from_before_the_last_owner():
     assert elect_owner({}, VERSION, reports(a=5), oldest=0) is None
-    assert elect_owner(WITNESSES, VERSION, reports(a=5, b=4), oldest=6) is None
+    assert elect_owner(GUARANTORS, VERSION, reports(a=5, b=4), oldest=6) is None
 
 
-def test_ties_go_to_the_preferred_and_then_to_a_fit_witness_but_never_to_another_node():
+def test_ties_go_to_the_preferred_and_then_to_a_fit_guarantor_but_never_to_another_node():
     found = reports(a=5, b=5, c=9)
     expected = Winner("copy-b", "b", {"copy-a": "a"})
-    assert elect_owner(WITNESSES, VERSION, found, oldest=0, preferred="b", unfit={"b"}) == expected
-    assert elect_owner(WITNESSES, VERSION, found, oldest=0, preferred="c", unfit={"a"}) == expected
+    assert elect_owner(GUARANTORS, VERSION, found, oldest=0, preferred="b", unfit={"b"}) == expected
+    assert elect_owner(GUARANTORS, VERSION, found, oldest=0, preferred="c", unfit={"a"}) == expected

@@ -67,17 +67,17 @@ async def test_restored_voter_does_not_elect_a_node_that_lacks_what_it_acknowled
 
 async def test_restored_voter_waits_for_the_only_voter_that_may_have_its_entries(autojump_clock):
     async with group() as (made, peers):
-        leader, victim, witness = await roles(made, peers)
+        leader, victim, observer = await roles(made, peers)
         disk = victim.store.load()
         await leader.admit("later")
         await trio.sleep(1)
         victim.restore(disk)
-        witness.crash()
+        observer.crash()
         victim.restart()
         await trio.sleep(LONG_S)
         assert leaders(victim, leader) == []
         assert leader.driver.raft.rolled_back() == [victim.node]
-        witness.restart()
+        observer.restart()
         await until(lambda: "later" in victim.names, "it catches up")
 
 

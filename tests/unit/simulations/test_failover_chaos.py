@@ -17,7 +17,7 @@ FIRST_SEEDS = {
     "ReceivesWhileElecting": 13,
     "ResumesAfterReboot": 8,
     "OutlastsItsLease": 3,
-    "ForgetsAWitness": 2,
+    "ForgetsAGuarantor": 2,
     "FailsOverAfterGoingAlone": 4,
     "StartsInAReplayedState": 5,
     "ReportsBeforeTheReplay": 7,

@@ -10,7 +10,7 @@ from tests.unit.simulations.determinism import digests_under_another_hash_seed
 from tests.unit.simulations.test_mutations import search
 
 FIRST_SEEDS = {
-    "DropsWitnessesEarly": 7,
+    "DropsGuarantorsEarly": 7,
     "KeepsTheFirstSlot": 24,
     "ReportsWhileConnected": 35,
     "StaysProtectedAlone": 67,

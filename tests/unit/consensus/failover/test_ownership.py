@@ -71,9 +71,9 @@ def test_newest_snapshot_wins_a_new_epoch_once_all_have_reported(changes, copies
 
 
 @pytest.mark.parametrize(("number", "is_protected"), [(4, True), (3, False)])
-def test_new_owner_is_protected_only_by_a_witness_with_the_same_snapshot(number, is_protected):
+def test_new_owner_is_protected_only_by_a_guarantor_with_the_same_snapshot(number, is_protected):
     after = step(group(phase=ELECTING), b=final(4), c=final(number))
-    assert (after.witnesses, after.is_protected) == (("c",), is_protected)
+    assert (after.guarantors, after.is_protected) == (("c",), is_protected)
 
 
 def test_owner_that_returns_in_an_election_keeps_its_epoch():
@@ -82,20 +82,20 @@ def test_owner_that_returns_in_an_election_keeps_its_epoch():
 
 
 @pytest.mark.parametrize(
-    ("owner", "witnesses"),
+    ("owner", "guarantors"),
     [
         (copy(following=("b",)), ("b", "c")),
         (copy(following=("b",), is_confirmed=True, version=VERSION - 1), ("b", "c")),
         (copy(following=("b",), is_confirmed=True), ("b",)),
     ],
 )
-def test_witness_stays_until_the_owner_confirms_the_version_without_it(owner, witnesses):
-    assert step(group(synchronous=("b",)), a=owner, b=copy()).witnesses == witnesses
+def test_guarantor_stays_until_the_owner_confirms_the_version_without_it(owner, guarantors):
+    assert step(group(synchronous=("b",)), a=owner, b=copy()).guarantors == guarantors
 
 
-def test_standby_becomes_a_witness_in_the_entry_that_makes_it_synchronous():
-    after = step(group(synchronous=("b",), witnesses=("b",)), a=copy(following=("c",)), c=copy())
-    assert (after.synchronous, after.witnesses, after.version) == (("c",), ("b", "c"), VERSION + 1)
+def test_standby_becomes_a_guarantor_in_the_entry_that_makes_it_synchronous():
+    after = step(group(synchronous=("b",), guarantors=("b",)), a=copy(following=("c",)), c=copy())
+    assert (after.synchronous, after.guarantors, after.version) == (("c",), ("b", "c"), VERSION + 1)
 
 
 @pytest.mark.parametrize(("prefer", "goes_alone"), [(Priority.DURABILITY, False), (Priority.AVAILABILITY, True)])

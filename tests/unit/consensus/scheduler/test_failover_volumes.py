@@ -92,7 +92,7 @@ def test_node_that_has_yet_to_clean_up_an_old_copy_gets_no_standby():
     assert (len(world.group.members), untidy in world.group.members) == (2, False)
     world.state.leftovers.clear()
     world.run()
-    assert untidy in world.group.witnesses
+    assert untidy in world.group.guarantors
 
 
 def test_volume_waits_outside_the_pool_until_no_member_has_an_old_copy_to_clean_up():

@@ -113,7 +113,7 @@ def test_temporary_standby_never_takes_over_by_itself():
     world.order(DrainNode, node=node(world, "a"))
     world.run()
     owner = world.group.owner
-    assert world.group.witnesses
+    assert world.group.guarantors
     world.lose("a")
     world.run(120)
     assert world.group.owner == owner

@@ -36,7 +36,7 @@ def database(primary="a", **changes):
         primary_copy=primary,
         phase=GroupPhase.SERVING,
         synchronous=standbys,
-        witnesses=standbys,
+        guarantors=standbys,
         is_protected=True,
     )
     state = ClusterState()

@@ -174,7 +174,7 @@ def replicated(**settings):
         phase=GroupPhase.SERVING,
         primary_copy=group.primary,
         synchronous=copies,
-        witnesses=copies,
+        guarantors=copies,
         is_protected=True,
     )
     for one in cluster.live("db"):
@@ -202,7 +202,7 @@ def test_replicated_database_loses_no_data_with_any_member(settings, down_s):
 def test_full_standby_follows_a_new_primary_only_with_its_reserve(has_reserve):
     cluster, (primary, healthy, full) = replicated()
     group = cluster.state.postgres[DATABASE.id]
-    cluster.state.postgres[DATABASE.id] = replace(group, synchronous={healthy: healthy}, witnesses={healthy: healthy})
+    cluster.state.postgres[DATABASE.id] = replace(group, synchronous={healthy: healthy}, guarantors={healthy: healthy})
     (replica,) = (allocation for allocation in cluster.live("db") if allocation.node == full)
     report = PostgresReport(
         group=group.id, role=PostgresRole.STANDBY, copy=full, fault=MemberFault.DISK_FULL, has_reserve=has_reserve

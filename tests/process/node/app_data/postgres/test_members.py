@@ -120,7 +120,9 @@ async def test_full_disk_neither_keeps_the_primary_nor_blocks_a_failover():
         await site.until(lambda: first.report.fault is MemberFault.NONE, "it has recovered")
         second, (full, other) = site.primary, sorted(site.standbys, key=lambda one: one is first)
         fill(full)
-        await site.until(lambda: list(site.group.witnesses.values()) == [other.name], "the full standby does not count")
+        await site.until(
+            lambda: list(site.group.guarantors.values()) == [other.name], "the full standby does not count"
+        )
         await second.sql("insert into rows values (2)")
         await second.kill()
         await site.until(lambda: site.primary is other, "the other standby takes over")

@@ -110,7 +110,7 @@ def test_replica_of_an_isolated_owner_stops_for_good(owner):
         (group(), ISOLATION_S, ISOLATION_S, True),
         (group(), ISOLATION_S - 1, 3600, False),
         (group(), 3600, ISOLATION_S - 1, False),
-        (group(witnesses=()), 3600, 3600, False),
+        (group(guarantors=()), 3600, 3600, False),
         (group(settings=FailoverSpec(prefer=Priority.AVAILABILITY)), 3600, 3600, False),
     ],
 )
