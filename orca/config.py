@@ -656,6 +656,9 @@ class NodeConfig(_Section, frozen=True):
     follow_address: bool = False
     """Whether to adopt the host's new address when it loses `advertise`. A detected address is always followed."""
 
+    witness: bool = False
+    """Only vote, so that two servers can fail over. A witness has no replicas, data, model or ingress."""
+
     @property
     def trusts_loopback(self) -> bool:
         """Whether any local clients are admins without a token."""

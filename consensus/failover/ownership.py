@@ -30,7 +30,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     `owner_failed_at_ms` is set once the owner has been dead or of no use for too long. The `leaving` members should
     give up their role. `may_stop` is false while a job uses the volumes, because it must finish first. The members
     that are `lacking_room` are good standbys, but could not run all the services. `could_move` means that a standby
-    would take over if the owner remained stuck.
+    would take over if the owner remained stuck, and `has_witness` that a witness stands in for a third server.
     """
 
     reports: Reports
@@ -41,6 +41,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     may_stop: bool = True
     lacking_room: frozenset[NodeId] = frozenset()
     could_move: bool = False
+    has_witness: bool = False
 
 
 def advance(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
@@ -137,7 +138,7 @@ def _supervise(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> F
         return group
     if owner.is_confirmed:
         # Until now, a former synchronous standby may have been the only one with a confirmed write (rule 2).
-        group = replace(group, guarantors=group.synchronous, is_protected=True)
+        group = replace(group, guarantors=group.synchronous, is_protected=True, alone_since_ms=None)
 
     following = following_standbys(group, evidence.reports)
     if not following:
@@ -159,7 +160,7 @@ def _supervise(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> F
 
 def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     """Decide whether an owner that no standby follows may confirm writes alone."""
-    if group.settings.needs_standby and group.has_had_standby:
+    if group.needs_standby(has_witness=evidence.has_witness) and group.has_had_standby:
         if group.is_asynchronous:
             return group.revised(is_asynchronous=False)
         return replace(group, since_ms=None)
@@ -170,6 +171,8 @@ def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     if not _has_waited(group, evidence, SILENCE_MS if evidence.could_move else PATIENCE_MS):
         return replace(group, since_ms=group.since_ms or evidence.now_ms)
 
+    if evidence.has_witness and group.holds_responses:
+        group = replace(group, alone_since_ms=group.alone_since_ms or evidence.now_ms)
     # The same entry ends the protection. Otherwise a standby could take over from an owner that still confirms alone.
     return group.revised(synchronous=(), guarantors=(), is_protected=False, is_asynchronous=True, since_ms=None)
 
@@ -321,6 +324,7 @@ def _hand_over(
         failure="",
         retry_at_ms=None,
         takeover=group.takeover if owner == group.owner else takeover,
+        alone_since_ms=group.alone_since_ms if owner == group.owner else None,
         stalled_since_ms=None,
         is_on_trial=group.stalled_since_ms is not None and owner != group.owner,
     )

@@ -26,7 +26,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """What the leader knows. `reports` are from reachable members, and may be late. `leaving` members are to go.
 
     `primary_given_up_at_ms` is set while the primary's node is sick and a guarantor's is not. Its server may still
-    confirm small commits, but clients on other nodes cannot rely on it.
+    confirm small commits, but clients on other nodes cannot rely on it. `has_witness` means that a witness stands in
+    for a third server.
     """
 
     reports: Reports
@@ -35,6 +36,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     primary_given_up_at_ms: WallMs | None = None
     leaving: frozenset[NodeId] = frozenset()
     prefers_availability: bool = False
+    has_witness: bool = False
 
 
 class _Verdict(enum.Enum):
@@ -172,7 +174,7 @@ def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence
     if primary.version != group.version:
         return group
     if primary.is_confirmed:
-        group = replace(group, guarantors=group.synchronous, is_protected=True)
+        group = replace(group, guarantors=group.synchronous, is_protected=True, alone_since_ms=None)
     streaming = streaming_members(group, evidence.reports)
     wanted = streaming
     for unwanted in (faulty_members(evidence.reports), evidence.leaving):
@@ -182,6 +184,8 @@ def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence
     # If the primary is at fault, it may never hear that it can go on alone, and no standby could take over any more.
     may_go_alone = evidence.prefers_availability and not _outvotes_primary(group, evidence)
     if not wanted and may_go_alone and not group.is_asynchronous:
+        if evidence.has_witness:
+            group = replace(group, alone_since_ms=group.alone_since_ms or evidence.now_ms)
         return _go_alone(group)
     if group.is_asynchronous and not evidence.prefers_availability:
         return _revised(group, is_asynchronous=False)

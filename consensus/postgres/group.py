@@ -54,6 +54,8 @@ class PostgresGroup(
     """When the phase began or, while serving, when the primary stopped responding."""
     lost_versions: tuple[int, int] = (0, 0)
     """The range of versions that a forced quorum recovery may have discarded."""
+    alone_since_ms: WallMs | None = None
+    """Beside a witness (schema 6), when the primary began to acknowledge commits that are still on no standby."""
 
     def __repr__(self) -> str:
         return f"PostgresGroup({self.id}, {self.phase.value} on {self.primary}, version {self.version})"

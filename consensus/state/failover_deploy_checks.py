@@ -3,8 +3,9 @@
 from collections.abc import Collection, Sequence
 
 from consensus.state.cluster import ClusterState
-from consensus.state.postgres_deploy_checks import machine_of
 from consensus.state.replicated_data.lookup import failover_group_of
+from consensus.state.witnesses import server_count
+from orca.model.failover_view import HISTORY_SETTING
 from orca.model.ids import ServiceId, display_name
 from orca.model.job_derivation import is_run
 from orca.model.spec import ServiceSpec
@@ -46,9 +47,10 @@ def pooled_database_conflict(state: ClusterState, spec: ServiceSpec) -> str:
 def _single_host_conflict(state: ClusterState, spec: ServiceSpec) -> str:
     """A project that has a group can still be deployed, for example to repair it after its other hosts are gone."""
     is_strict = spec.failover is not None and spec.failover.needs_standby
-    if not is_strict or spec.project in state.failover or len(set(map(machine_of, state.nodes.values()))) >= 2:
+    if not is_strict or spec.project in state.failover or server_count(state) >= 2:
         return ""
     return (
-        f"{spec.project}: with `failover`, modifying requests would wait for a standby, but the cluster has one host; "
-        'add one, or set `prefer` to "availability", which accepts writes that have no second copy'
+        f"{spec.project}: with `failover`, modifying requests would wait for a standby, but the cluster has one host "
+        f"for data. Until it has two servers and a witness, or three servers, use {HISTORY_SETTING} and "
+        "`orca backup repository`: you can then restore an earlier moment, or a lost server"
     )

@@ -6,6 +6,7 @@ from typing import Any, Final
 from msgspec import field
 from msgspec.structs import replace
 
+from consensus.single_copy import may_go_alone
 from consensus.state.records import Record
 from consensus.state.transfer_records import VolumeRef
 from orca.model.failover import FailoverSpec, SnapshotId, WriteHold
@@ -80,7 +81,8 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     volumes lasts until its `deletion` can no longer be undone.
 
     Since schema 6, `stalled_since_ms` is when the project stopped working on an owner that seems healthy. It
-    `is_on_trial` from a move for that reason until it has worked.
+    `is_on_trial` from a move for that reason until it has worked. Beside a witness, `alone_since_ms` is when the
+    owner began to confirm writes that are still on no other node.
     """
 
     id: str
@@ -111,6 +113,7 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     deletion: Deletion | None = None
     stalled_since_ms: WallMs | None = None
     is_on_trial: bool = False
+    alone_since_ms: WallMs | None = None
 
     @property
     def volume_ids(self) -> frozenset[str]:
@@ -172,6 +175,10 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
         if not self.volumes or not self.holds_responses:
             return None
         return WriteHold(project=self.project, group=self.id, epoch=self.epoch, timeout_s=self.settings.hold_timeout_s)
+
+    def needs_standby(self, *, has_witness: bool) -> bool:
+        """Return whether writes are not confirmed while no standby follows."""
+        return self.holds_responses and not may_go_alone(self.settings, self.alone_since_ms, has_witness=has_witness)
 
     def recent_deletion(self, now_ms: WallMs) -> Deletion | None:
         """Return the removal of volumes that the history can still undo, if there is one."""

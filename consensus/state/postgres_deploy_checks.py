@@ -5,9 +5,10 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from consensus.state.cluster import ClusterState
-from consensus.state.records import NodeRecord, ServiceRecord
+from consensus.state.records import ServiceRecord
 from consensus.state.replicated_data.lookup import replicating_service
 from consensus.state.transfer_queries import active_moves, standbys_of
+from consensus.state.witnesses import server_count
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import ServiceId, display_name
 from orca.model.image_pin import image_of
@@ -25,12 +26,6 @@ def is_turning_on(record: ServiceRecord) -> bool:
     if record.spec.postgres is None or record.rollout.state is RolloutState.COMPLETED:
         return False
     return record.base is not None and record.base.spec.postgres is None
-
-
-def machine_of(node: NodeRecord) -> str:
-    """Return what the nodes on one host have in common. They share its disk and its fate."""
-    host = node.addresses.mesh.rpartition(":")[0].strip("[]")
-    return "localhost" if host.startswith("127.") or host == "::1" else host or node.id
 
 
 def deploy_conflict(state: ClusterState, specs: Sequence[ServiceSpec], leaving: Collection[ServiceId]) -> str:
@@ -57,7 +52,7 @@ def _own_conflict(state: ClusterState, spec: ServiceSpec, volumes: Sequence[str]
     if not volumes:
         return "a replicated database needs a volume"
     is_strict = spec.postgres is not None and spec.postgres.prefer is Priority.DURABILITY
-    if is_strict and len(set(map(machine_of, state.nodes.values()))) < 2 and spec.id not in state.postgres:
+    if is_strict and server_count(state) < 2 and spec.id not in state.postgres:
         return 'writes would wait for a standby, but the cluster has one host; add one, or set prefer = "availability"'
     if standbys_of(state, volumes):
         return (

@@ -322,6 +322,7 @@ class NodeRecord(Record, frozen=True, kw_only=True):
     empty until reported. Only the listed `certificates` are valid, even if the cluster CA signed others. `labels` are
     set by operators, in addition to those in the node's configuration. `schema` is the latest that its release
     supports. `subnets` are the parts of the cluster network that are routed to it, through `tunnel` if it has one.
+    Since schema 6, a node that `is_witness` votes and does nothing else.
     """
 
     id: NodeId
@@ -339,6 +340,7 @@ class NodeRecord(Record, frozen=True, kw_only=True):
     release: str = ""
     subnets: tuple[str, ...] = ()
     tunnel: TunnelEndpoint | None = None
+    is_witness: bool = False
 
 
 class RevokedNode(Record, frozen=True, kw_only=True):

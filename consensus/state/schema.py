@@ -32,7 +32,7 @@ from orca.errors import NotAvailableError
 from orca.model.failover import DEFAULT_SNAPSHOT_EVERY_S
 from orca.model.ids import NodeId
 from orca.model.image_pin import pin_of
-from orca.model.options_for_older_nodes import without_file_owners
+from orca.model.options_for_older_nodes import without_file_owners, without_strictness
 from orca.model.spec import ContainerImage, ServiceSpec, struct_fields, without_lifecycle_options, without_wasm_options
 from orca.model.storage import without_storage_options
 
@@ -40,8 +40,10 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 """Cron forms that a leader of schema 1 would store but never run: two shorthands, and ranges that end on Sunday."""
 
 
-def schema_of_spec(spec: ServiceSpec) -> int:
+def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each gate
     """Return the oldest schema that has every field that `spec` uses."""
+    if without_strictness(spec) is not spec:
+        return SchemaGate.WITNESSES
     if spec.holds_calls or spec.is_tunnel or spec.ingress.tunnel is not None:
         return SchemaGate.HELD_CALLS
     if spec.relayed_ports or spec.has_append_only_file or spec.ingress.unheld_ports:

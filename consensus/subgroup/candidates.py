@@ -32,6 +32,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     `is_silent`: it is alive in gossip but does not respond to the leader, so it counts as dead.
     `is_dialable`: False if peers cannot connect to it. It then counts like a worker, unless it is already a voter.
     `is_fit`: False if it was recently an unresponsive member, which bars it for a while.
+    `is_witness`: it only votes, and should not stay the leader. `may_lead`: False while it stops or has failed links.
     """
 
     node: NodeId
@@ -49,6 +50,8 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     is_fit: bool = True
     is_dialable: bool = True
     learner_for_s: float = 0.0
+    is_witness: bool = False
+    may_lead: bool = True
 
 
 def zones_of(peers: Iterable[Peer]) -> Counter[str]:

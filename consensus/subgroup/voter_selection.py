@@ -41,7 +41,7 @@ class ChangeKind(enum.Enum):
     PROMOTE = "promote"
     REMOVE = "remove"
     HAND_OVER = "hand_over"
-    """Transfer leadership to the named node, so that this leader can be removed."""
+    """Transfer leadership to the named node, so that this leader can be removed, or because it is a witness."""
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,7 +84,7 @@ class _VoterSelector:
 
     def make(self) -> Change | None:
         """Return the change from the first rule that applies."""
-        rules = (self._drop_learner, self._promote, self._shrink, self._fill, self._spread)
+        rules = (self._drop_learner, self._promote, self._shrink, self._fill, self._spread, self._relieve_witness)
         return next((change for rule in rules if (change := rule()) is not None), None)
 
     def _must_go(self, peer: Peer) -> bool:
@@ -148,11 +148,17 @@ class _VoterSelector:
         return bool(self._others or self._learners)
 
     def _least_suitable(self) -> Peer:
-        """Return the voter to remove: dead first, then from the most crowded zone, then the youngest; leader last."""
+        """Return the voter to remove: dead first, then a witness, then by zone and age; otherwise the leader last."""
 
-        def cost(peer: Peer) -> tuple[bool, bool, tuple[int, int, int, str]]:
+        def cost(peer: Peer) -> tuple[bool, bool, bool, tuple[int, int, int, str]]:
             rest = zones_of(other for other in self._lasting if other.node != peer.node)
-            return (not peer.is_alive, peer.node != self._leader, suitability(peer, rest))
+            # A sole voter always leads. Among several, a witness is as good as any.
+            return (
+                not peer.is_alive,
+                peer.is_witness and self._target == 1,
+                peer.node != self._leader,
+                suitability(peer, rest),
+            )
 
         return max(self._lasting, key=cost)
 
@@ -211,6 +217,17 @@ class _VoterSelector:
         goes, comes = swap
         reason = f"zone {comes.zone!r} has no voter, and {goes.zone!r} has several"
         return Change(kind=ChangeKind.ADD_LEARNER, node=comes.node, reason=reason)
+
+    def _relieve_witness(self) -> Change | None:
+        """Rule 8. A witness may be small or far away, and the leader runs the scheduler."""
+        if not any(peer.is_witness and peer.node == self._leader for peer in self._voters):
+            return None
+        servers = [peer for peer in self._lasting if not peer.is_witness and peer.may_lead]
+        ready = [peer for peer in servers if peer.is_alive and peer.is_fit and peer.has_caught_up]
+        if not ready:
+            return None
+        heir = min(ready, key=self._transferee_key)
+        return Change(kind=ChangeKind.HAND_OVER, node=heir.node, reason="the leader is a witness")
 
     def _selection_reason(self, peer: Peer) -> str:
         parts = []

@@ -31,7 +31,7 @@ def rival_projects(state: ClusterState, observed: ObservedState) -> set[ProjectN
             for port in published_ports(spec):
                 publishers[port].add(spec.project)
 
-    nodes = observed.nodes.values()
+    nodes = [facts for facts in observed.nodes.values() if not facts.is_witness]
     if any(total.memory_bytes > node.memory_bytes or total.cpu_milli > node.cpu_milli for node in nodes):
         rivals |= reserving
     return rivals.union(*(projects for projects in publishers.values() if len(projects) > 1))

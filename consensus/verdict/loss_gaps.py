@@ -20,6 +20,7 @@ from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import host_tie
 from consensus.state.volume_queries import data_nodes
+from consensus.state.witnesses import relies_on_witness
 from consensus.verdict.inputs import rival_projects
 from orca.model.failover import CopyFault
 from orca.model.ids import NodeId, ProjectName
@@ -81,7 +82,7 @@ class _Loss:
         if group is None or group.owner not in self._after.places.sites:
             yield ProtectionGap(kind=GapKind.STANDBY, problem="no standby is ready to take over")
             return
-        if group.settings.needs_standby and not self._has_standby(group):
+        if group.needs_standby(has_witness=relies_on_witness(self._before)) and not self._has_standby(group):
             yield self._spare_node_gap(project, group)
 
         down = [spec for spec in project.specs if self._stays_down(self._before.services[spec.id], group)]
@@ -159,5 +160,9 @@ class _Loss:
         obstacles = standby_obstacles(self._after, project, (group.owner,), group.claimed_ids)
         sites = self._after.places.sites
         reasons = describe_nodes((sites[node], reason or "its copy has a fault") for node, reason in obstacles.items())
+        fix = f"{_NODE_FIX}; a node that should only vote can be made a witness with `--witness`"
+        if relies_on_witness(self._before):
+            reasons = "it has `prefer: durability`"
+            fix = "remove that setting, or add a third server"
         problem = f"only two nodes can have its data, so it accepts no writes while one is down ({reasons})"
-        return ProtectionGap(kind=GapKind.SPARE_NODE, problem=problem, fix=_NODE_FIX)
+        return ProtectionGap(kind=GapKind.SPARE_NODE, problem=problem, fix=fix)

@@ -32,6 +32,7 @@ from node.app_data.restore_setup import Restores
 from node.cluster.pki.setup import StartupTrust
 from node.cluster.session_lookup import session_lookup_feature
 from node.cluster.setup import ClusterServices
+from node.cluster.witness_role import starts_as_witness
 from node.core.clock_and_ids import SystemIds
 from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
@@ -76,7 +77,8 @@ class Agent:
         context = self._context = self._build_context(config, directory, log.environment, started.identity)
         clock = context.clock
         self._started_at_ms = clock.wall()
-        cluster = ClusterServices(context, log, started, own_facts(context.identity, config), stop.set)
+        facts = own_facts(context.identity, config, is_witness=starts_as_witness(directory.path))
+        cluster = ClusterServices(context, log, started, facts, stop.set)
         self._cluster: ClusterServices = cluster
         egress = self._egress = Egress(config, lambda: cluster.replica.state)
         proxy = self._proxy = make_proxy(config, context.data_path, clock, context.rng())

@@ -18,6 +18,7 @@ from node.agent.host_address import HostAddress
 from node.agent.reload import finish_connections_in_child, reap_predecessors, reexec
 from node.agent.systemd_notify import notifier
 from node.cluster.pki.setup import StartupTrust
+from node.cluster.witness_role import prepare_role
 from node.core.clock_and_ids import SystemClock, SystemIds
 from node.core.logging import configure_logging
 from node.proxy.transport.listening_sockets import close_unused_sockets
@@ -87,6 +88,8 @@ async def join_node(config: NodeConfig, join: JoinOptions) -> None:
         Environment.open(directory, map_bytes_max=config.store.map_bytes_max) as environment,
     ):
         name = config.name or socket.gethostname()
+        if read_identity(environment) is None:
+            prepare_role(config, directory.path, is_new=True)
         await join_cluster(config, join, environment, SystemClock(), SystemIds(), name)
 
 
@@ -169,6 +172,7 @@ async def serve_node(
     ):
         clock, ids = SystemClock(), SystemIds()
         name = config.name or socket.gethostname()
+        config = prepare_role(config, directory.path, is_new=read_identity(environment) is None)
         # A reload repeats the command line, whose join token has usually expired by then.
         if join is not None and not (socket_handoff().is_reload and read_identity(environment) is not None):
             from node.cluster.pki.join_client import join_cluster

@@ -12,14 +12,14 @@ from node.store.node_identity import Identity
 from orca.build_commit import commit
 from orca.config import NodeConfig
 from orca.model.core_api_view import NodeView
-from orca.model.node import NodeFacts
+from orca.model.node import WITNESS_REFUSAL, NodeFacts
 from orca.model.units import Bytes, MilliCpu
 from orca.version import VERSION
 
 _log = structlog.get_logger("orca.node")
 
 
-def own_facts(identity: Identity, config: NodeConfig) -> NodeFacts:
+def own_facts(identity: Identity, config: NodeConfig, *, is_witness: bool = False) -> NodeFacts:
     """Return the facts that this node publishes to its peers."""
     return NodeFacts(
         id=identity.node,
@@ -32,6 +32,9 @@ def own_facts(identity: Identity, config: NodeConfig) -> NodeFacts:
         labels=config.labels,
         owner_uid=os.getuid(),
         owner_name=psutil.Process().username(),
+        is_witness=is_witness,
+        accepts_work=not is_witness,
+        refusal=WITNESS_REFUSAL if is_witness else "",
     )
 
 

@@ -20,6 +20,7 @@ from orca.model.ingress import IngressSpec
 from orca.model.job_derivation import job_of
 from orca.model.open_enum import OpenEnum, is_known
 from orca.model.options_for_older_nodes import for_released_client
+from orca.model.postgres import PostgresSpec
 from orca.model.remedy import RemediesReply, RemedyAction
 from orca.model.rollout_settings import DeploySpec
 from orca.model.route_rules import RouteRules
@@ -74,6 +75,8 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
     (0, 5): {
         ServiceSpec: "holds_calls is_tunnel",
         IngressSpec: "tunnel",
+        FailoverSpec: "is_strict",
+        PostgresSpec: "is_strict",
     },
 }
 ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {

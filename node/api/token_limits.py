@@ -121,7 +121,7 @@ LIMITS: Final = (
             JobSpec: "command service",
             ScheduleSpec: "cron time_zone missed overlap timeout_s",
             SingletonSpec: "lease_s",
-            PostgresSpec: "standbys prefer rebuild_after_s",
+            PostgresSpec: "standbys prefer is_strict rebuild_after_s",
             SavingSpec: "before",
         },
     ),
@@ -153,7 +153,8 @@ LIMITS: Final = (
         "them fail over",
         fields={
             ServiceSpec: "failover has_append_only_file holds_calls is_tunnel",
-            FailoverSpec: "standbys prefer hold_timeout_s snapshot_every_s rebuild_after_s verify_every_s history",
+            FailoverSpec: "standbys prefer is_strict hold_timeout_s snapshot_every_s rebuild_after_s "
+            "verify_every_s history",
             HistorySpec: "keep_s bytes_max",
             MountSpec: "target kind source read_only shared is_data must_exist options",
             MountOptions: "no_copy selinux tmpfs",

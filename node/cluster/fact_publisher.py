@@ -12,7 +12,7 @@ from node.core.observed_state_watch import WatchedObservedTable
 from node.store.event_recorder import EventRecorder
 from orca.model.event import EventKind, Severity
 from orca.model.gpu import GpuFacts
-from orca.model.node import NodeFacts, RuntimeState
+from orca.model.node import WITNESS_REFUSAL, NodeFacts, RuntimeState
 from orca.model.spec import RuntimeKind
 
 _log = structlog.get_logger("orca.node")
@@ -73,12 +73,18 @@ class LocalNode:
             _log.warning("this node takes no vote and no new replicas", reason=problem, fix=DIAL_FIX)
         self._update_acceptance(dial_problem=problem)
 
-    def _update_acceptance(self, **problems: str) -> None:
+    def set_witness(self, *, is_witness: bool, problem: str) -> None:
+        """Publish whether this node only votes, and what keeps the cluster from counting on that."""
+        if (is_witness, problem) != (self.facts.is_witness, self.facts.witness_problem):
+            self._update_acceptance(is_witness=is_witness, witness_problem=problem)
+
+    def _update_acceptance(self, **problems: Any) -> None:
         facts = msgspec.structs.replace(self.facts, **problems)
         refusals = (
             self._removal,
             facts.store_problem and f"its store rejects writes: {facts.store_problem}",
             facts.dial_problem and f"{facts.dial_problem}; {DIAL_FIX}",
+            WITNESS_REFUSAL if facts.is_witness else "",
         )
         refusal = next(filter(None, refusals), "")
         self.update(accepts_work=not refusal, refusal=refusal, **problems)

@@ -1,4 +1,4 @@
-"""Register this node's name, release and addresses in the cluster state."""
+"""Register this node's name, release, role and addresses in the cluster state."""
 
 import os
 from collections.abc import Callable
@@ -28,7 +28,8 @@ async def register_node(replica: ReplicaDriver, introduction: Callable[[], Admit
         wanted = introduction()
         known = replica.state.nodes.get(wanted.node)
         told = (wanted.name, wanted.schema, wanted.release, wanted.addresses)
-        if known is not None and (known.name, known.schema, known.release, known.addresses) == told:
+        has_role = known is not None and wanted.is_witness in {None, known.is_witness}
+        if known is not None and has_role and (known.name, known.schema, known.release, known.addresses) == told:
             return
         try:
             if known is not None and not (trial_file and await trio.Path(trial_file).exists()):

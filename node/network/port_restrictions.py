@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.service_table import has_host_ports
+from consensus.state.witnesses import witnesses
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
 from node.mesh.driver import Mesh
@@ -166,11 +167,13 @@ class PortRestrictions:
             numbers = tuple(sorted({port.relay.listen for port in ports}))
             self._known = self._known.pruned(state.nodes, numbers, state.revision)
 
-            for version in {port.version for port in ports}:
+            # A witness serves no port, but still passes on what the other nodes have said.
+            served = [] if self._node in witnesses(state) else ports
+            for version in {port.version for port in served}:
                 await self._read_own_rules(version, numbers)
             if ports:
                 await self._exchange()
-            await self._decide(ports)
+            await self._decide(served)
             await self._save()
 
     async def _read_own_rules(self, version: int, ports: tuple[int, ...]) -> None:
@@ -261,12 +264,13 @@ class PortRestrictions:
             self._saved = known
 
     async def _review(self, ports: Sequence[ServedPort], version: int) -> dict[NodeId, list[ClosedPort]]:
-        responses = await self.rpc.call_all(self._state().nodes, _Request(self._known, version))
+        servers = [node for node, record in self._state().nodes.items() if not record.is_witness]
+        responses = await self.rpc.call_all(servers, _Request(self._known, version))
         filters = {node: response.rules for node, response in responses.items() if response.rules is not None}
         self._check_hosts_responded([port for port in ports if port.is_container], filters)
 
         # A node that does not respond will serve the port too, so it counts as one without any rule.
-        for node in self._state().nodes:
+        for node in servers:
             filters.setdefault(node, without_rules(f"{self._name(node)} (rules unknown)"))
         try:
             return await trio.to_thread.run_sync(review_new_ports, ports, filters, version)
@@ -281,7 +285,7 @@ class PortRestrictions:
         state = self._state()
         for port in ports:
             for allocation in state.allocation_table.of_service(port.service).values():
-                if allocation.node in state.nodes and allocation.node not in filters:
+                if allocation.node in state.nodes and allocation.node not in (*filters, *witnesses(state)):
                     raise NotAvailableError(
                         f"cannot tell whether {self._name(allocation.node)} restricts port {port.relay.listen} of "
                         f"{display_name(port.service)}, because it did not report its firewall rules",

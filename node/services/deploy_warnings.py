@@ -1,17 +1,23 @@
 """Warn about services that a deploy or removal leaves behind, and networks that a deploy does not define. No I/O."""
 
 from collections.abc import Collection, Iterator, Sequence
+from typing import Final
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.handlers.deploy_order import subjects_of
 from consensus.state.handlers.services import pruned_by
 from consensus.state.releases import follower_targets
+from consensus.state.witnesses import relies_on_witness, witnesses
 from orca.model.connectivity import definition_of, network_id
 from orca.model.core_api_view import DeployRequest
+from orca.model.failover import FailoverSpec
 from orca.model.ids import DEFAULT_PROJECT, ProjectName, SpecRevision, display_name
 from orca.model.job_derivation import is_run
+from orca.model.postgres import PostgresSpec, Priority
 from orca.model.removal import RemovalRequest
 from orca.model.spec import ServiceSpec
+
+_WITNESS_ADVICE: Final = "A small third host is enough: `orca nodes add HOST --witness`"
 
 
 def leftover_warnings(state: ClusterState, request: DeployRequest) -> Iterator[str]:
@@ -43,9 +49,10 @@ def protection_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> It
             )
         if spec.postgres is not None:
             yield from _replication_warnings(state, spec)
+            yield from _witness_notes(state, display_name(spec.id), spec.postgres)
         elif spec.id in state.postgres:
             yield f"{display_name(spec.id)} no longer has `postgres`: its standbys are removed, and it cannot fail over"
-        if spec.standby is not None and len(state.nodes) < 2:
+        if spec.standby is not None and len(state.nodes) - len(witnesses(state)) < 2:
             yield f"{display_name(spec.id)} has no standby until the cluster has a second node"
         elif (to := spec.standby and spec.standby.to) and not any(
             to in {one.id, one.name} for one in state.nodes.values()
@@ -64,7 +71,19 @@ def _failover_warnings(state: ClusterState, specs: Sequence[ServiceSpec]) -> Ite
         if before.history.keep_s and not (after and after.history.keep_s):
             yield f"{project} no longer keeps history: its snapshots are deleted, and cannot be restored any more"
     for project in sorted(name for name, one in asking.items() if one.fails_over) if len(state.nodes) == 2 else ():
-        yield f"{project} cannot fail over without a quorum, which takes 3 nodes; the cluster has 2"
+        yield f"{project} cannot fail over without a quorum, which takes 3 nodes; the cluster has 2. {_WITNESS_ADVICE}"
+    for project, settings in sorted(asking.items()):
+        if settings.fails_over:
+            yield from _witness_notes(state, project, settings)
+
+
+def _witness_notes(state: ClusterState, name: str, settings: FailoverSpec | PostgresSpec) -> Iterator[str]:
+    """Say what an unset `prefer` means beside a witness."""
+    if relies_on_witness(state) and settings.prefer is Priority.DURABILITY and not settings.is_strict:
+        yield (
+            f"with two servers and a witness, {name} goes on with one copy while a server is down; "
+            "`prefer: durability` stops its writes instead"
+        )
 
 
 def _replication_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:

@@ -113,7 +113,14 @@ from orca.model.ids import (
 )
 from orca.model.job_derivation import is_run
 from orca.model.node import ClosedPort, NodeFacts
-from orca.model.options_for_older_nodes import OWNERS_PENDING, PLATFORM_PENDING, without_file_owners, without_platform
+from orca.model.options_for_older_nodes import (
+    OWNERS_PENDING,
+    PLATFORM_PENDING,
+    STRICTNESS_PENDING,
+    without_file_owners,
+    without_platform,
+    without_strictness,
+)
 from orca.model.plan_view import FailoverPlan, PlanReply, ServicePlan
 from orca.model.project_view import ActionPlan, ProjectRollbackRequest
 from orca.model.removal import RemovalRequest
@@ -240,6 +247,10 @@ class ServiceOperations:
         if has_platform and await wait_for_schema(self._replica, SchemaGate.ARCHITECTURES):
             request = msgspec.structs.replace(request, specs=tuple(map(without_platform, request.specs)))
             warnings = (*warnings, PLATFORM_PENDING)
+        lenient = tuple(map(without_strictness, request.specs))
+        if lenient != request.specs and await wait_for_schema(self._replica, SchemaGate.WITNESSES):
+            request = msgspec.structs.replace(request, specs=lenient)
+            warnings = (*warnings, STRICTNESS_PENDING)
 
         needed = max(map(schema_of_spec, request.specs), default=1)
         if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
@@ -257,7 +268,7 @@ class ServiceOperations:
 
     def _with_relayed_ports(self, request: DeployRequest, deployer: Deployer) -> DeployRequest:
         state = self._replica.state
-        nodes = self._observed.nodes.values()
+        nodes = [facts for facts in self._observed.nodes.values() if not facts.is_witness]
         specs = (with_relayed_ports(state, nodes, spec, is_confined=bool(deployer.projects)) for spec in request.specs)
         return msgspec.structs.replace(request, specs=tuple(specs))
 
@@ -653,7 +664,10 @@ class ServiceOperations:
     def build(self, tar: AsyncIterator[bytes], request: ImageBuild) -> AbstractAsyncContextManager[AsyncIterator[str]]:
         """Build an image on this node. Raises NotAvailableError without Docker."""
         if self._images.builder is None:
-            raise NotAvailableError("cannot build images: Docker is disabled on this node")
+            raise NotAvailableError(
+                "cannot build images: Docker is disabled on this node",
+                hint="connect to a node that has it; a witness does not",
+            )
         return self._images.builder.build(tar, request)
 
     async def _simple(

@@ -44,7 +44,7 @@ def unknown_members(saved: SavedContext, reply: NodesReply) -> list[MemberView]:
 def updated_nodes(
     saved: SavedContext, used: str, reply: NodesReply, apis: Mapping[str, str], removed: Collection[str]
 ) -> tuple[SavedNode, ...]:
-    """Return the context's nodes after the one at `used` gave `reply`, with that one first.
+    """Return the context's nodes after the one at `used` gave `reply`, with that one first and witnesses last.
 
     `apis` has the advertised API address by node ID. Addresses that the user gave stay ahead of the learned ones.
     """
@@ -57,7 +57,9 @@ def updated_nodes(
             address = _address_of(member, apis.get(member.id or "", ""), parse_address(used))
             if address and address != used:
                 nodes[address] = SavedNode(address=address, id=member.id or "", name=member.name)
-    return tuple(nodes.values())
+    # A witness cannot build images, so it is only the last resort.
+    witnesses = {member.id for member in reply.members if member.is_witness}
+    return tuple(sorted(nodes.values(), key=lambda node: node.id in witnesses))
 
 
 def _address_of(member: MemberView, api: str, used: NodeAddress) -> str:

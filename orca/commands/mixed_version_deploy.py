@@ -12,9 +12,11 @@ from orca.model.options_for_older_nodes import (
     OPTIONS_PENDING,
     OWNERS_PENDING,
     PLATFORM_PENDING,
+    STRICTNESS_PENDING,
     without_file_owners,
     without_newer_options,
     without_platform,
+    without_strictness,
 )
 from orca.model.spec import LIFECYCLE_PENDING, ServiceSpec, without_lifecycle_options
 from orca.model.storage import needs_storage_options, without_storage_options
@@ -40,16 +42,18 @@ async def send_specs(
 
     The `_ESSENTIAL_KEYS` are never left out: NotAvailableError is raised instead.
     """
-    without = tuple(map(without_platform, request.specs))
-    if without != request.specs:
+    for reduce, warning in ((without_strictness, STRICTNESS_PENDING), (without_platform, PLATFORM_PENDING)):
+        without = tuple(map(reduce, request.specs))
+        if without == request.specs:
+            continue
         try:
             return await send(request)
         except (UpgradePendingError, InvalidRequestError) as error:
             if not _is_too_old(error):
                 raise
-        report(SpecWarning(text=PLATFORM_PENDING))
+        report(SpecWarning(text=warning))
         request = replace(request, specs=without)
-        unshipped = tuple(map(without_platform, unshipped))
+        unshipped = tuple(map(reduce, unshipped))
 
     try:
         return await _send_supported(send, request, unshipped, report)

@@ -95,7 +95,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `possible_relays` describes local programs that need no API token, and that might be tunnels or proxies.
     `store_problem`, if set, explains why it cannot store changes, and so cannot vote. `dial_problem`, if set,
     explains why peers cannot connect to it. `address_problem` is set if its host has lost the address that it
-    advertises.
+    advertises. `witness_problem` says why it is not a witness, although its settings ask for that.
     """
 
     node: NodeId
@@ -118,6 +118,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     dial_problem: str = ""
     possible_relays: tuple[str, ...] = ()
     address_problem: str = ""
+    witness_problem: str = ""
 
 
 class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -28,6 +28,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     are sent every `snapshot_every_s`, which needs schema 5. A standby that is unreachable for `rebuild_after_s` is
     rebuilt elsewhere, and the contents of each are compared with the owner's every `verify_every_s`.
     With 0 `standbys`, the project only keeps its `history`, and has a standby only while it moves to that node.
+    `is_strict` (schema 6) means that the user asked for durability, which then also holds beside a witness.
     """
 
     standbys: int = 2
@@ -37,6 +38,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     verify_every_s: float = 86_400.0
     history: HistorySpec = HistorySpec()
     snapshot_every_s: float = DEFAULT_SNAPSHOT_EVERY_S
+    is_strict: bool = False
 
     def __post_init__(self) -> None:
         # msgspec omits only the default object itself. An equal value from a file or a request would be encoded, and
@@ -51,7 +53,7 @@ class FailoverSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     @property
     def needs_standby(self) -> bool:
-        """Whether writes are not confirmed while no standby follows."""
+        """Whether writes are not confirmed while no standby follows, unless a witness changes the default."""
         return self.fails_over and self.prefer is Priority.DURABILITY
 
     @property

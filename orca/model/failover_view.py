@@ -109,6 +109,9 @@ class FailoverView(_View, frozen=True, kw_only=True):
 
     `protection` is the verdict for users. It is None if nothing is meant to fail over, and from a node of 0.3.0.
     `condition` and `remarks` put all that into words, except in a list of volumes.
+
+    `witness_names` are the nodes that stand in for a third server. Beside those, `alone_since_ms` is set while the
+    writes since then are only on the owner.
     """
 
     project: ProjectName
@@ -141,6 +144,8 @@ class FailoverView(_View, frozen=True, kw_only=True):
     protection: Protection | None = None
     condition: Condition | None = None
     remarks: tuple[Remark, ...] = ()
+    witness_names: tuple[str, ...] = ()
+    alone_since_ms: WallMs | None = None
 
     @property
     def members(self) -> tuple[NodeId, ...]:

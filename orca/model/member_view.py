@@ -55,6 +55,7 @@ class MemberView(_View, frozen=True):
     version: str = ""
     tags: dict[str, str] = {}
     availability: NodeAvailability | None = None
+    is_witness: bool = False
 
 
 class NodesReply(_View, frozen=True):

@@ -1,6 +1,7 @@
 """Information that a node publishes about itself."""
 
 import enum
+from typing import Final
 
 import msgspec
 
@@ -10,6 +11,8 @@ from orca.model.ids import NodeId, ProjectName
 from orca.model.ingress_facts import IngressFacts
 from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu
+
+WITNESS_REFUSAL: Final = "is a witness, which only votes"
 
 
 class RuntimeState(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,6 +88,15 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The live nodes with which it cannot exchange data."""
     disk_problem: str = ""
     """Why its containers cannot write outside their volumes."""
+    is_witness: bool = False
+    """It votes and does nothing else."""
+    witness_problem: str = ""
+    """Why the cluster does not count it as a witness, although its settings ask for that."""
+
+    @property
+    def refuses_unexpectedly(self) -> bool:
+        """Whether it accepts no work because of a problem, and not merely because it is a witness."""
+        return not self.accepts_work and self.refusal != WITNESS_REFUSAL
 
 
 class NodeAvailability(enum.Enum):

@@ -15,6 +15,9 @@ OPTIONS_PENDING: Final = (
 )
 OWNERS_PENDING: Final = "until every node is upgraded, uid and gid of secrets and configs are ignored"
 PLATFORM_PENDING: Final = "until every node is upgraded, `platform` does not limit where a service runs"
+STRICTNESS_PENDING: Final = (
+    "for `prefer: durability` to hold beside a witness, deploy again once every node is upgraded"
+)
 _IGNORED: Final = (
     *("tty", "stdin_open", "annotations", "mem_reservation", "cpu_shares", "oom_score_adj"),
     *("log_driver", "log_options"),
@@ -33,6 +36,15 @@ def without_platform(spec: ServiceSpec) -> ServiceSpec:
     if spec.placement.architecture is None:
         return spec
     return replace(spec, placement=replace(spec.placement, architecture=None))
+
+
+def without_strictness(spec: ServiceSpec) -> ServiceSpec:
+    """Remove the mark of an explicit `prefer: durability`. Before state schema 6, that is always the default."""
+    if spec.failover is not None and spec.failover.is_strict:
+        spec = replace(spec, failover=replace(spec.failover, is_strict=False))
+    if spec.postgres is not None and spec.postgres.is_strict:
+        spec = replace(spec, postgres=replace(spec.postgres, is_strict=False))
+    return spec
 
 
 def without_newer_options(spec: ServiceSpec) -> ServiceSpec:

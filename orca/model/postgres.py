@@ -5,6 +5,7 @@ import enum
 import msgspec
 
 from orca.model.ids import NodeId, RequestId
+from orca.model.units import WallMs
 
 
 class Priority(enum.Enum):
@@ -15,11 +16,15 @@ class Priority(enum.Enum):
 
 
 class PostgresSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Runs `standbys` more servers on other nodes. One that is unreachable for `rebuild_after_s` is rebuilt."""
+    """Runs `standbys` more servers on other nodes. One that is unreachable for `rebuild_after_s` is rebuilt.
+
+    `is_strict` (schema 6) means that the user asked for durability, which then also holds beside a witness.
+    """
 
     standbys: int = 2
     prefer: Priority = Priority.DURABILITY
     rebuild_after_s: float = 300.0
+    is_strict: bool = False
 
 
 class PostgresRole(enum.Enum):
@@ -111,7 +116,8 @@ class PostgresMemberView(msgspec.Struct, frozen=True, kw_only=True):
 class PostgresView(msgspec.Struct, frozen=True, kw_only=True):
     """A replicated database. `problem` says why it does not accept writes or cannot fail over.
 
-    `unreplicated` names what a change of primary would lose.
+    `unreplicated` names what a change of primary would lose. Beside a witness, `alone_since_ms` is set while the
+    commits since then are only on the primary.
     """
 
     primary: NodeId
@@ -121,6 +127,7 @@ class PostgresView(msgspec.Struct, frozen=True, kw_only=True):
     can_fail_over: bool
     problem: str = ""
     unreplicated: tuple[str, ...] = ()
+    alone_since_ms: WallMs | None = None
 
 
 class SwitchoverRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

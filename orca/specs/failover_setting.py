@@ -9,6 +9,7 @@ from orca.model.failover import FailoverSpec, HistorySpec
 from orca.model.postgres import Priority
 from orca.model.spec import ServiceSpec
 from orca.specs.error_collector import Fault
+from orca.specs.postgres_setting import read_priority
 from orca.specs.reader_types import note_origins
 from orca.specs.typed_cursor import Item, Section
 from orca.specs.value_checks import between
@@ -49,9 +50,11 @@ def _with_failover(item: Item, inherited: FailoverSpec | None) -> FailoverSpec |
     if not item.is_table:
         return base if item.boolean() else without
     table = Section(item, _KEYS)
+    prefer = read_priority(table)
     return FailoverSpec(
         standbys=table.read("standbys", _read_standbys, base.standbys),
-        prefer=table.read("prefer", lambda one: one.choice({each.value: each for each in Priority}), base.prefer),
+        prefer=prefer or base.prefer,
+        is_strict=base.is_strict if prefer is None else prefer is Priority.DURABILITY,
         hold_timeout_s=table.read("hold_timeout", Item.duration, base.hold_timeout_s),
         snapshot_every_s=table.read("snapshot_every", Item.duration, base.snapshot_every_s),
         rebuild_after_s=table.read("rebuild_after", Item.duration, base.rebuild_after_s),

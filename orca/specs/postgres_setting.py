@@ -30,11 +30,19 @@ def read_postgres(item: Item) -> PostgresSpec | None:
     if not item.is_table:
         return default if item.boolean() else None
     table = Section(item, ("standbys", "prefer", "rebuild_after"))
+    prefer = read_priority(table)
     return PostgresSpec(
         standbys=table.read("standbys", Item.integer, default.standbys),
-        prefer=table.read("prefer", lambda one: one.choice({each.value: each for each in Priority}), default.prefer),
+        prefer=prefer or default.prefer,
+        is_strict=prefer is Priority.DURABILITY,
         rebuild_after_s=table.read("rebuild_after", Item.duration, default.rebuild_after_s),
     )
+
+
+def read_priority(table: Section) -> Priority | None:
+    """Read `prefer`; None if it is not set."""
+    item = table.get("prefer")
+    return None if item is None else item.choice({priority.value: priority for priority in Priority})
 
 
 def find_postgres_faults(spec: ServiceSpec) -> Iterator[Fault]:

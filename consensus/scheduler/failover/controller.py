@@ -41,6 +41,7 @@ from consensus.state.restore_records import ProjectRestore
 from consensus.state.returning_volumes import earlier_specs, may_return_to_pool, returning_volume
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import allocations_using
+from consensus.state.witnesses import relies_on_witness
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.failover import CopyFault, FailoverSpec
@@ -114,6 +115,7 @@ def gather_evidence(situation: SchedulingContext, project: FailoverProject, grou
         leaving=leaving,
         lacking_room=out_of_order | _poor_owners(situation, project, group, reports, leaving | out_of_order),
         could_move=health.could_move(),
+        has_witness=relies_on_witness(state),
         may_stop=not any(_is_running_job(situation, one) for one in _unfinished(situation, group.owner, volumes)),
     )
 

@@ -17,11 +17,11 @@ from consensus.state.backup_queries import needed_sources
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.host_ties import home_of, host_tie
-from consensus.state.postgres_deploy_checks import machine_of
 from consensus.state.replicated_data.lookup import failover_group_of
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
 from consensus.state.volume_queries import data_nodes
+from consensus.state.witnesses import machine_of, witnesses
 from orca.model.failover import CopyFault
 from orca.model.ids import NodeId
 from orca.model.spec import RuntimeKind
@@ -125,7 +125,8 @@ def adjust_members(
 ) -> FailoverGroup:
     """Add standbys for those that are leaving or gone, and drop one once nothing depends on its data."""
     overdue = {node for node, at_ms in rebuild_times(situation, group, reports) if situation.now_ms >= at_ms}
-    removed = {node for node in group.standbys if node not in situation.state.nodes}
+    servers = situation.state.nodes.keys() - witnesses(situation.state)
+    removed = {node for node in group.standbys if node not in servers}
     going = leaving_members(situation, project, group, reports) | overdue | removed
     if group.has_standby_only_to_move:
         return _adjust_for_move(situation, project, group, going, overdue | removed)
@@ -167,7 +168,7 @@ def _adjust_for_move(
 def standby_obstacles(
     situation: SchedulingContext, project: FailoverProject, members: Collection[NodeId], volumes: Collection[str]
 ) -> dict[NodeId, str]:
-    """Return for each live node other than `members` why it can have no standby of `volumes`; empty if it can."""
+    """Return for each live server other than `members` why it can have no standby of `volumes`; empty if it can."""
     state = situation.state
     machines = {machine_of(state.nodes[node]) for node in members if node in state.nodes}
     barred = {
@@ -175,7 +176,7 @@ def standby_obstacles(
     }
     found, needed = {}, _needed_snapshots(situation, volumes)
     for site in situation.places.fleet.sites:
-        if site.record is not None and site.id not in members:
+        if site.record is not None and site.id not in members and not site.is_witness:
             unavailable = filter(None, (check_availability(spec, site) for spec in project.users(volumes)))
             found[site.id] = (
                 ("is on the same host as another copy" if machine_of(site.record) in machines else "")

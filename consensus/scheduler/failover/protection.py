@@ -81,7 +81,7 @@ def _quorum_gaps(situation: SchedulingContext) -> Iterator[ProtectionGap]:
         return
 
     if len(members) < 3:
-        fix = "add nodes with `orca nodes add` until three can vote"
+        fix = "add nodes with `orca nodes add` until three can vote; the third can be a small one with `--witness`"
     elif broken or undialable:
         fix = f"repair or replace {node_names(state, broken or undialable)}"
     else:

@@ -21,12 +21,14 @@ from consensus.state.backup_queries import describe_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.service_table import asks_for_failover
+from consensus.state.witnesses import witnesses
+from orca.backup_times import format_time
 from orca.model.failover import CopyFault, CopyReport, FailoverSpec, HoldDelay
 from orca.model.failover_view import FailoverStandbyView, FailoverState, FailoverView, TakeoverView
 from orca.model.ids import NodeId, ProjectName
-from orca.model.postgres import Priority
 
 _LAG_MS_MAX: Final = 60_000
+_SECOND_COPY_FIX: Final = "Bring the other server back or add one, and run `orca backup now` meanwhile"
 _FAULTS: Final = {
     CopyFault.FULL: "its pool is nearly full; free some space on its disk",
     CopyFault.DAMAGED: "its copy is damaged",
@@ -112,6 +114,8 @@ class _GroupStatus:
             owner_name=self._name,
             has_owner_failed=self._has_owner_failed(),
             epoch=group.epoch,
+            alone_since_ms=group.alone_since_ms,
+            witness_names=self._witness_names(),
             standbys=standbys,
             volumes=tuple(sorted(group.volume_ids)),
             can_fail_over=bool(group.volumes) and not view.is_history_only and can_fail_over(group, self._reports),
@@ -137,6 +141,10 @@ class _GroupStatus:
                 failed_at_ms=last.failed_at_ms,
             ),
         )
+
+    def _witness_names(self) -> tuple[str, ...]:
+        state = self._situation.state
+        return tuple(state.nodes[node].name for node in witnesses(state)) if self._evidence.has_witness else ()
 
     def _is_ending(self) -> bool:
         return bool(self._project.specs) and self._project.settings is None
@@ -188,7 +196,17 @@ class _GroupStatus:
             return FailoverState.DOWN, f"responses to modifying requests cannot be confirmed: {self._why_unconfirmed()}"
         if can_fail_over(group, self._reports):
             return FailoverState.PROTECTED, ""
+        return self._without_protection()
+
+    def _without_protection(self) -> tuple[FailoverState, str]:
+        group = self._group
         trouble = self._standby_trouble()
+        if group.alone_since_ms is not None:
+            since = f"since {format_time(group.alone_since_ms)} its writes are only on {self._name}"
+            if not trouble:
+                return FailoverState.UNPROTECTED, f"{since}; a standby is catching up"
+            return FailoverState.UNPROTECTED, f"{since} ({trouble}). {_SECOND_COPY_FIX}"
+
         if not (group.is_protected or group.takeover or trouble):
             return FailoverState.PREPARING, ""
         reason = self._lacking_proof() if group.is_protected or not trouble else trouble
@@ -225,11 +243,13 @@ class _GroupStatus:
         text = f"no standby follows the owner {self._name}"
         if trouble := self._standby_trouble():
             text += f" ({trouble})"
-        if self._group.settings.prefer is Priority.DURABILITY and not self._following:
+        if self._group.needs_standby(has_witness=self._evidence.has_witness) and not self._following:
             text += ". To go on without one, and so without protection, deploy `failover: {prefer: availability}`"
         return text
 
     def _lacking_proof(self) -> str:
+        if self._group.alone_since_ms is not None:
+            return f"the writes since {format_time(self._group.alone_since_ms)} are on no standby"
         if not self._group.is_protected:
             return "no standby is known to have the latest writes"
         absent = self._names(absent_guarantors(self._group, self._reports), " or ")

@@ -11,7 +11,7 @@ from consensus.scheduler.placement.node_snapshot import NODE_REPLICAS_MAX, NodeS
 from orca.model.connectivity import options_of
 from orca.model.gpu import GpuRequest
 from orca.model.ids import NodeId, ServiceId, service_id
-from orca.model.node import NodeFacts
+from orca.model.node import WITNESS_REFUSAL, NodeFacts
 from orca.model.placement_constraint import attribute_of, parse_constraint, shown_attribute
 from orca.model.replication import replicates_itself
 from orca.model.spec import Protocol, ServiceSpec
@@ -135,7 +135,8 @@ def check_current_usage(spec: ServiceSpec, site: NodeSnapshot, usage: Usage) -> 
 def check_static_fit(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility | None:
     """Run the checks that do not depend on what else runs on `site`."""
     return (
-        _check_runtime(spec, site.facts)
+        _check_role(site)
+        or _check_runtime(spec, site.facts)
         or _check_placement(spec, site)
         or _check_constraints(spec, site)
         or _check_architecture(spec, site)
@@ -145,7 +146,7 @@ def check_static_fit(spec: ServiceSpec, site: NodeSnapshot) -> Infeasibility | N
 
 def misplacement(spec: ServiceSpec, site: NodeSnapshot) -> str:
     """Return why an allocation of `spec` no longer belongs on `site`, or an empty string."""
-    found = _check_placement(spec, site) or _check_constraints(spec, site)
+    found = _check_role(site) or _check_placement(spec, site) or _check_constraints(spec, site)
     return "" if found is None else found.reason
 
 
@@ -155,6 +156,10 @@ def patience_ms(refusals: Iterable[Infeasibility]) -> int | None:
     if not outlooks or Outlook.PASSING in outlooks:
         return None
     return max(PATIENCE_MS[one] for one in outlooks)
+
+
+def _check_role(site: NodeSnapshot) -> Infeasibility | None:
+    return Infeasibility(WITNESS_REFUSAL, Outlook.LASTING) if site.is_witness else None
 
 
 def _check_runtime(spec: ServiceSpec, node: NodeFacts) -> Infeasibility | None:

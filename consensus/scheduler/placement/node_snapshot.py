@@ -7,7 +7,7 @@ import msgspec
 
 from consensus.state.records import NodeRecord
 from orca.model.ids import NodeId
-from orca.model.node import NodeAvailability, NodeFacts
+from orca.model.node import WITNESS_REFUSAL, NodeAvailability, NodeFacts
 
 NODE_REPLICAS_MAX: Final = 2500
 """2,000 replicas, and room to update them. Gossip must carry the status of each, and of those that have ended."""
@@ -38,6 +38,11 @@ class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
         return NodeAvailability.ACTIVE if self.record is None else self.record.availability
 
     @property
+    def is_witness(self) -> bool:
+        """Whether the node only votes. While its role changes, either its facts or its record says so first."""
+        return self.facts.is_witness or (self.record is not None and self.record.is_witness)
+
+    @property
     def is_draining(self) -> bool:
         """Whether the node is being drained."""
         return self.availability is NodeAvailability.DRAINING
@@ -45,6 +50,8 @@ class NodeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def ineligible_reason(self) -> str:
         """The reason an operator made the node ineligible for new work; empty if it is eligible."""
+        if self.is_witness:
+            return WITNESS_REFUSAL
         if self.record is None or self.availability is NodeAvailability.ACTIVE:
             return ""
         reason = "" if self.record.drain is None else self.record.drain.reason

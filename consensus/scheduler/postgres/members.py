@@ -11,9 +11,9 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.placement.feasible import AllowedNodes, misplacement
 from consensus.scheduler.placement.rank import choose_nodes
 from consensus.scheduler.placement.relocation_policy import RESTART_GRACE_MS
-from consensus.state.postgres_deploy_checks import machine_of
 from consensus.state.replicated_data.postgres import lost_members
 from consensus.state.volume_groups import owners
+from consensus.state.witnesses import machine_of, witnesses
 from orca.clock_rng_ids import IdSource
 from orca.model.ids import NodeId, ServiceId
 from orca.model.job_derivation import is_run
@@ -52,6 +52,7 @@ def adjust_members(
     overdue = {node for node, at_ms in rebuild_times(situation, spec, group, reports) if situation.now_ms >= at_ms}
     staying = group.members.keys() - leaving_members(situation, spec, group, reports) - overdue
     dropped = lost_members(situation.state, group) & standbys
+    dropped |= standbys.intersection(witnesses(situation.state)) - set(group.guarantors.values())
     if len(staying & (streaming | {group.primary})) >= spec.instances:
         dropped |= standbys - staying - set(group.guarantors.values())
     if dropped:

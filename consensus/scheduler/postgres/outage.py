@@ -9,9 +9,11 @@ from consensus.postgres.health import reports_of, unreplicated
 from consensus.scheduler.data_controller import REPAIR_FIX, NodeLoss, WriteOutage
 from consensus.scheduler.placement.feasible import check_node
 from consensus.scheduler.postgres.members import URGENT_REBUILD_MS
+from consensus.single_copy import may_go_alone
 from consensus.state.replicated_data.postgres_status import describe_problem
+from consensus.state.witnesses import relies_on_witness
 from orca.model.ids import NodeId
-from orca.model.postgres import PostgresSpec, Priority
+from orca.model.postgres import PostgresSpec
 from orca.model.spec import ServiceSpec
 
 PROMOTION_S: Final = 3.0
@@ -56,8 +58,11 @@ def _failover_s(loss: NodeLoss, spec: ServiceSpec) -> float:
 def _without_standby(loss: NodeLoss, spec: ServiceSpec, group: PostgresGroup) -> WriteOutage:
     settings, fleet = spec.postgres or PostgresSpec(), loss.fleet
     fix = "set `postgres: {standbys: 2}`" if settings.standbys < 2 else REPAIR_FIX
-    if loss.keeps_quorum and settings.prefer is Priority.AVAILABILITY:
-        return WriteOutage(_failover_s(loss, spec), "the remaining server then goes on alone", fix)
+    has_witness = relies_on_witness(loss.state)
+    if loss.keeps_quorum and may_go_alone(settings, group.alone_since_ms, has_witness=has_witness):
+        return WriteOutage(
+            _failover_s(loss, spec), "the remaining server then goes on alone", "" if has_witness else fix
+        )
     # The scheduler adds a member only under a serving primary, which a forecast cannot promote.
     free = {site.id for site in fleet.sites if check_node(spec, site, fleet.usage(site.id)) is None}
     free = (free | loss.replanned.postgres.get(spec.id, group).members.keys()) - group.members.keys()

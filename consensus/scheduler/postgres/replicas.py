@@ -18,17 +18,19 @@ from consensus.scheduler.postgres.members import (
 from consensus.scheduler.reconciliation.allocation_health import is_healthy, is_terminal, next_healthy_at
 from consensus.scheduler.reconciliation.dependencies import pending_prerequisite, unmet_dependency
 from consensus.scheduler.reconciliation.reconcile import ReconcileResult, reconcile
+from consensus.single_copy import may_go_alone
 from consensus.state.postgres_deploy_checks import is_turning_on
 from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.replicated_data.postgres import lost_members
 from consensus.state.replicated_data.postgres_status import describe_problem
 from consensus.state.transfer_queries import active_moves, barred_nodes, standbys_of
 from consensus.state.volume_queries import describe_losses
+from consensus.state.witnesses import relies_on_witness
 from orca.clock_rng_ids import IdSource
 from orca.model.allocation import Allocation, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId
-from orca.model.postgres import PostgresRole, Priority
+from orca.model.postgres import PostgresRole, PostgresSpec, Priority
 from orca.model.spec import ServiceSpec
 
 
@@ -143,13 +145,16 @@ class _Members:
             return replace(group, seeded=(*group.seeded, *copied))
         primary = self._replicas.get(group.primary)
         is_lost = group.primary in self._lost or bool(primary and situation.places.is_lost(self._record, primary))
+        has_witness = relies_on_witness(situation.state)
+        goes_alone = may_go_alone(self._spec.postgres or PostgresSpec(), group.alone_since_ms, has_witness=has_witness)
         evidence = failover.Evidence(
             reports=self._reports,
             now_ms=situation.now_ms,
             is_primary_lost=is_lost,
             primary_given_up_at_ms=primary_given_up_at_ms(situation, group),
             leaving=self._leaving,
-            prefers_availability=_prefers_availability(self._spec) or self._is_seeding(),
+            prefers_availability=goes_alone or self._is_seeding(),
+            has_witness=has_witness,
         )
         if (advanced := failover.advance(group, evidence)) != group:
             return advanced

@@ -19,6 +19,8 @@ class AdmitNode(CommandStruct, frozen=True, kw_only=True, tag="admit_node"):
     key; each can be set once. `schema` is the latest that its `release` supports.
     """
 
+    fields_since: ClassVar[dict[str, int]] = {"is_witness": 6}
+
     node: NodeId
     name: str
     request_id: RequestId | None = None
@@ -30,6 +32,7 @@ class AdmitNode(CommandStruct, frozen=True, kw_only=True, tag="admit_node"):
     certificate: CertificateRecord | None = None
     schema: int = 0
     release: str = ""
+    is_witness: bool | None = None
 
 
 class RedeemJoinToken(Change, frozen=True, kw_only=True, tag="redeem_join_token"):

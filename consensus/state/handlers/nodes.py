@@ -36,9 +36,11 @@ from consensus.state.handlers.volume_moves import end_transfers
 from consensus.state.handlers.volumes import lose_volumes
 from consensus.state.records import CertificateRecord, DrainRecord, NodeRecord, RevokedNode
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.volume_queries import volumes_on
 from orca.model.allocation import DesiredStatus
 from orca.model.ids import NodeId, StateRevision
 from orca.model.node import NodeAvailability
+from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import WallMs
 
 NODES_MAX: Final = 10_000
@@ -145,10 +147,36 @@ def _admit(state: ClusterState, at: StateRevision, command: AdmitNode) -> Handle
         schema=command.schema or present.schema,
         release=command.release or present.release,
     )
+    if command.is_witness is not None and command.is_witness != record.is_witness:
+        record = _with_role(state, record, is_witness=command.is_witness)
     if record != known:
         state.nodes[record.id] = record
         touch_plans(state, at)
     return NOTHING
+
+
+def witness_obstacle(state: ClusterState, record: NodeRecord) -> str:
+    """Return why a node cannot become a witness now, and what to do; empty if it can or is one."""
+    node = record.id
+    if record.is_witness:
+        return ""
+    if record.role is not NodeRole.MEMBER:
+        return "it joined as a worker, which does not vote; remove it, and join with a member's token"
+
+    counts_for_pool = any(node in {group.owner, *group.guarantors} for group in state.failover.values())
+    counts_for_database = any(node in {group.primary, *group.guarantors.values()} for group in state.postgres.values())
+    if counts_for_pool or counts_for_database or unfinished_replicas(state, node) or volumes_on(state, node):
+        return f"it has replicas or data that no other server has taken; run `orca drain {record.name} --with-volumes`"
+    return ""
+
+
+def _with_role(state: ClusterState, record: NodeRecord, *, is_witness: bool) -> NodeRecord:
+    if not is_witness:
+        return msgspec.structs.replace(record, is_witness=False)
+    if obstacle := witness_obstacle(state, record):
+        raise CommandRejected("conflict", f"{record.name} cannot become a witness: {obstacle}")
+    # The drain has done its job. If it stayed, the node would take no work when it becomes a full node again.
+    return msgspec.structs.replace(record, is_witness=True, availability=NodeAvailability.ACTIVE, drain=None)
 
 
 def _redeem(state: ClusterState, at: StateRevision, command: RedeemJoinToken) -> HandlerResult:

@@ -9,6 +9,7 @@ from consensus.postgres.health import accepts_writes, reports_of
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.interface import MemberGroup, StandbyCopy, StatusOf
 from consensus.state.replicated_data.postgres_status import postgres_view
+from consensus.state.witnesses import copies_wanted
 from orca.model.allocation import Allocation
 from orca.model.core_api_view import ServiceView
 from orca.model.ids import NodeId, ServiceId, display_name
@@ -71,7 +72,8 @@ class PostgresDatabase(MemberGroup):
     def with_status(
         self, view: ServiceView, placed: Iterable[Allocation], status_of: StatusOf, alive: Container[NodeId]
     ) -> ServiceView:
-        """Set the view's `postgres`."""
+        """Set the view's `postgres`, and the number of replicas that this cluster is meant to run."""
+        view = replace(view, replicas=copies_wanted(self._state, view.replicas))
         reports = reports_of(self._group, placed, status_of, alive)
         return replace(view, postgres=postgres_view(self._state, self.service, reports))
 

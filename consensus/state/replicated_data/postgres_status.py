@@ -13,6 +13,7 @@ from consensus.postgres.failover import (
 from consensus.postgres.group import GroupPhase, PostgresGroup
 from consensus.postgres.health import accepts_writes, is_unseen, unreplicated
 from consensus.state.cluster import ClusterState
+from orca.backup_times import format_time
 from orca.model.ids import NodeId, ServiceId, display_name
 from orca.model.postgres import MemberFault, PostgresMemberView, PostgresReport, PostgresRole, PostgresView
 
@@ -115,10 +116,13 @@ def postgres_view(state: ClusterState, service: ServiceId, reports: Reports) -> 
         can_fail_over=can_fail_over(group, reports),
         problem=describe_problem(state, service, reports),
         unreplicated=unreplicated(group, reports),
+        alone_since_ms=group.alone_since_ms,
     )
 
 
 def _lacking_proof(state: ClusterState, group: PostgresGroup, reports: Reports) -> str:
+    if group.alone_since_ms is not None:
+        return f"since {format_time(group.alone_since_ms)} its commits are only on {_names(state, [group.primary])}"
     if not group.is_protected:
         return "no standby is known to have the latest commits"
     absent = _names(state, absent_guarantors(group, reports))

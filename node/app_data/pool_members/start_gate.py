@@ -34,7 +34,8 @@ def must_stop_writers(group: FailoverGroup, standby_silence_s: float, quorum_sil
 
     No confirmed write depends on this. It keeps the project's workers from running on two nodes for long.
     """
-    may_be_replaced = bool(group.guarantors) and group.settings.needs_standby
+    # The entry that lets an owner go on alone also drops its guarantors. Until then, one of them could take over.
+    may_be_replaced = bool(group.guarantors) and group.holds_responses
     return may_be_replaced and min(standby_silence_s, quorum_silence_s) >= ISOLATION_S
 
 

@@ -39,7 +39,9 @@ class GossipEndpoints:
     async def list_nodes(self, call: Call[NoQuery, NoBody]) -> NodesReply:
         membership, nodes = self.membership, self.nodes()
         members = tuple(
-            replace(one, availability=nodes[one.id].availability) if one.id and one.id in nodes else one
+            replace(one, availability=nodes[one.id].availability, is_witness=nodes[one.id].is_witness)
+            if one.id and one.id in nodes
+            else one
             for one in membership.members()
         )
         return NodesReply(observation=self.reader.observation(), members=members, health_score=membership.health_score)

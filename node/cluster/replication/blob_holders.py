@@ -24,9 +24,9 @@ def ranked_holders(state: ClusterState, alive: Iterable[NodeId], project: Projec
         is_leaving = record.availability is not NodeAvailability.ACTIVE
         return is_leaving, record.role is not NodeRole.MEMBER, hashlib.sha256(f"{project} {node}".encode()).digest()
 
-    return sorted(
-        (one for one in alive if one in state.nodes and state.nodes[one].schema >= SchemaGate.BLOB_HOLDERS), key=rank
-    )
+    records = (state.nodes[node] for node in alive if node in state.nodes)
+    able = (record.id for record in records if record.schema >= SchemaGate.BLOB_HOLDERS and not record.is_witness)
+    return sorted(able, key=rank)
 
 
 def held_blobs(state: ClusterState, alive: Iterable[NodeId], node: NodeId) -> list[BlobDigest]:

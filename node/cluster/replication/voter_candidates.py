@@ -77,6 +77,7 @@ def make_peers(  # noqa: PLR0913 - one argument per source of node data
                 has_caught_up=node == own or (one is not None and one.has_caught_up),
                 is_leaving=(sight is not None and sight.state in _LEAVING) or record is None or node in excused,
                 may_vote=may_vote(record),
+                is_witness=record is not None and record.is_witness,
                 is_silent=is_silent,
                 is_fit=node not in unfit,
                 is_dialable=node not in undialable,

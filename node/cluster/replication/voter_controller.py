@@ -6,6 +6,7 @@ from typing import Final
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from consensus.raft import PeerProgress, epoch_number
@@ -98,7 +99,8 @@ class VoterController:
         peers = self._peers()
         change = self._policy.next_change(peers)
         if change is None:
-            return not any(_is_in_transition(peer) for peer in peers)
+            is_witness = any(peer.is_witness and peer.node == self._node for peer in peers)
+            return not is_witness and not any(_is_in_transition(peer) for peer in peers)
         asked = membership_change_of(change)
         if asked is None:
             self._replica.transfer_leadership(change.node)
@@ -126,7 +128,7 @@ class VoterController:
 
     def _peers(self) -> list[Peer]:
         facts = self._facts()
-        return self._policy.peers(
+        peers = self._policy.peers(
             self._replica.state.nodes,
             self._seen(),
             self._replica.raft.membership,
@@ -136,6 +138,16 @@ class VoterController:
             [node for node in self._replica.state.nodes if node not in facts or facts[node].store_problem],
             [node for node, one in facts.items() if one.dial_problem],
         )
+        return [replace(peer, may_lead=self._may_lead(peer.node)) for peer in peers]
+
+    def _may_lead(self, node: NodeId) -> bool:
+        """Return whether `node` could take over now. Raft accepts no change while it waits for one that cannot."""
+        facts = self._facts().get(node)
+        progress = self._progress().get(node)
+        if facts is None or progress is None or self._clock.now() - progress.contact_at > INTERVAL_S:
+            return False
+        is_stopping = facts.ingress is not None and facts.ingress.is_stopping
+        return not (is_stopping or facts.failed_links)
 
     def _store_problem(self, node: NodeId) -> str:
         if node in self._replica.raft.rolled_back():

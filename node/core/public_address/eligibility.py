@@ -32,11 +32,11 @@ class Candidate(NamedTuple):
 
 
 def candidates(state: ClusterState, nodes: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Candidate]:
-    """Return the members among the live `nodes` whose ingress listens."""
+    """Return the members among the live `nodes` whose ingress listens. Clients never go to a witness."""
     found = {}
     for node, record in state.nodes.items():
         facts = nodes[node].ingress if node in nodes else None
-        if facts is None or facts.listen_problem:
+        if facts is None or facts.listen_problem or nodes[node].is_witness:
             continue
         if facts.is_stopping:
             rank = Rank.STOPPING

@@ -61,7 +61,7 @@ def address_findings(state: ClusterState, nodes: Nodes) -> Iterator[Finding]:
         facts = nodes[node].ingress if node in nodes else None
         if facts is not None and not facts.has_dns_extra and record.role is NodeRole.MEMBER:
             yield finding(Severity.WARNING, record.name, "could not update DNS as the leader", EXTRA_FIX)
-        if facts is not None and (problem := facts.listen_problem or facts.route_problem):
+        if facts is not None and not record.is_witness and (problem := facts.listen_problem or facts.route_problem):
             yield finding(Severity.WARNING, record.name, f"is left out of DNS: {problem}", "orca address")
 
 
@@ -104,6 +104,8 @@ def _floating_ips(state: ClusterState, nodes: Nodes) -> Iterator[FloatingIpView]
 def _nodes(state: ClusterState, nodes: Nodes) -> Iterator[PublicNodeView]:
     found, allow_private = candidates(state, nodes), any(one.allow_private for one in state.dns_zones.values())
     for node, record in state.nodes.items():
+        if record.is_witness:
+            continue
         if (one := found.get(node)) is None:
             facts = nodes[node].ingress if node in nodes else None
             yield PublicNodeView(name=record.name, problem="down" if facts is None else facts.listen_problem)

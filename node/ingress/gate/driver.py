@@ -187,7 +187,7 @@ class Gate:
         """Return whether a published port is open for an IP version; None if that is not decided yet."""
         destination = self._table.ports.get(port)
         record = None if destination is None else self._cluster.replica.state.services.get(destination.service)
-        if record is None:
+        if record is None or self._cluster.local_node.facts.is_witness:
             return False
 
         restrictions = self._network.port_restrictions

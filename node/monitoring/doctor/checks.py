@@ -269,6 +269,10 @@ def _node_findings(report: NodeReport) -> Iterator[Finding]:
             mend=f"on {report.name}: free disk space or repair the disk; the node then recovers by itself",
             cause="store",
         )
+    if report.witness_problem:
+        yield Finding(
+            severity=Severity.WARNING, subject=report.name, message="is not a witness yet", mend=report.witness_problem
+        )
     if report.address_problem:
         yield Finding(
             severity=Severity.ERROR,

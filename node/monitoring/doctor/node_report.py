@@ -88,6 +88,7 @@ class ReportBuilder:
             possible_relays=tuple(self._possible_relays),
             address_problem=self._address_problem(),
             dial_problem=facts.dial_problem,
+            witness_problem=facts.witness_problem,
             store_problem=facts.store_problem or _space_problem(self._data_path),
         )
 

@@ -100,9 +100,11 @@ class Tunnels:
 
     async def diagnose(self) -> TunnelReport:
         """Describe the path to each node, after probing the tunnels with full-size packets."""
+        if self._cluster.local_node.facts.is_witness:
+            return TunnelReport()
         device, own = self._device, self._context.identity.node
         undersized = await self._probe_mtu()
-        others = (one for one in self._cluster.replica.state.nodes.values() if one.id != own)
+        others = (one for one in self._cluster.replica.state.nodes.values() if one.id != own and not one.is_witness)
         host, obstacle = self._context.config.gossip.advertise, self._obstacle or Obstacle("")
         paths = describe_paths(host, others, self._plan, device.kind, reachable=self.reachable, undersized=undersized)
         return TunnelReport(paths=tuple(paths), mtu=device.mtu, problem=obstacle.reason, fix=obstacle.fix)
@@ -182,7 +184,8 @@ class Tunnels:
 
     async def _update_kernel(self) -> TunnelEndpoint | None:
         """Return the endpoint to offer to peers."""
-        is_needed = not self._is_removed and bool(self._remote_nodes())
+        is_witness = self._cluster.local_node.facts.is_witness
+        is_needed = not self._is_removed and not is_witness and bool(self._remote_nodes())
         obstacle = (self._device.missing_requirement() or await self._engine_obstacle()) if is_needed else None
         if not is_needed or obstacle:
             self._watch(PeerPlan())
@@ -198,7 +201,7 @@ class Tunnels:
         own, routes = await self._device.endpoint(), await host_routes(except_device=self.interface)
         remote = self._remote_nodes()
         plan = plan_peers(own, remote, routes)
-        await self._device.apply(own, address, plan, [host_of(one) for one in remote])
+        await self._device.apply(own, address, plan, [host_of(one) for one in remote if not one.is_witness])
         self._watch(plan)
         self._report(None)
         return own

@@ -9,9 +9,9 @@ from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.owner_health import TAKEOVER_AFTER_MS
 from consensus.state.failover_records import FailoverGroup
 from consensus.state.replicated_data.lookup import groups_failing_over
+from consensus.state.witnesses import relies_on_witness
 from node.services.node_loss.recovery_time import detection_s, start_s
 from node.services.node_loss.scenario import Scenario
-from orca.model.postgres import Priority
 from orca.model.spec import ServiceSpec
 from orca.model.storage import local_volumes
 
@@ -49,8 +49,10 @@ def _without_standby(
     fix = "give it two standbys: add a node, or raise `failover.standbys`"
     opening = f"{outage.reason}, but " if outage.seconds else ""
     alone_s = max(outage.seconds, detection_s(scenario)) + TAKEOVER_AFTER_MS / 1000
-    if scenario.keeps_quorum and group.settings.prefer is Priority.AVAILABILITY:
-        return WriteOutage(alone_s, f"{opening}modifying requests wait until the owner goes on alone", fix)
+    has_witness = relies_on_witness(scenario.state)
+    if scenario.keeps_quorum and not group.needs_standby(has_witness=has_witness):
+        reason = f"{opening}modifying requests wait until the owner goes on alone"
+        return WriteOutage(alone_s, reason, "" if has_witness else fix)
     fresh = [node for node in after.standbys if node in scenario.remaining]
     if not fresh or not scenario.keeps_quorum:
         return WriteOutage(math.inf, f"{opening}modifying requests fail: no standby is left and none can be added", fix)

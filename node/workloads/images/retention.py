@@ -43,6 +43,7 @@ def holders(state: ClusterState, alive: Mapping[NodeId, NodeFacts], project: Pro
         node
         for node, facts in alive.items()
         if _is_member(state, node)
+        and not facts.is_witness
         and any(one.kind is RuntimeKind.DOCKER and one.is_available for one in facts.runtimes)
     ]
     return sorted(eligible, key=rank)[:HOLDERS]

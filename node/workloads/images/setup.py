@@ -90,7 +90,7 @@ class ImageService:
         self, request: DeployRequest, deployer: Deployer, *, is_plan: bool
     ) -> tuple[DeployRequest, tuple[str, ...]]:
         """Return `request` with pinned specs, and warnings for the user. Raises like `Resolution.run`."""
-        is_mixed = len({facts.architecture for facts in self._alive().values()}) > 1
+        is_mixed = len({facts.architecture for facts in self._alive().values() if not facts.is_witness}) > 1
         resolution = Resolution(
             self._replica, self._lookup, self.peers, request, deployer, is_plan=is_plan, is_mixed=is_mixed
         )

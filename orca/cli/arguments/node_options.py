@@ -46,6 +46,7 @@ NODE_OPTIONS = (
     option("--config", "config_file", metavar="FILE", help="TOML configuration file; flags take precedence."),
     option("--log-format", type=click.Choice(["human", "json"]), help="Log format."),
     option("--no-docker", "without_docker", is_flag=True, help="Disable Docker and run only WebAssembly."),
+    option("--witness", "is_witness", is_flag=True, help="Only vote, so that two servers can fail over."),
 )
 
 
@@ -53,7 +54,7 @@ def node_arguments(values: dict[str, Any]) -> tuple[str, ...]:
     """Return the arguments that set `values`, with absolute paths, so that they mean the same in any directory."""
     arguments: list[str] = []
     for one in NODE_OPTIONS:
-        value = values[str(one.name)]
+        value = values.get(str(one.name))
         if one.is_flag:
             arguments += one.opts[:1] if value else ()
         elif value is not None:
@@ -113,6 +114,8 @@ def apply_node_options(config: "NodeConfig", values: dict[str, Any]) -> "NodeCon
         changes["log_format"] = LogFormat(values["log_format"])
     if values["without_docker"]:
         changes["docker"] = False
+    if values.get("is_witness"):
+        changes["witness"] = True
     try:
         changes["gossip"] = _gossip_section(config.gossip, values)
         return msgspec.structs.replace(config, **changes)

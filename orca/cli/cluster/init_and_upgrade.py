@@ -33,6 +33,7 @@ SETUP_OPTIONS: Final = (
 @subcommand(
     "init",
     argument("hosts", nargs=-1, required=True, metavar="USER@HOST..."),
+    option("--witness", metavar="USER@HOST", help="A small host that only votes, so that two servers can fail over."),
     option("--backup-dir", metavar="DIR", help="Write backup files to this directory; a repository is more complete."),
     option("--backup-every", type=HOURS, help=f"Interval between backup files (default: {_BACKUP_HOURS}h)."),
     option("--restore", metavar="URL", help="Restore the state, images and volumes from this backup repository."),
@@ -55,11 +56,15 @@ SETUP_OPTIONS: Final = (
         "after a failure, to change settings, or to get the context on another machine. "
         f"A drill is saved as the context {_DRILL_CONTEXT}, and does not become the current one."
     ),
-    examples=["orca init root@203.0.113.5 root@203.0.113.6 root@203.0.113.7"],
+    examples=[
+        "orca init root@203.0.113.5 root@203.0.113.6 root@203.0.113.7",
+        "orca init root@203.0.113.5 root@203.0.113.6 --witness root@198.51.100.9",
+    ],
 )
 def init_command(  # noqa: PLR0913, PLR0917 - one for each option
     session: Session,
     hosts: tuple[str, ...],
+    witness: str | None,
     backup_dir: str | None,
     backup_every: float | None,
     config_file: str | None,
@@ -72,11 +77,14 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
 ) -> None:
     """Create a cluster."""
     from orca.cli.servers.cluster_restore import ClusterRestore
-    from orca.cli.servers.commands import AddressOptions, init_cluster, read_settings
+    from orca.cli.servers.commands import HostOptions, init_cluster, read_settings
     from orca.cli.servers.node_settings import merged
+    from orca.client.ssh import parse_destination
     from orca.errors import InvalidRequestError
 
     check_drill_options(is_restore=source["restore"] is not None, is_drill=is_drill, takes_over=takes_over)
+    if witness is not None and parse_destination(witness) in map(parse_destination, hosts):
+        raise InvalidRequestError(f"the witness {witness} is also one of the servers", hint="name it only once")
     changes = read_settings(config_file)
     if backup_dir is not None:
         if not backup_dir.startswith("/"):
@@ -99,8 +107,16 @@ def init_command(  # noqa: PLR0913, PLR0917 - one for each option
         )
     elif any(source.values()):
         raise InvalidRequestError("--at and --recovery-key-file require --restore")
-    addresses = AddressOptions(advertise, public_addresses)
-    init_cluster(session.console, hosts, name, changes, addresses, is_confirmed=is_confirmed, restore=restore)
+    options = HostOptions(advertise, public_addresses, {} if witness is None else {witness: True})
+    init_cluster(
+        session.console,
+        (*hosts, *options.is_witness),
+        name,
+        changes,
+        options,
+        is_confirmed=is_confirmed,
+        restore=restore,
+    )
     if "backup" in changes and not is_drill:
         session.console.note("backups need a recovery key; if you have none yet, run `orca backup key --new`")
     if restore is None:

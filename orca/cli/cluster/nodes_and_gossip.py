@@ -37,12 +37,16 @@ async def _ls(session: Session) -> None:
 @nodes_command.subcommand(
     "add",
     argument("hosts", nargs=-1, required=True, metavar="USER@HOST..."),
+    option("--witness", "is_witness", is_flag=True, help="Make the host a witness, which only votes."),
+    option("--no-witness", "is_full", is_flag=True, help="Make a witness a full node."),
     *SETUP_OPTIONS,
-    examples=["orca nodes add root@203.0.113.8"],
+    examples=["orca nodes add root@203.0.113.8", "orca nodes add root@198.51.100.9 --witness"],
 )
-def _add(
+def _add(  # noqa: PLR0913, PLR0917 - one for each option
     session: Session,
     hosts: tuple[str, ...],
+    is_witness: bool,
+    is_full: bool,
     config_file: str | None,
     advertise: tuple[str, ...],
     public_addresses: tuple[str, ...],
@@ -50,12 +54,18 @@ def _add(
 ) -> None:
     """Set up servers over SSH and join them to the cluster.
 
-    Works like `orca init`, with the settings of a member.
+    Works like `orca init`, with the settings of a member. Name a member to change its settings or its role.
     """
-    from orca.cli.servers.commands import AddressOptions, add_nodes, read_settings
+    from orca.cli.servers.commands import HostOptions, add_nodes, read_settings
+    from orca.errors import InvalidRequestError
 
-    addresses = AddressOptions(advertise, public_addresses)
-    add_nodes(session, hosts, read_settings(config_file), addresses, is_confirmed=is_confirmed)
+    if is_witness and is_full:
+        raise InvalidRequestError("--witness and --no-witness are mutually exclusive")
+    if (is_witness or is_full) and len(hosts) > 1:
+        raise InvalidRequestError("--witness and --no-witness take one host", hint="add the others in another command")
+
+    options = HostOptions(advertise, public_addresses, {hosts[0]: is_witness} if is_witness or is_full else {})
+    add_nodes(session, hosts, read_settings(config_file), options, is_confirmed=is_confirmed)
 
 
 @nodes_command.subcommand(
@@ -185,6 +195,8 @@ def show_nodes(reply: "NodesReply", console: "Console") -> None:
 
 
 def _state_text(member: "MemberView") -> str:
+    if member.is_witness:
+        return f"{member.state.value}, witness"
     if member.availability is None or member.availability.value == "active":
         return member.state.value
     return f"{member.state.value}, {member.availability.value}"

@@ -40,6 +40,7 @@ def summary_line(view: FailoverView, now_ms: int) -> str:
         f"failover {_protection(view).label if view.state.is_settled else view.state.value}",
         view.owner_name and f"owner {view.owner_name}",
         standbys and f"standby{'s' * (len(view.standbys) > 1)} {standbys}",
+        *(f"{name} is a witness" for name in view.witness_names),
         view.change,
         *_snapshot_notes(view),
     )

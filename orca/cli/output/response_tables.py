@@ -289,16 +289,18 @@ def nodes_table(nodes: Sequence["NodeView"], now_ms: int, console: "Console") ->
     rows: list[list[Cell | str]] = []
     for node in nodes:
         runtimes = ", ".join(one.kind.value for one in node.facts.runtimes if one.is_available)
+        is_witness = node.facts.is_witness
+        role = "witness" if is_witness else ""
         rows.append(
             [
                 node.facts.name,
-                Cell("leader", "green") if node.is_leader else "",
+                Cell("leader", "green") if node.is_leader else role,
                 str(node.allocations),
                 format_cpu(node.facts.cpu_milli),
                 format_bytes(node.facts.memory_bytes),
                 gpus_text(node.facts.gpus),
-                runtimes,
-                ", ".join(map(_listener_text, node.ingress)),
+                "" if is_witness else runtimes,
+                "" if is_witness else ", ".join(map(_listener_text, node.ingress)),
                 age(node.started_at_ms, now_ms),
             ]
         )
@@ -310,7 +312,9 @@ def nodes_table(nodes: Sequence["NodeView"], now_ms: int, console: "Console") ->
         notes += [ingress.note for ingress in node.ingress if ingress.note]
         for note in notes:
             console.line(cut(f"! {node.facts.name} {clean(note)}", console.width), "dim")
-        if not node.facts.accepts_work:  # in full: a removed node says here where its data is
+        if node.facts.witness_problem:
+            console.line(clean(f"! {node.facts.name} is not a witness yet: {node.facts.witness_problem}"), "yellow")
+        if node.facts.refuses_unexpectedly:  # in full: a removed node says here where its data is
             for line in wrap(
                 f"! {node.facts.name} is not accepting replicas: {clean(node.facts.refusal)}", console.width
             ):

@@ -109,5 +109,6 @@ def choose_addresses(candidates: Mapping[str, Sequence[str]], failed: Sequence[P
         ),
         hint=f"allow them in the firewalls of the hosts and their provider, for example with `ufw allow from "
         f"{chosen[source]} to any port {number} proto {protocol}` on {target}, or choose other addresses with "
-        "--advertise; then repeat the command",
+        "--advertise; then repeat the command. Hosts behind NAT need a VPN, such as Tailscale or WireGuard, on every "
+        "host; name its network, as in `--advertise 100.64.0.0/10`",
     )

@@ -21,6 +21,8 @@ from orca.config import NodeConfig
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.core_api_view import StatusReply
 from orca.model.member_view import MemberState
+from orca.model.node import NodeAvailability
+from orca.model.placement_and_drain_view import NodeCareReply
 from orca.model.quorum_view import QuorumReply
 from orca.version import VERSION
 
@@ -28,6 +30,11 @@ _ADMIN_GROUP: Final = "orca"
 _TOKEN_S: Final = 600
 _MEMBERS_S: Final = 180.0
 _POLL_S: Final = 0.5
+_WITNESS_NOTES: Final = (
+    "A witness holds the cluster's keys, so trust its host as much as the others.",
+    "With only two servers, a project goes on with one copy while one is down, unless it sets `prefer: durability`.",
+)
+_EARLIER_DEPLOYS_NOTE: Final = "If one was last deployed with that setting before Orca 0.5.0, deploy it again first."
 
 
 class ClusterSetup:
@@ -65,11 +72,10 @@ class ClusterSetup:
         self._names = node_names(states, {host.label: host.survey for host in hosts}, self._members)
         self._settings = {host: self._wanted_settings(host, changes) for host in hosts}
         self._configs = {host: self._config(host) for host in hosts}
-        self._packages = {
-            host: packages_to_install(host.label, host.survey, needs_docker=self._configs[host].docker)
-            for host in self._new
-        }
+        self._converted = [host for host in self._named if self._changes_role(host)]
+        self._packages = {host: self._missing_packages(host) for host in (*self._new, *self._converted)}
         for host in self._named:
+            self._check_role(host)
             if self._is_reconfigured(host) and not (states[host.label].config_file and states[host.label].unit):
                 raise ConflictError(
                     f"cannot change the settings on {host.label}: its node has no unit with a configuration file",
@@ -90,7 +96,10 @@ class ClusterSetup:
                     create = f"restore {'a drill' if restore.is_drill else 'the cluster'} from {restore.url}"
                 action = create if host is self._first and not state.cluster else "join the cluster"
                 steps.append(f"install Orca in {daemon.RELEASES / self._release.name}")
-                steps.append(f"start orca.service and {action} as the node {self._names[host.label]}")
+                role = "witness" if self._configs[host].witness else "node"
+                steps.append(f"start orca.service and {action} as the {role} {self._names[host.label]}")
+            if host in self._converted:
+                steps.append(f"make {state.name} a {'witness' if self._configs[host].witness else 'full node'}")
             if self._is_reconfigured(host):
                 steps.append(f"change {state.config_file} and reload the node")
             if host in self._new and not state.name and (taken := host_name(host.survey)) in self._members:
@@ -100,14 +109,18 @@ class ClusterSetup:
                 steps.append(f"add {host.user} to the group {group}, which controls the cluster without a password")
             if steps:
                 lines += [f"{host.label} ({host.survey.system}):", *(f"  {step}" for step in steps)]
+        if any(self._configs[host].witness for host in (*self._new, *self._converted)):
+            lines += _WITNESS_NOTES
+            lines += [_EARLIER_DEPLOYS_NOTE] if self._members else []
         return lines
 
     def perform(self, advertised: Advertised, remember: Callable[[Connection, NodeState], None]) -> None:
         """Make the changes. `remember` receives each named host as soon as its node runs."""
-        on_each(self._new, lambda host: install_packages(self._console, host, self._packages[host]))
+        on_each(list(self._packages), lambda host: install_packages(self._console, host, self._packages[host]))
         take_over(self._hosts, self._states)
         on_each(self._new, self._check_ports_are_free)
         addresses = self._check_ports(advertised)
+        on_each([*self._new, *self._converted], self._start_docker)
         on_each(self._new, self._install_release)
         for host in self._named:
             config = self._configs[host]
@@ -125,9 +138,9 @@ class ClusterSetup:
                 host.call(enrollment.reconfigure, render_settings(self._settings[host]))
             self._states[host.label] = host.call(enrollment.finish)
             remember(host, self._states[host.label])
-            if self._configs[host].docker and (hint := buildkit_hint(host.survey)):
+            if self._needs_docker(host) and (hint := buildkit_hint(host.survey)):
                 self._console.note(f"{host.label}: {hint}", "yellow")
-            if warning := btrfs_warning(host.label, host.survey):
+            if not config.witness and (warning := btrfs_warning(host.label, host.survey)):
                 self._console.note(warning, "yellow")
         self._console.note("waiting until the nodes are ready")
         ends_at = time.monotonic() + _MEMBERS_S
@@ -152,6 +165,36 @@ class ClusterSetup:
         values |= dict.fromkeys(("rpc", "rpc_key_file", "agent_key_file"))  # these need files on the host
         return apply_node_options(config_of(self._settings[host]), values)
 
+    def _needs_docker(self, host: Connection) -> bool:
+        return self._configs[host].docker and not self._configs[host].witness
+
+    def _missing_packages(self, host: Connection) -> tuple[str, ...]:
+        config = self._configs[host]
+        return packages_to_install(host.label, host.survey, needs_docker=config.docker, is_witness=config.witness)
+
+    def _changes_role(self, host: Connection) -> bool:
+        return host not in self._new and self._configs[host].witness != self._states[host.label].is_witness
+
+    def _check_role(self, host: Connection) -> None:
+        state = self._states[host.label]
+        is_witness = self._configs[host].witness
+        if is_witness and self._settings[host].get("witness") is False:
+            raise ConflictError(
+                f"the node on {host.label} is started with --witness",
+                hint="run `orca system install` there with its other options, and without that one",
+            )
+        if host not in self._converted or not is_witness:
+            return
+
+        if state.version != VERSION:
+            raise ConflictError(f"{host.label} runs Orca {state.version}", hint="run `orca upgrade` first")
+        node = ask_node(host, f"/v1/nodes/{state.node}", NodeCareReply)
+        if node.availability is not NodeAvailability.DRAINING or node.volumes or node.volumes_left:
+            raise ConflictError(
+                f"{state.name} must hand over its replicas and data before it becomes a witness",
+                hint=f"run `orca drain {state.name} --with-volumes`, and then repeat this command",
+            )
+
     def _is_reconfigured(self, host: Connection) -> bool:
         return host not in self._new and self._settings[host] != self._present_settings(host)
 
@@ -172,10 +215,12 @@ class ClusterSetup:
         wanted = {one.label: cluster_ports(self._configs[one], is_running=one not in self._new) for one in self._hosts}
         return choose_addresses(candidates, failed_probes(self._hosts, candidates, wanted))
 
+    def _start_docker(self, host: Connection) -> None:
+        if self._needs_docker(host) and not self._configs[host].docker_url:
+            host.call(enrollment.start_docker)
+
     def _install_release(self, host: Connection) -> None:
         self._console.note(f"{host.label}: installing Orca {self._release.name}")
-        if self._configs[host].docker and not self._configs[host].docker_url:
-            host.call(enrollment.start_docker)
         host.call(releases.install, *self._release)
 
     def _start(self, host: Connection, address: str) -> None:
@@ -206,7 +251,11 @@ class ClusterSetup:
             if (seen := facts.get(self._states[other.label].node)) is None:
                 return f"{host.label} does not see {other.label} as a live member"
             has_docker = any(one.kind.value == "docker" and one.is_available for one in seen.runtimes)
-            if other in self._new and self._configs[other].docker and not has_docker:
+            if seen.witness_problem or seen.is_witness != self._configs[other].witness:
+                return (
+                    f"the node on {other.label} does not have its role yet: {seen.witness_problem or 'it is starting'}"
+                )
+            if other in (*self._new, *self._converted) and self._needs_docker(other) and not has_docker:
                 return f"the node on {other.label} cannot use Docker"
         lacks_voters = len(self._named) == len(quorum.members) and self._new and quorum.voters_alive < quorum.wanted
         return f"{host.label} sees no leader, or too few voters" if quorum.leader is None or lacks_voters else ""

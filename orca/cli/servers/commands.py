@@ -1,6 +1,6 @@
 """The bodies of the commands that work over SSH: from arguments and contexts to hosts, and back."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
@@ -35,11 +35,12 @@ from orca.model.core_api_view import StatusReply
 from orca.model.quorum_view import QuorumReply
 
 
-class AddressOptions(NamedTuple):
-    """The values of `--advertise` and `--public-address`."""
+class HostOptions(NamedTuple):
+    """The options that differ between hosts: `--advertise`, `--public-address`, and which are to be a witness or not."""
 
     advertise: Sequence[str]
     public: Sequence[str]
+    is_witness: Mapping[str, bool]
 
 
 def read_settings(config_file: str | None) -> Settings:
@@ -59,7 +60,7 @@ def init_cluster(
     texts: Sequence[str],
     name: str,
     changes: Settings,
-    addresses: AddressOptions,
+    options: HostOptions,
     *,
     is_confirmed: bool,
     restore: ClusterRestore | None = None,
@@ -67,8 +68,8 @@ def init_cluster(
     """Create or restore a cluster, or finish doing so, and save it as the context `name`."""
     check_context_name(name)
     destinations = [parse_destination(text) for text in texts]
-    advertised = parse_advertised(addresses.advertise, [one.host for one in destinations])
-    parse_public_addresses(addresses.public, list(dict.fromkeys(destinations)))  # fail before the first connection
+    advertised = parse_advertised(options.advertise, [one.host for one in destinations])
+    parse_public_addresses(options.public, list(dict.fromkeys(destinations)))  # fail before the first connection
     store = ContextStore(console.environ)
     existing = store.load().contexts.get(name)
 
@@ -103,7 +104,7 @@ def init_cluster(
                 hint="extend that cluster with `orca nodes add`, choose another name with --context NAME, or run "
                 f"`orca context rm {name}`",
             )
-        setup = ClusterSetup(console, ordered, hosts, states, _changes_by_host(hosts, changes, addresses), restore)
+        setup = ClusterSetup(console, ordered, hosts, states, _changes_by_host(hosts, changes, options), restore)
         if plan := setup.plan():
             plan += (
                 [f"point the context {name} at these hosts instead of {existing.node}"]
@@ -114,11 +115,23 @@ def init_cluster(
         setup.perform(advertised, remember)
         if restore is not None:
             restore.wait(console, next(host for host in hosts if host.label == first))
+        _suggest_witness(console, ordered[0])
     _report(console, name, hosts, states)
     if is_drill:
         console.note(f"the current context is unchanged; next, run `orca --context {name} status`")
     else:
         _note_context(console, name, is_restored=restore is not None)
+
+
+def _suggest_witness(console: Console, member: Connection) -> None:
+    nodes = ask_node(member, "/v1/status", StatusReply).nodes
+    is_pair = len(ask_node(member, "/v1/quorum", QuorumReply).members) == 2
+    if is_pair and not any(node.facts.is_witness for node in nodes):
+        console.note(
+            "two servers cannot fail over, because neither has a majority alone. Any host with 512 MiB can cast the "
+            "third vote: `orca nodes add USER@HOST --witness`",
+            "yellow",
+        )
 
 
 def _is_drill(first: Connection, state: NodeState, restore: ClusterRestore | None) -> bool:
@@ -145,13 +158,13 @@ def _note_context(console: Console, name: str, *, is_restored: bool) -> None:
 
 
 def add_nodes(
-    session: Session, texts: Sequence[str], changes: Settings, addresses: AddressOptions, *, is_confirmed: bool
+    session: Session, texts: Sequence[str], changes: Settings, options: HostOptions, *, is_confirmed: bool
 ) -> None:
     """Add hosts to the selected cluster."""
     console, store = session.console, ContextStore(session.console.environ)
     destinations = [parse_destination(text) for text in texts]
-    advertised = parse_advertised(addresses.advertise, [one.host for one in destinations])
-    parse_public_addresses(addresses.public, list(dict.fromkeys(destinations)))  # fail before the first connection
+    advertised = parse_advertised(options.advertise, [one.host for one in destinations])
+    parse_public_addresses(options.public, list(dict.fromkeys(destinations)))  # fail before the first connection
     cluster, members = ssh_members(
         session, "save one by running `orca init USER@HOST...` with the cluster's present hosts"
     )
@@ -173,10 +186,11 @@ def add_nodes(
         hosts.sort(key=lambda host: (not states[host.label].is_running, host in named))
         if not states[hosts[0].label].is_running:
             raise NodeUnreachableError("cannot log in as root on any running member of the cluster")
-        setup = ClusterSetup(console, hosts, named, states, _changes_by_host(named, changes, addresses))
+        setup = ClusterSetup(console, hosts, named, states, _changes_by_host(named, changes, options))
         if plan := setup.plan():
             confirm(console, plan, is_confirmed=is_confirmed)
         setup.perform(advertised, lambda host, state: store.remember_node(session.context, _saved_node(host, state)))
+        _suggest_witness(console, hosts[0])
     _report(console, session.context, named, states)
 
 
@@ -252,9 +266,19 @@ def ssh_members(session: Session, hint: str) -> tuple[str, list[SshDestination]]
     return cluster, [parse_destination(urlsplit(one).netloc) for one in addresses if one.startswith("ssh://")]
 
 
-def _changes_by_host(hosts: Sequence[Connection], shared: Settings, addresses: AddressOptions) -> dict[str, Settings]:
-    public = parse_public_addresses(addresses.public, [host.destination for host in hosts])
-    own = {destination: {"public": {"addresses": listed}} for destination, listed in public.items()}
+def _changes_by_host(hosts: Sequence[Connection], shared: Settings, options: HostOptions) -> dict[str, Settings]:
+    public = parse_public_addresses(options.public, [host.destination for host in hosts])
+    own: dict[SshDestination, Settings] = {
+        destination: {"public": {"addresses": listed}} for destination, listed in public.items()
+    }
+
+    for text, is_witness in options.is_witness.items():
+        destination = parse_destination(text)
+        if all(host.destination != destination for host in hosts):
+            raise InvalidRequestError(f"the witness {text} is also one of the servers", hint="give it its own host")
+        if is_witness and destination in public:
+            raise InvalidRequestError(f"{text} is a witness, which takes no clients", hint="omit its --public-address")
+        own.setdefault(destination, {})["witness"] = is_witness
     return {host.label: merged(shared, own.get(host.destination, {})) for host in hosts}
 
 

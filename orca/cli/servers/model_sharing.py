@@ -1,4 +1,4 @@
-"""`orca model get --share`: give every node of an SSH context the runtime and the same model."""
+"""`orca model get --share`: give every server of an SSH context the runtime and the same model."""
 
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -27,7 +27,9 @@ def share_model(session: Session, source: Path | list[str], *, is_confirmed: boo
     cluster, destinations = ssh_members(session, "save one with `orca init`, or run `orca model get` on each host")
     with ExitStack() as stack:
         hosts = connect_all(stack, console, destinations)
-        check_can_join(on_each(hosts, read_state), cluster)
+        states = on_each(hosts, read_state)
+        check_can_join(states, cluster)
+        hosts = [host for host in hosts if not states[host.label].is_witness]
         found = on_each(hosts, lambda host: host.call(models.describe))
         bare = [host for host in hosts if found[host.label].needs_compiler]
         compiling = [host for host in hosts if not found[host.label].has_runtime]

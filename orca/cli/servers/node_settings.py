@@ -9,8 +9,9 @@ from orca.config import NodeConfig, decode_config
 from orca.errors import InvalidConfigError
 
 Settings = dict[str, Any]
-_HOST_KEYS: Final = ("name", "data_dir", "advertise", "gossip.advertise", "public.addresses")
+_HOST_KEYS: Final = ("name", "data_dir", "advertise", "gossip.advertise", "public.addresses", "witness")
 """Chosen for each host by the installer."""
+_HOST_OPTIONS: Final = {"public.addresses": "--public-address HOST=IP", "witness": "--witness"}
 _ADDRESS_KEYS: Final = ("listen", "api_host", "http_host", "gossip.host")
 _COMMON_ADDRESSES: Final = ("0.0.0.0", "::", "127.0.0.1", "::1")  # noqa: S104 - only compared
 
@@ -26,7 +27,7 @@ def check_shared(settings: Settings, filename: str) -> None:
     for key in _HOST_KEYS:
         table, name = _find(settings, key)
         if name in table:
-            instead = ", and pass --public-address HOST=IP" if key == "public.addresses" else ""
+            instead = f", and pass {_HOST_OPTIONS[key]}" if key in _HOST_OPTIONS else ""
             raise InvalidConfigError(
                 f"{filename}: {key} is chosen for each host", hint=f"remove it from the file{instead}"
             )

@@ -14,15 +14,17 @@ def cluster_ports(config: NodeConfig, *, is_running: bool) -> list[str]:
     """Return the ports at which other hosts must reach a node."""
     found = [(config.mesh_port, "tcp"), (config.gossip.port, "tcp"), (config.gossip.port, "udp")]
     # A running node closes its VXLAN port to hosts that have not joined yet.
-    if config.docker and not (is_running and config.network.transport.value == "vxlan"):
+    if config.docker and not config.witness and not (is_running and config.network.transport.value == "vxlan"):
         found.append((config.network.port, "udp"))
     return [f"{number + config.port_offset}/{protocol}" for number, protocol in found if number]
 
 
 def listening_ports(config: NodeConfig) -> list[tuple[str, str]]:
     """Return each address and port that a new node needs for itself."""
-    own = [(config.api_host, config.api_port), (config.http_host, config.http_port)]
-    own += [(config.http_host, config.https_port)] if config.proxy.tls else []
+    own = [(config.api_host, config.api_port)]
+    if not config.witness:
+        own.append((config.http_host, config.http_port))
+        own += [(config.http_host, config.https_port)] if config.proxy.tls else []
     found = [(address, f"{number + config.port_offset}/tcp") for address, number in own if number]
     return found + [(config.listen, port) for port in cluster_ports(config, is_running=False)]
 

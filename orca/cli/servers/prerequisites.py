@@ -39,6 +39,8 @@ _PYTHON_ADVICE: Final = {
 }
 _OPTIONAL: Final = ("btrfs", "restic")
 """Only failover and a backup repository need these, so a system on which Orca installs nothing may lack them."""
+_FOR_WITNESS: Final = ("systemd", "python", "restic")
+"""A witness needs restic because the leader runs the backups, and it leads while no server can."""
 
 
 class Survey(NamedTuple):
@@ -72,9 +74,11 @@ def parse_survey(text: str) -> Survey:
     return Survey(**{key: value.strip() for key, _, value in pairs if key in Survey._fields})
 
 
-def packages_to_install(host: str, survey: Survey, *, needs_docker: bool) -> tuple[str, ...]:
+def packages_to_install(host: str, survey: Survey, *, needs_docker: bool, is_witness: bool = False) -> tuple[str, ...]:
     """Return the packages that the host lacks. Raises InvalidRequestError if Orca cannot install them."""
     missing = [one for one in survey.missing.split() if needs_docker or one != "docker"]
+    if is_witness:
+        missing = [name for name in missing if name in _FOR_WITNESS]
     if "systemd" in missing:
         raise InvalidRequestError(
             f"{host} does not run systemd", hint="install Orca there by hand, and run it from your init system"

@@ -98,6 +98,14 @@ def project_risk(status: StatusReply, nodes: Collection[str]) -> str:
     return ""
 
 
+def second_copy_risk(status: StatusReply) -> str:
+    """Describe data beside a witness whose second copy is not current; empty if there is none."""
+    if not any(node.facts.is_witness for node in status.nodes):
+        return ""
+    nodes = [node.facts.id for node in status.nodes]
+    return database_risk(status, nodes) or project_risk(status, nodes)
+
+
 def _draining(status: StatusReply) -> set[str]:
     return {node.facts.id for node in status.nodes if node.availability is NodeAvailability.DRAINING}
 

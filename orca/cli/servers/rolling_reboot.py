@@ -17,6 +17,7 @@ from orca.cli.servers.reboot_plan import (
     describe_interruptions,
     lost_runtime,
     project_risk,
+    second_copy_risk,
     stopping_node,
 )
 from orca.cli.servers.remote import power
@@ -105,11 +106,19 @@ class RollingReboot:
         return loss
 
     def _wait_until_spare(self, host: Connection) -> None:
+        wait_out(self._console, lambda: self._copy_in_progress(host), self._timeout_s)
         if problem := wait_out(self._console, lambda: self._cluster_risk(host), _CHECK_S):
             raise NotAvailableError(
                 f"the cluster cannot spare {self._states[host.label].name} now: {problem}",
                 hint="it was not rebooted; see `orca doctor`",
             )
+
+    def _copy_in_progress(self, host: Connection) -> str:
+        """Describe a second copy that is worth waiting for, because its server is back; empty if there is none."""
+        with suppress(HostStepError):
+            if not quorum_risk(ask_node(host, "/v1/quorum?from_leader=true", QuorumReply)):
+                return second_copy_risk(ask_node(host, "/v1/status", StatusReply))
+        return ""
 
     def _cluster_risk(self, host: Connection) -> str:
         try:

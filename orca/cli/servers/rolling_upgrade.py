@@ -6,8 +6,10 @@ from orca.cli.output.console import Console
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, install_packages, on_each, read_state, take_over, wait_out
 from orca.cli.servers.prerequisites import btrfs_warning, packages_to_install
+from orca.cli.servers.reboot_plan import second_copy_risk
 from orca.cli.servers.release_archive import Release
 from orca.cli.servers.remote import programs, trial
+from orca.cli.servers.remote.daemon import NodeState
 from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk, service_regression
 from orca.cli.systemd.needrestart import exemption_path, exemption_text
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN, SYSTEM_UNIT_DROP_IN
@@ -28,7 +30,7 @@ def upgrade_cluster(
     check_members(states, quorum)
     outdated = [host for host in hosts if states[host.label].release != release.name]
     outdated.sort(key=lambda host: states[host.label].node == quorum.leader)  # for only one election
-    packages = _missing_packages(console, hosts)
+    packages = _missing_packages(console, hosts, states)
     if not (outdated or packages):
         return []
     plan = [f"Install {', '.join(names)} on {host.label}." for host, names in packages.items()]
@@ -67,14 +69,17 @@ def upgrade_cluster(
     return [states[host.label].name for host in outdated]
 
 
-def _missing_packages(console: Console, hosts: Sequence[Connection]) -> dict[Connection, tuple[str, ...]]:
+def _missing_packages(
+    console: Console, hosts: Sequence[Connection], states: dict[str, NodeState]
+) -> dict[Connection, tuple[str, ...]]:
     """Return what this release needs on each host. A running node has the engine that it wants, or none."""
     missing = {}
     for host in hosts:
-        if warning := btrfs_warning(host.label, host.survey):
+        is_witness = states[host.label].is_witness
+        if not is_witness and (warning := btrfs_warning(host.label, host.survey)):
             console.note(warning, "yellow")
         try:
-            missing[host] = packages_to_install(host.label, host.survey, needs_docker=False)
+            missing[host] = packages_to_install(host.label, host.survey, needs_docker=False, is_witness=is_witness)
         except InvalidRequestError as error:
             console.note(f"warning: {error.message}; install these by hand", "yellow")
     return {host: names for host, names in missing.items() if names}
@@ -84,7 +89,8 @@ def _wait_until_healthy(console: Console, hosts: Sequence[Connection], before: S
     def problem_on(host: Connection) -> str:
         try:
             risk = quorum_risk(ask_node(host, "/v1/quorum?from_leader=true", QuorumReply))
-            return risk or service_regression(before, ask_node(host, "/v1/status", StatusReply))
+            status = ask_node(host, "/v1/status", StatusReply)
+            return risk or service_regression(before, status) or second_copy_risk(status)
         except HostStepError as error:
             return error.message
 

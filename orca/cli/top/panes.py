@@ -201,6 +201,8 @@ def _rank(state: MemberState) -> int:
 def _node_state(member: MemberView, node: NodeView | None) -> Cell:
     if node is None or member.state.is_gone:
         return Cell(member.state.value, STATE_STYLES[member.state.value])
+    if node.facts.is_witness and not node.facts.refuses_unexpectedly:
+        return Cell("witness", STATE_STYLES[member.state.value])
     if node.availability is not NodeAvailability.ACTIVE:
         return Cell(node.availability.value, "yellow")
     return (

@@ -58,6 +58,7 @@ class RepositorySession:
         found = [
             one
             for one in self.live_nodes()
+            if not one.is_witness
             if any(runtime.kind is RuntimeKind.DOCKER and runtime.is_available for runtime in one.facts.runtimes)
         ]
         return sorted(found, key=lambda one: one.id != self.node)

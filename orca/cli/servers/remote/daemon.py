@@ -48,6 +48,7 @@ class NodeState:
     arguments: tuple[str, ...] = ()
     config_file: str = ""
     config: str = ""
+    is_witness: bool = False
 
 
 class Daemon(NamedTuple):
@@ -183,4 +184,5 @@ def _running_state(daemon: Daemon) -> NodeState:
         arguments=daemon.arguments,
         config_file=str(config_file or ""),
         config=config_file.read_text("utf-8") if config_file else "",
+        is_witness=facts.get("is_witness", False),
     )

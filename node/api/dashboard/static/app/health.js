@@ -32,5 +32,6 @@ export function nodeHealth(node) {
   if (node.state === "failed") return state("Failed", "bad");
   if (node.state === "suspect") return state("Suspect", "warn");
   if (node.state !== "alive") return state(capitalize(node.state), "muted");
+  if (node.facts?.is_witness) return state("Witness", "good");
   return node.availability === "active" ? state("Ready", "good") : state(capitalize(node.availability), "warn");
 }
