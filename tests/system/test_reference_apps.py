@@ -4,7 +4,6 @@ import contextlib
 import os
 import secrets
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -23,7 +22,7 @@ from tests.support.apps.images import push_app_images
 from tests.support.apps.previews import preview_without_files, rehearse_in_preview
 from tests.support.apps.renames import rename_take_down_and_restore
 from tests.support.apps.restores import destroy_a_column_and_restore, lose_posts_and_restore_through_a_power_cut
-from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs
+from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs, for_each, visited
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.host import WAIT_S
@@ -56,12 +55,6 @@ def docs(sites):
 def traffic(cluster):
     with contextlib.ExitStack() as clients:
         yield clients
-
-
-def for_each(sites, step):
-    """Run a step on all sites at once, since it mostly waits."""
-    with ThreadPoolExecutor() as pool:
-        return list(pool.map(step, sites))
 
 
 def django_containers(docs):
@@ -223,19 +216,6 @@ def test_apps_return_with_their_data_after_every_host_loses_power(cluster, sites
 
 
 # Failover
-
-
-@contextlib.contextmanager
-def visited(sites):
-    """Write to the sites during the block. Then assert that they take writes, have lost none, and are intact."""
-    with contextlib.ExitStack() as visitors:
-        for site in sites:
-            visitors.enter_context(site.visitors)
-        for_each(sites, lambda site: site.visitors.wait_for_writes())
-        yield
-        for_each(sites, lambda site: site.visitors.wait_for_writes())
-    for_each(sites, lambda site: site.check_stored())
-    for_each(sites, lambda site: site.check_integrity())
 
 
 def ownerships(sites):

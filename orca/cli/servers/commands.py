@@ -36,7 +36,7 @@ from orca.model.quorum_view import QuorumReply
 
 
 class HostOptions(NamedTuple):
-    """The options that differ between hosts: `--advertise`, `--public-address`, and which are to be a witness or not."""
+    """The options that differ between hosts: `--advertise`, `--public-address`, and the roles that were asked for."""
 
     advertise: Sequence[str]
     public: Sequence[str]

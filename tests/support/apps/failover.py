@@ -38,20 +38,21 @@ def _is_current(standby):
 
 
 def protected_owner(site):
-    """Return the owner if every node says that it has all volumes and that both other hosts follow it."""
+    """Return the owner if every node says that it has all volumes and that the other hosts follow it."""
     views = [failover_view(site, host) for host in site.cluster.live]
+    wanted = min(2, len(site.cluster.hosts) - 1)
     for view in views:
         standbys = [one for one in view.get("standbys", ()) if _is_current(one)]
-        is_settled = len(standbys) == 2 and not any(view[key] for key in ("pending", "excluded", "change"))
+        is_settled = len(standbys) == wanted and not any(view[key] for key in ("pending", "excluded", "change"))
         if not is_settled or (view["state"], view["epoch"]) != ("protected", views[0]["epoch"]):
             return None
     return next(host for host in site.cluster.hosts if host.name == views[0]["owner_name"])
 
 
 def wait_for_protection(site):
-    """Return the owner, once it has two standbys."""
+    """Return the owner, once it has its standbys."""
     try:
-        return wait_for(lambda: protected_owner(site), f"{site.name} has two standbys")
+        return wait_for(lambda: protected_owner(site), f"{site.name} has its standbys")
     except AssertionError as error:
         error.add_note(str(failover_view(site)))
         raise

@@ -1,9 +1,11 @@
 """The reference apps on a cluster, as their operators and visitors use them."""
 
+import contextlib
 import json
 import re
 import shutil
 import xmlrpc.client
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlencode, urlsplit
 
@@ -14,6 +16,25 @@ from tests.support.http_client import request
 
 PASSWORD_MARK = "canary"
 """Every password in the projects' `.env` files starts with this."""
+
+
+def for_each(sites, step):
+    """Run a step on all sites at once, since it mostly waits."""
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(step, sites))
+
+
+@contextlib.contextmanager
+def visited(sites):
+    """Write to the sites during the block. Then assert that they take writes, have lost none, and are intact."""
+    with contextlib.ExitStack() as visitors:
+        for site in sites:
+            visitors.enter_context(site.visitors)
+        for_each(sites, lambda site: site.visitors.wait_for_writes())
+        yield
+        for_each(sites, lambda site: site.visitors.wait_for_writes())
+    for_each(sites, lambda site: site.check_stored())
+    for_each(sites, lambda site: site.check_integrity())
 
 
 class Traffic(Writer):
@@ -114,8 +135,9 @@ class Blog(Site):
         body = xmlrpc.client.dumps((1, *self.LOGIN, argument), method)
         return self.request("/xmlrpc.php", body, "text/xml", through=through)
 
-    def write(self, host, row):
-        response = self._call("wp.uploadFile", {"name": f"{row}.txt", "type": "text/plain", "bits": row.encode()}, host)
+    def write(self, host, row, content=""):
+        file = {"name": f"{row}.txt", "type": "text/plain", "bits": (content or row).encode()}
+        response = self._call("wp.uploadFile", file, host)
         # If MariaDB rejects the row, as it does without room in /tmp, WordPress responds with an empty ID.
         has_id = re.search(r"<name>attachment_id</name><value><string>[1-9]", response.text) is not None
         return response, response.status == 200 and has_id

@@ -7,7 +7,7 @@ import random
 import re
 import socket
 import subprocess
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -47,6 +47,7 @@ class Namespace:
 
     name: str
     address: str
+    routes: list[tuple[str, ...]] = field(default_factory=list, compare=False)
 
     def command(self, *words):
         """Return a command that runs `words` in this namespace, on the machine's own file system."""
@@ -65,6 +66,13 @@ class Namespace:
     def plug(self):
         _run("ip", "-n", self.name, "link", "set", "eth0", "up")
         _run("ip", "-n", self.name, "route", "replace", "default", "dev", "eth0", is_checked=False)
+        for route in self.routes:
+            _run("ip", "-n", self.name, "route", "replace", *route)
+
+    def add_route(self, *route):
+        """Add a route that returns whenever the link is plugged in."""
+        self.routes.append(route)
+        self.plug()
 
     def change_address(self):
         """Move to another address of the same subnet, as after a new DHCP lease."""

@@ -15,7 +15,7 @@ from uv import find_uv_bin
 from tests.support.constraints import BUILD, NODE
 from tests.support.hosts.cluster import Cluster, powered_off_cluster, wait_for
 from tests.support.hosts.engines import current_docker
-from tests.support.hosts.host import HOME, INSTALLATION, SHARED, Host
+from tests.support.hosts.host import BOOT_ID, HOME, INSTALLATION, SHARED, Host
 from tests.support.hosts.releases import working_tree
 from tests.support.images import engine_answers, ensure_image
 from tests.support.other_systems import simulate
@@ -160,6 +160,7 @@ class Server(Host):
             *(("mknod", "-m", "666", root / "dev" / name, "c", *numbers) for name, numbers in DEVICES.items()),
             *(("mknod", root / f"dev/loop{number}", "b", 7, number) for number in range(LOOP_DEVICES)),
             mount("proc", "rw", "/proc"),
+            *([("mount", "--bind", self._write_boot_id(), self.path(BOOT_ID))] if self.disk else ()),
             bind("bind", root / "proc/sys/net", "/proc/sys/net"),
             bind("rbind", root / "proc/sys", "/proc/sys"),
             ("mount", "-o", "remount,bind,ro", root / "proc/sys"),
@@ -244,10 +245,10 @@ class Laptop(Host):
 
 
 @contextlib.contextmanager
-def fresh_servers(count):
+def fresh_servers(count, *, last_kind=Server, has_disks=False):
     """Yield a laptop and booted servers. All know each other by name, and the client's namespace as ca.example.com."""
-    engines, kinds = [*[current_docker()] * count, None], [*[Server] * count, Laptop]
-    with powered_off_cluster(engines, has_registry=True, kinds=kinds) as made:
+    engines, kinds = [*[current_docker()] * count, None], [*[Server] * (count - 1), last_kind, Laptop]
+    with powered_off_cluster(engines, has_registry=True, has_disks=has_disks, kinds=kinds) as made:
         *servers, laptop = made.hosts
         made.provision([laptop], working_tree())
         key = laptop.path("/root/.ssh/id_ed25519")
