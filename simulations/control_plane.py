@@ -7,7 +7,7 @@ from msgspec.structs import asdict
 from consensus.scheduler.planner import Planner
 from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState, NodeRecord
-from consensus.state.commands import Command
+from consensus.state.commands import AdmitNode, Command
 from consensus.state.commands.base import SCHEMA
 from node.core.observed_state import ObservedTable
 from orca.model.ids import LogIndex, NodeId
@@ -48,6 +48,11 @@ class ControlPlane:
         self.log.append(_copy_of(self.state))
         self.world.note(f"commit {type(command).__name__} {outcome.message}", show=lambda: repr(command))
         return outcome.message
+
+    def declare_witness(self, node: NodeId) -> None:
+        """Make a node that has no work yet a witness."""
+        rejection = self.commit(AdmitNode(node=node, name=node, at_ms=self.wall(), is_witness=True))
+        assert not rejection, rejection
 
     def plan(self) -> None:
         """Commit the scheduler's next plan, if its inputs have changed or it asked to be woken."""

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from consensus.state.witnesses import witnesses
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.pool_members.start_gate import StartGate, hold_back_unstored, must_stop_writers
 from node.app_data.volumes.transfer.ownership_fence import OwnershipFence
@@ -158,4 +159,6 @@ class Host:
             failed_links=self._links.failed,
             disk_problem="its disk is full" if self.machine.suffers("full_disk") else "",
         )
+        if self.machine.node in witnesses(self.machine.state):
+            facts = replace(facts, is_witness=True, accepts_work=False, runtimes=(), pool=None)
         self.outbox.append((facts, tuple(self.containers.statuses.values())))

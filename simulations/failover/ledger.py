@@ -5,6 +5,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
+from consensus.state.witnesses import witnesses
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
 from simulations.failover.machine import PROJECT, VOLUME, Machine
@@ -87,6 +88,9 @@ class Ledger:
     def check(self, state: ClusterState) -> None:
         """Check what must hold at any moment."""
         group = state.failover.get(PROJECT)
+        for node in witnesses(state):
+            if self._machines[node].directories or state.allocation_table.of_node(node):
+                self._fail("witness", f"the witness {node} has a replica or a copy")
         if (served := self._current_data(state, group)) is not None:
             self._require(self.acknowledged, served.writes, "the data that is served")
         if group is not None and group.volumes and group.is_protected and not self.is_rebuilding:

@@ -3,7 +3,7 @@
 Each run has rounds of random faults, with at most one that destroys a copy. After each, the project must be served and
 protected again, and the scheduler must come to rest. Then a few single faults hit the healthy cluster, for which the
 promises are stricter: what may move, how soon, and that no copy is sent whole. Some runs end with the project's
-removal.
+removal. Most clusters of two servers also have a witness.
 """
 
 from collections.abc import Callable
@@ -17,6 +17,7 @@ from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.commands.services_and_plans import RemoveServices
 from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.witnesses import server_count, witnesses
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import CopyFault
 from orca.model.ids import NodeId
@@ -48,7 +49,11 @@ class Failover:
         self.world = World(seed, trace)
         self._rng = self.world.random_stream("scenario")
         self._checks = CheckerSet(self.world, ())
-        self.cluster = Cluster(self.world, self._rng.pick((2, 3, 3, 4, 5, 5)), self._checks.report)
+        servers = self._rng.pick((2, 3, 3, 4, 5, 5))
+        has_witness = servers == 2 and self.world.random_stream("layout").happens(0.75)
+        self.cluster = Cluster(self.world, servers + int(has_witness), self._checks.report)
+        if has_witness:
+            self.cluster.declare_witness(NodeId("n3"))
         self._nemesis = Nemesis(self.cluster)
         self._given_up = 0
 
@@ -89,9 +94,9 @@ class Failover:
         return self._settle("healing")
 
     def _destroy(self, event: str) -> None:
-        """Spare the only copy of the data, and the last two nodes."""
+        """Spare the only copy of the data, and the last two servers."""
         cluster, node = self.cluster, self._victim()
-        if (group := cluster.group) is None or (event == "remove" and len(cluster.state.nodes) <= 2):
+        if (group := cluster.group) is None or (event == "remove" and server_count(cluster.state) <= 2):
             return
         is_pooled = bool(group.volumes) and group.change is None
         if node != group.owner or (is_pooled and group.is_protected) or not (group.volumes or event == "remove"):
@@ -109,6 +114,8 @@ class Failover:
             faults += [self._rng.pick((self._restart_busy_owner, self._take_over_after_failed_replays))]
             faults += [self._rng.pick((self._resume_beside_a_sick_host,) * 3 + (self._suffer_everywhere,))]
             faults += [self._split_off_owner_with_a_lease]
+        if witnesses(self.cluster.state):
+            faults += [self._lose_both_servers_in_turn]
         return [
             *faults,
             partial(self._destroy_one_copy, self._rng.pick(("wipe", "restore", "damage"))),
@@ -157,6 +164,27 @@ class Failover:
         self._await_successor(before.owner, fault)
         undo()
         return self._has_rejoined(before, f"the owner's {fault}")
+
+    def _lose_both_servers_in_turn(self) -> bool:
+        """Beside a witness, the survivor confirms alone. The copy that has missed those writes must not serve."""
+        cluster = self.cluster
+        first = self._rng.pick(self._group.members)
+        (second,) = (node for node in self._group.members if node != first)
+        bring_back_first = self._nemesis.begin("power", first)
+        self._pass(TAKEOVER_WITHIN_S - 2.0)
+        before = cluster.clients.successes
+        cluster.clients.request(cluster.hosts[second], DATABASE)
+        self._pass(2.0)
+        if cluster.clients.successes == before:
+            self._checks.report("resumes", f"{second} does not go on alone")
+
+        bring_back_second = self._nemesis.begin("power", second)
+        bring_back_first()
+        self._pass(RESUMES_WITHIN_S)
+        if cluster.hosts[first].containers.is_volume_in_use():
+            self._checks.report("durability", f"the stale copy on {first} serves")
+        bring_back_second()
+        return self._settle("the loss of both servers")
 
     def _resume_beside_a_sick_host(self) -> bool:
         cluster = self.cluster
@@ -403,7 +431,7 @@ class Failover:
             return "its owner is changing"
         if (owner := owner_report(group, reports)) is None or not can_fail_over(group, reports):
             return "it is not protected"
-        wanted = min(group.settings.standbys, len(state.nodes) - 1)
+        wanted = min(group.settings.standbys, server_count(state) - 1)
         if not len(group.standbys) == len(group.guarantors) == len(owner.following) == wanted:
             return f"of {group.standbys}, {group.guarantors} are guarantors and {owner.following} follow"
         if faulty := [node for node, report in reports.items() if report.fault is not CopyFault.NONE]:

@@ -20,9 +20,11 @@ def database(name="db", image="postgres:17", **fields):
 
 
 class Site(Cluster):
-    def __init__(self, size, is_replicated=True, **settings):
+    def __init__(self, size, is_replicated=True, has_witness=False, **settings):
         self.world = World(1)
         super().__init__(self.world, size, pytest.fail)
+        if has_witness:
+            self.declare_witness(f"n{size}")
         self.spec = database(postgres=PostgresSpec(**settings) if is_replicated else None)
         self.tick()
         self.rejection = self.deploy(self.spec)

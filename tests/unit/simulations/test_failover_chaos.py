@@ -4,6 +4,7 @@ from functools import cache
 
 import pytest
 
+from consensus.state.witnesses import witnesses
 from simulations.fault_selection import FaultCoverage
 from simulations.mutations.failover import BUGS
 from simulations.mutations.mutation_runner import find
@@ -32,6 +33,10 @@ def test_project_keeps_every_write_and_recovers(seed):
     report = run(seed)
     assert report.is_good, report.violations
     assert report.done > 20
+
+
+def test_some_runs_have_a_witness():
+    assert sum(bool(witnesses(failover.Failover(seed).cluster.state)) for seed in SEEDS) >= 2
 
 
 @pytest.mark.medium

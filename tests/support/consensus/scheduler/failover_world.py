@@ -57,6 +57,14 @@ class FailoverWorld(Admitted):
     def group(self):
         return self.state.failover["shop"]
 
+    def set_witness(self, name, is_witness=True):
+        """Change the role of a node. Return why that was rejected, if it was."""
+        outcome = self.apply(AdmitNode(node=f"n-{name}", name=name, at_ms=self.at_ms, is_witness=is_witness))
+        if not outcome.error:
+            role = {"is_witness": is_witness, "accepts_work": not is_witness}
+            self.nodes = tuple(replace(node, **role) if node.name == name else node for node in self.nodes)
+        return outcome.message
+
     def view(self):
         (view,) = views_with_protection(self.situation())
         return view

@@ -15,6 +15,7 @@ from consensus.scheduler import forecast
 from consensus.scheduler.failover import controller, protection
 from consensus.scheduler.failover.status import failover_views
 from consensus.state.commands import AdmitNode, CordonNode
+from consensus.state.commands.base import SCHEMA
 from consensus.verdict import loss_gaps
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import FailoverSpec
@@ -43,16 +44,19 @@ def random_service(rng, name, **fields):
     return replace(app(name, **fields), placement=placement, resources=resources)
 
 
-def random_world(rng):
+def random_world(rng, has_witness):
     """Return a cluster in which every service of the project `shop` runs."""
     while True:
         nodes = [random_node(rng, name) for name in "abcde"[: rng.choice([2, 3, 3, 3, 4, 5])]]
-        world = FailoverWorld.empty(nodes)
+        world = FailoverWorld.empty(nodes, SCHEMA if has_witness else 5)
         elect(world, rng.sample(nodes, 3 if len(nodes) > 2 and rng.random() < 0.85 else 1))
         if rng.random() < 0.3:
             world.order(CordonNode, node=rng.choice(nodes).id)
 
         setting = FailoverSpec(standbys=rng.choice([1, 2, 2]))
+        if has_witness:
+            world.set_witness(nodes[-1].name)
+            setting = replace(setting, is_strict=rng.random() < 0.3)
         database = random_service(rng, "db", image=rng.choice(["mariadb", "mariadb", "postgres"]), failover=setting)
         worker = random_service(rng, "worker", volume="", replicas=rng.choice([1, 1, 2]), failover=setting)
         neighbour = random_service(rng, "web", **rng.choice([{}, {"volume": "", "failover": None}]))
@@ -97,7 +101,7 @@ def add_suitable_node(world):
     for architecture in sorted({machine, "x86_64"}):
         node = make_node(f"new{len(world.nodes)}", memory=32 * GIB, labels={"disk": "ssd"})
         world.nodes += (replace(node, architecture=architecture),)
-        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=5))
+        world.apply(AdmitNode(node=node.id, name=node.name, at_ms=world.at_ms, schema=world.state.schema))
 
 
 def apply_fix(world, gap):
@@ -116,7 +120,7 @@ def apply_fix(world, gap):
     else:
         add_suitable_node(world)
         if "raise `failover.standbys`" in gap.fix:
-            setting = FailoverSpec(standbys=database.failover.standbys + 1)
+            setting = replace(database.failover, standbys=database.failover.standbys + 1)
             world.put(replace(database, failover=setting), replace(worker, failover=setting))
     wait(world, 1, 15)
 
@@ -133,6 +137,7 @@ def check_loss(before, lost, newest):
 
     assert all(hosts(world, service) for service in ("shop/db", "shop/worker")), "a service stays down"
     assert failover_views(world.situation(), ["shop"])[0].can_confirm, "no write is confirmed"
+    assert not any(node.is_witness and node.id in world.group.members for node in world.nodes), "a witness has a copy"
     if lost.id == before.group.owner:
         check_new_owner(world, lost, before.group.synchronous)
 
@@ -152,8 +157,8 @@ def check_new_owner(world, former, standbys):
     assert owner in alike or not has_idle_twin, "the new owner is unlike the former"
 
 
-def check_seed(seed):
-    world = random_world(random.Random(seed))
+def check_seed(seed, has_witness=False):
+    world = random_world(random.Random(seed), has_witness)
     fixed = []
     while gaps := gaps_of(world):
         assert len(fixed) < 8, f"the fixes do not help: {fixed}"
@@ -168,6 +173,11 @@ def check_seed(seed):
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_project_is_protected_after_the_named_fixes_and_then_survives_every_loss(seed):
     check_seed(seed)
+
+
+@pytest.mark.parametrize("seed", range(SEEDS // 2))
+def test_the_same_holds_with_a_witness(seed):
+    check_seed(seed, has_witness=True)
 
 
 def count_members(situation, count_voters=protection._quorum_gaps):

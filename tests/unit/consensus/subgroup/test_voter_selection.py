@@ -308,3 +308,19 @@ def test_leading_worker_transfers_leadership_before_demotion() -> None:
     made = settle(peers, "a")
     assert voters(peers) == ["b", "c", "d"]
     assert [one.kind for one in made][-2:] == [ChangeKind.HAND_OVER, ChangeKind.REMOVE]
+
+
+@pytest.mark.parametrize("trouble", [{"is_alive": False}, {"has_caught_up": False}, {"may_lead": False}])
+def test_witness_hands_the_leadership_only_to_a_server_that_can_take_it(trouble):
+    witness = peer("w", RaftRole.VOTER, is_witness=True)
+    unable = [peer(name, RaftRole.VOTER, **trouble) for name in "ab"]
+    assert settle([*unable, witness], "w") == []
+
+    (change,) = settle([unable[0], peer("b", RaftRole.VOTER), witness], "w")
+    assert (change.kind, change.node) == (ChangeKind.HAND_OVER, "b")
+
+
+def test_last_voter_is_the_server_and_not_the_witness():
+    peers = [peer("a", RaftRole.VOTER), peer("w", RaftRole.VOTER, is_witness=True)]
+    settle(peers, "w")
+    assert [voter.node for voter in peers if voter.seat is RaftRole.VOTER] == ["a"]

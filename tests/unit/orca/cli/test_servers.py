@@ -274,3 +274,12 @@ def test_remote_modules_need_only_the_standard_library():
         imported |= {alias.name for one in nodes if isinstance(one, ast.Import) for alias in one.names}
         assert {one.partition(".")[0] for one in imported} <= sys.stdlib_module_names, name
         loaded.add(f"{remote.__name__}.{name}")
+
+
+def test_witness_gets_no_engine_or_storage_packages():
+    survey = Survey(system="debian 12", missing="python docker btrfs rsync wg wireguard")
+    assert packages_to_install("a", survey, needs_docker=True, is_witness=True) == ("python3-venv", "ca-certificates")
+
+
+def test_new_node_does_not_inherit_the_role_of_a_witness():
+    assert inherited({"witness": True}) == {}
