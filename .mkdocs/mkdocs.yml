@@ -39,6 +39,7 @@ nav:
   - "Guides: data":
       - data-protection.md
       - failover.md
+      - witness.md
       - pool.md
       - restore.md
       - backups.md

@@ -46,6 +46,10 @@ class Ledger:
         self.acknowledged |= write
         keepers = (owner,) if group.is_asynchronous else group.standbys
         is_stored = any(write & self._stored(node, group) for node in keepers)
+        if not group.volumes:
+            # Failover was turned off while the response waited, and a standby may have deleted its copy as ordered.
+            plain = self._machines[owner].plain
+            is_stored |= plain is not None and bool(write & plain.synced)
         if not (is_stored or write & self.weakened or self.is_rebuilding):
             self._fail("durability", f"{owner} has confirmed a write that is not on the disk of {', '.join(keepers)}")
 

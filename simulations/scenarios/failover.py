@@ -23,6 +23,7 @@ from orca.model.failover import CopyFault
 from orca.model.ids import NodeId
 from simulations.checker_base import CheckerSet
 from simulations.failover.cluster import Cluster
+from simulations.failover.host import Host
 from simulations.failover.machine import DATABASE, FRONTEND, PROJECT, VOLUME
 from simulations.failover.nemesis import DESTRUCTIONS, EVENTS, SICKNESSES, Nemesis
 from simulations.fault_selection import FaultMix
@@ -171,11 +172,7 @@ class Failover:
         first = self._rng.pick(self._group.members)
         (second,) = (node for node in self._group.members if node != first)
         bring_back_first = self._nemesis.begin("power", first)
-        self._pass(TAKEOVER_WITHIN_S - 2.0)
-        before = cluster.clients.successes
-        cluster.clients.request(cluster.hosts[second], DATABASE)
-        self._pass(2.0)
-        if cluster.clients.successes == before:
+        if not self._takes_writes_after(TAKEOVER_WITHIN_S, [cluster.hosts[second]]):
             self._checks.report("resumes", f"{second} does not go on alone")
 
         bring_back_second = self._nemesis.begin("power", second)
@@ -195,17 +192,22 @@ class Failover:
         undo = self._nemesis.begin(fault, sick)
 
         # Success must still hold at the end, because some faults take a while to show.
-        self._pass(RESUMES_WITHIN_S - 4.0)
-        before = cluster.clients.successes
-        for _ in range(4):
-            cluster.clients.request(self._rng.pick(healthy), DATABASE)
-            self._pass(1.0)
-        if cluster.clients.successes == before:
+        if not self._takes_writes_after(RESUMES_WITHIN_S, healthy):
             self._checks.report("resumes", f"no write succeeds {RESUMES_WITHIN_S:g} s after the {fault} of {sick}")
         if fault == "killed_engine" and cluster.hosts[sick].containers.is_volume_in_use():
             self._checks.report("resumes", f"the database still runs on {sick}, which has no engine")
         undo()
         return self._settle(f"the {fault} of {sick}")
+
+    def _takes_writes_after(self, seconds: float, hosts: list[Host]) -> bool:
+        """Let that time pass, and return whether a write through one of `hosts` succeeded in its last seconds."""
+        clients = self.cluster.clients
+        self._pass(seconds - 4.0)
+        before = clients.successes
+        for _ in range(4):
+            clients.request(self._rng.pick(hosts), DATABASE)
+            self._pass(1.0)
+        return clients.successes > before
 
     def _suffer_everywhere(self) -> bool:
         """A fault that shows on every node moves nothing. One that shows only on the owner moves the project once."""
