@@ -104,7 +104,7 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         RemedyAction: "start",
     },
     (0, 5): {
-        AlertRule: "changes-discarded requests-rejected server-exited work-stalled",
+        AlertRule: "changes-discarded single-copy requests-rejected server-exited work-stalled",
         EventKind: "group.discarded",
     },
 }

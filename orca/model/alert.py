@@ -77,6 +77,7 @@ class AlertRule(OpenEnum):
     SERVICE_BLOCKED = "service-blocked"
     TUNNEL_DOWN = "tunnel-down"
     FIREWALL_BROKEN = "firewall-broken"
+    SINGLE_COPY = "single-copy"
     NODE_UNDIALABLE = "node-undialable"
     NO_SUBNET = "no-subnet"
     CA_EXPIRES = "ca-expires"

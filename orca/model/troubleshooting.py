@@ -42,6 +42,7 @@ _RULES_BY_SECTION: Final = {
         AlertRule.DATABASE_DEGRADED,
         AlertRule.DATABASE_UNMONITORED,
         AlertRule.FAILOVER_DEGRADED,
+        AlertRule.SINGLE_COPY,
         AlertRule.STANDBY_STALE,
         AlertRule.BACKUP_OVERDUE,
     ),

@@ -131,5 +131,5 @@ def _problems(node: NodeView) -> Iterator[Check]:
     yield from (_runtime(own.name, one) for one in own.runtimes if not one.is_available)
     if node.availability is not NodeAvailability.ACTIVE:
         yield Check(f"{own.name} is {node.availability.value}", False)
-    if own.store_problem or not own.accepts_work:
+    if own.store_problem or own.refuses_unexpectedly:
         yield Check(f"{own.name} accepts no new replicas{reason_of(own.store_problem or own.refusal)}", False)

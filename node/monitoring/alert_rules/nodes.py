@@ -8,6 +8,7 @@ from orca.model.event import EventKind, Severity
 
 FIREWALL_BROKEN: Final = "firewall_broken"
 NO_SUBNET: Final = "no_subnet"
+ALONE_SINCE: Final = "alone_since_s"
 UNDIALABLE: Final = "undialable"
 _K = EventKind
 
@@ -92,6 +93,19 @@ RULES: Final = (
             ("a firewall blocks its mesh port", "it can connect to its peers", "orca doctor"),
             ("it advertises an address that peers cannot reach", "it can connect to its peers", "orca nodes"),
         ),
+    ),
+    # It follows no host fault. The alert about the lost server does not say that one more failure now loses data.
+    RuleSpec(
+        rule=AlertRule.SINGLE_COPY,
+        subject=SubjectKind.NODE,
+        thresholds=(
+            ThresholdRule(
+                figure=ALONE_SINCE, warn=1, clear=0.5, hold_s=30, calm_s=5, text="it has the only copy of writes{since}"
+            ),
+        ),
+        fires="when a server beside a witness has confirmed writes without a second copy for 30s",
+        headline="{name} has the only copy of the latest writes, so its loss would lose them.",
+        causes=(("the other server is down, cut off or catching up", "no standby has those writes", "orca status"),),
     ),
     RuleSpec(
         rule=AlertRule.NO_SUBNET,

@@ -44,7 +44,7 @@ class ThresholdRule(msgspec.Struct, frozen=True, kw_only=True):
     outlasts_silence: bool = False
     """It is a metric of requests. Without samples it does not recover, but an error becomes a warning."""
     text: str = ""
-    """The event's message, with the value as `{percent}`, `{number}` or `{duration}`."""
+    """The event's message, with the value as `{percent}`, `{number}` or `{duration}`, or a Unix time as `{since}`."""
 
 
 class SubjectKind(enum.Enum):

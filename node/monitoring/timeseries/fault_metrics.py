@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator
 from itertools import count
 from typing import Final
 
+from consensus.state.replicated_data.lookup import groups_failing_over
 from node.cluster.pki.ca_expiry import ca_ends
 from node.cluster.setup import ClusterServices
 from node.core.exited_servers import is_exited_server
@@ -15,7 +16,7 @@ from node.monitoring.alert_rules.cluster import (
     TUNNEL_DOWN,
     TUNNEL_UNDERSIZED,
 )
-from node.monitoring.alert_rules.nodes import FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
+from node.monitoring.alert_rules.nodes import ALONE_SINCE, FIREWALL_BROKEN, NO_SUBNET, UNDIALABLE
 from node.monitoring.alert_rules.services import SERVER_EXITED, SERVICE_BLOCKED
 from node.monitoring.timeseries.series_names import NODE, peer_subject, service_subject
 from node.network.setup import Network
@@ -48,6 +49,7 @@ class FaultMetrics:
             FIREWALL_BROKEN: {NODE: float(bool(self._network.firewall_faults()))},
             UNDIALABLE: {NODE: float(bool(facts.dial_problem))},
             NO_SUBNET: {NODE: float(bool(facts.subnet_problem))},
+            ALONE_SINCE: {NODE: self._alone_since_s(facts.id)},
             CLUSTER_CA_LEFT: self._left_s(ends.cluster_ms),
             INGRESS_CA_LEFT: self._left_s(ends.ingress_ms),
             TUNNEL_DOWN: self._alive(self._tunnels.silent()),
@@ -56,6 +58,16 @@ class FaultMetrics:
             SERVICE_BLOCKED: dict(self._blocked()),
             SERVER_EXITED: self._exited_servers(),
         }
+
+    def _alone_since_s(self, node: NodeId) -> float:
+        """Return the Unix time since which `node` has the only copy of a running service's writes; 0 if it has not."""
+        state = self._cluster.replica.state
+        times_ms = [pool.alone_since_ms for pool in groups_failing_over(state).values() if pool.owner == node]
+        for service, database in state.postgres.items():
+            # The standby of a stopped database cannot catch up, so its alert would never end.
+            if database.primary == node and service in state.services and state.services[service].replicas:
+                times_ms.append(database.alone_since_ms)
+        return min(filter(None, times_ms), default=0) / 1000
 
     def _left_s(self, ends_at_ms: int | None) -> dict[str, float]:
         return {} if ends_at_ms is None else {NODE: max(0.0, (ends_at_ms - self._clock.wall()) / 1000)}

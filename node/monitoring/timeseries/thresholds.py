@@ -8,6 +8,7 @@ import msgspec
 from node.monitoring.alert_rules import THRESHOLD_RULES
 from node.monitoring.alert_rules.spec import ThresholdRule
 from node.monitoring.timeseries.series_names import Subject
+from orca.backup_times import format_time
 from orca.model.event import Severity
 from orca.model.units import Instant, format_duration
 
@@ -209,7 +210,9 @@ def threshold_message(change: Exceeded | Recovered, subject: Subject, node: str)
             return f"{name}: a high {change.figure} is {UNCONFIRMED}"
         return f"{name}: {change.figure} is no longer measured"
     again = " (recovered)" if isinstance(change, Recovered) else ""
+    is_time = "{since}" in _TEXTS[change.figure] and change.value > 0
     text = _TEXTS[change.figure].format(
+        since=f" since {format_time(round(change.value * 1000))}" if is_time else "",
         percent=f"{change.value * 100:.0f}%",
         number=f"{change.value:.0f}",
         duration=format_duration(round(abs(change.value), 3 if change.value < 10 else 0)),

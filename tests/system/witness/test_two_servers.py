@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.support.apps.failover import failover_view, start_write, wait_for_alert
+from tests.support.apps.failover import failover_view, start_write
 from tests.support.apps.sites import visited
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
@@ -20,6 +20,11 @@ WORKER_STOPS_WITHIN_S = 35
 @pytest.fixture(scope="module")
 def ledger(layout):
     return Ledger(layout.servers)
+
+
+def single_copy_alert(host):
+    alerts = host.get("/v1/alerts").get("alerts", ())
+    return next((alert for alert in alerts if (alert["rule"], alert["state"]) == ("single-copy", "firing")), None)
 
 
 def separate(host, *others):
@@ -65,7 +70,9 @@ def test_stale_copy_does_not_serve(cluster, layout, ledger):
             assert "writes are only on n2" in failover_view(site)["problem"]
         ledger.check()
         assert "commits are only on n2" in ledger.view()["problem"]
-        wait_for_alert(cluster, n1, "writes are only on n2")
+        alert = wait_for(lambda: single_copy_alert(n2), "an alert says that there is one copy")
+        assert "the only copy of writes since 20" in str(alert)
+        print(n2.orca("alerts"), n2.orca("doctor"))  # noqa: T201
 
         n2.cut_power()
         layout.power_on(n1)
@@ -78,6 +85,7 @@ def test_stale_copy_does_not_serve(cluster, layout, ledger):
         assert not ledger.view()["accepts_writes"]
         layout.power_on(n2)
 
+    wait_for(lambda: not single_copy_alert(n2), "the alert has ended")
     ledger.settle(standbys=1)
     ledger.check()
 
