@@ -22,7 +22,7 @@ order:
 7. If the voters have spanned fewer zones than possible for a while, and all are alive, a voter in a crowded zone is
    swapped for a node in an empty one.
 8. A witness may win an election, because it may have the newest log. It hands the leadership to a server that has
-   caught up.
+   caught up. A leader that is cut off hands it to any voter that reaches everyone.
 
 Candidates are ranked by zone spread, then uptime (in powers of two of minutes, so that seconds do not matter), then
 load (in quarters), then node ID, so every leader makes the same choice.

@@ -33,6 +33,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     `is_dialable`: False if peers cannot connect to it. It then counts like a worker, unless it is already a voter.
     `is_fit`: False if it was recently an unresponsive member, which bars it for a while.
     `is_witness`: it only votes, and should not stay the leader. `may_lead`: False while it stops or has failed links.
+    `is_cut_off`: it was given up because of its failed links, although a quorum may still hear it.
     """
 
     node: NodeId
@@ -52,6 +53,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     learner_for_s: float = 0.0
     is_witness: bool = False
     may_lead: bool = True
+    is_cut_off: bool = False
 
 
 def zones_of(peers: Iterable[Peer]) -> Counter[str]:

@@ -41,7 +41,7 @@ class ChangeKind(enum.Enum):
     PROMOTE = "promote"
     REMOVE = "remove"
     HAND_OVER = "hand_over"
-    """Transfer leadership to the named node, so that this leader can be removed, or because it is a witness."""
+    """Transfer leadership to the named node, so that this leader can be removed, or because it should not lead."""
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,7 +84,7 @@ class _VoterSelector:
 
     def make(self) -> Change | None:
         """Return the change from the first rule that applies."""
-        rules = (self._drop_learner, self._promote, self._shrink, self._fill, self._spread, self._relieve_witness)
+        rules = (self._drop_learner, self._promote, self._shrink, self._fill, self._spread, self._relieve_leader)
         return next((change for rule in rules if (change := rule()) is not None), None)
 
     def _must_go(self, peer: Peer) -> bool:
@@ -218,16 +218,24 @@ class _VoterSelector:
         reason = f"zone {comes.zone!r} has no voter, and {goes.zone!r} has several"
         return Change(kind=ChangeKind.ADD_LEARNER, node=comes.node, reason=reason)
 
-    def _relieve_witness(self) -> Change | None:
-        """Rule 8. A witness may be small or far away, and the leader runs the scheduler."""
-        if not any(peer.is_witness and peer.node == self._leader for peer in self._voters):
+    def _relieve_leader(self) -> Change | None:
+        """Rule 8."""
+        leader = next((peer for peer in self._voters if peer.node == self._leader), None)
+        if leader is None or not (leader.is_witness or leader.is_cut_off):
             return None
-        servers = [peer for peer in self._lasting if not peer.is_witness and peer.may_lead]
-        ready = [peer for peer in servers if peer.is_alive and peer.is_fit and peer.has_caught_up]
-        if not ready:
-            return None
-        heir = min(ready, key=self._transferee_key)
-        return Change(kind=ChangeKind.HAND_OVER, node=heir.node, reason="the leader is a witness")
+
+        others = [peer for peer in self._lasting if peer is not leader and peer.is_alive and peer.is_fit]
+        ready = [peer for peer in others if peer.may_lead and peer.has_caught_up]
+        if leader.is_cut_off:
+            # Its work moves to nodes that may not reach it, and those need the leader to take over its volumes.
+            reason = "some nodes cannot reach the leader"
+        else:
+            # It may be small or far away, and the leader runs the scheduler.
+            reason = "the leader is a witness"
+            ready = [peer for peer in ready if not peer.is_witness]
+
+        heir = min(ready, key=lambda peer: (peer.is_witness, self._transferee_key(peer)), default=None)
+        return None if heir is None else Change(kind=ChangeKind.HAND_OVER, node=heir.node, reason=reason)
 
     def _selection_reason(self, peer: Peer) -> str:
         parts = []

@@ -13,7 +13,8 @@ from orca.model.allocation import DesiredStatus
 from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, split_service_id
 from orca.model.storage import local_volumes
 
-ISOLATION_S: Final = 30.0
+ISOLATION_S: Final = 20.0
+"""A worker whose broker stops with it often uses up its grace period too, which is 10 s by default."""
 _ISOLATED: Final = Permit(
     is_over=True, why="its node reaches neither a standby nor the quorum, so another may have taken over"
 )

@@ -125,17 +125,21 @@ class StateFeed:
 
     async def follow(self) -> None:
         """Follow a source whenever no leader replicates to this node, until cancelled."""
+        last: NodeId | None = None
         while True:
             heard = self._regrouped.count
             if is_fed(self._replica.raft, self._clock.now()):
                 self.source = None
+                last = self._replica.raft.leader
                 await self._regrouped.wait(heard, fed_for_s(self._replica.raft, self._clock.now()))
                 continue
             if not (sources := list(self._others())):
                 self.source = None
                 await trio.sleep(RETRY_S)
                 continue
-            source = random.choice(sources)
+            # The link to the node that has just fallen silent may be broken, and trying it again takes many seconds.
+            source = random.choice([node for node in sources if node != last] or sources)
+            last = source
             try:
                 await self._follow(source)
             except OrcaError as error:

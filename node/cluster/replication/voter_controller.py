@@ -138,16 +138,20 @@ class VoterController:
             [node for node in self._replica.state.nodes if node not in facts or facts[node].store_problem],
             [node for node, one in facts.items() if one.dial_problem],
         )
-        return [replace(peer, may_lead=self._may_lead(peer.node)) for peer in peers]
+        progress = self._progress()
+        return [self._with_health(peer, facts.get(peer.node), progress.get(peer.node)) for peer in peers]
 
-    def _may_lead(self, node: NodeId) -> bool:
-        """Return whether `node` could take over now. Raft accepts no change while it waits for one that cannot."""
-        facts = self._facts().get(node)
-        progress = self._progress().get(node)
-        if facts is None or progress is None or self._clock.now() - progress.contact_at > INTERVAL_S:
-            return False
+    def _with_health(self, peer: Peer, facts: NodeFacts | None, progress: PeerProgress | None) -> Peer:
+        """Add whether a peer could lead. Raft accepts no change while it waits for one that does not take over."""
+        if facts is None:
+            return replace(peer, may_lead=False)
+        responds = progress is not None and self._clock.now() - progress.contact_at <= INTERVAL_S
         is_stopping = facts.ingress is not None and facts.ingress.is_stopping
-        return not (is_stopping or facts.failed_links)
+        return replace(
+            peer,
+            may_lead=responds and not (is_stopping or facts.failed_links),
+            is_cut_off=bool(facts.failed_links) and not facts.accepts_work,
+        )
 
     def _store_problem(self, node: NodeId) -> str:
         if node in self._replica.raft.rolled_back():

@@ -41,7 +41,6 @@ def test_init_sets_up_a_witness_and_the_apps_are_protected(cluster, layout):
     assert status.count("failover protected") == len(layout.sites), status
     assert "n3 is a witness" in " ".join(status.split())
     findings = layout.laptop.orca("doctor", "--json").json()["findings"]
-    print(status, findings)  # noqa: T201
     assert not [finding for finding in findings if finding["subject"] == "n3"]
 
 
@@ -72,7 +71,6 @@ def test_stale_copy_does_not_serve(cluster, layout, ledger):
         assert "commits are only on n2" in ledger.view()["problem"]
         alert = wait_for(lambda: single_copy_alert(n2), "an alert says that there is one copy")
         assert "the only copy of writes since 20" in str(alert)
-        print(n2.orca("alerts"), n2.orca("doctor"))  # noqa: T201
 
         n2.cut_power()
         layout.power_on(n1)
@@ -91,8 +89,17 @@ def test_stale_copy_does_not_serve(cluster, layout, ledger):
 
 
 def test_only_one_side_of_a_broken_link_confirms(cluster, layout, ledger):
-    """The leader is on one side, so the other hears of its decisions only through the witness."""
+    """The worst case: the leader owns less, so its project moves to the server that cannot reach it."""
     layout.owners()
+    layout.wait_for_a_server_to_lead()
+    leader = cluster.leader()
+    (other,) = layout.servers.others(leader)
+    for site, owner in zip(layout.sites, (other, other, leader), strict=True):
+        cluster.orca("switchover", f"{site.name}/", "--to", owner.name)
+    cluster.orca("switchover", SERVICE, "--to", leader.name)
+    ledger.settle(standbys=1)
+    layout.owners()
+
     with visited(layout.sites):
         separate(layout.n1, layout.n2)
         for site in layout.sites:
@@ -105,6 +112,7 @@ def test_only_one_side_of_a_broken_link_confirms(cluster, layout, ledger):
             assert {row.partition("-")[0] for row in rows[first:]} == {
                 failover_view(site, layout.witness)["owner_name"]
             }
+        ledger.check([other])
         for host in cluster.hosts:
             host.network.unblock()
 

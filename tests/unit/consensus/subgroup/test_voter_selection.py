@@ -324,3 +324,12 @@ def test_last_voter_is_the_server_and_not_the_witness():
     peers = [peer("a", RaftRole.VOTER), peer("w", RaftRole.VOTER, is_witness=True)]
     settle(peers, "w")
     assert [voter.node for voter in peers if voter.seat is RaftRole.VOTER] == ["a"]
+
+
+def test_witness_leads_while_the_servers_cannot_reach_each_other():
+    peers = [
+        peer("a", RaftRole.VOTER, may_lead=False, is_cut_off=True),
+        peer("b", RaftRole.VOTER, may_lead=False),
+        peer("w", RaftRole.VOTER, is_witness=True),
+    ]
+    assert [(change.kind, change.node) for change in settle(peers, "a")] == [(ChangeKind.HAND_OVER, "w")]
