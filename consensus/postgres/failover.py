@@ -17,6 +17,8 @@ PATIENCE_MS: Final = 5_000
 """Time for a primary on a live node to respond again, and for the guarantors to report before it resumes."""
 STEP_DOWN_MS: Final = 120_000
 """Time for a primary to write its checkpoint and shut down, and in a restart, to start again."""
+STALL_MS: Final = 20_000
+"""Time for the cluster to give up one end of a broken link."""
 _VERSIONS_PER_QUORUM: Final = 1 << 32
 
 Reports = Mapping[NodeId, PostgresReport]
@@ -27,7 +29,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
 
     `primary_given_up_at_ms` is set while the primary's node is sick and a guarantor's is not. Its server may still
     confirm small commits, but clients on other nodes cannot rely on it. `has_witness` means that a witness stands in
-    for a third server.
+    for a third server, and `are_standbys_usable` that no guarantor's node is down or sick.
     """
 
     reports: Reports
@@ -37,6 +39,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     leaving: frozenset[NodeId] = frozenset()
     prefers_availability: bool = False
     has_witness: bool = False
+    are_standbys_usable: bool = False
 
 
 class _Verdict(enum.Enum):
@@ -179,14 +182,14 @@ def _supervise(group: PostgresGroup, primary: PostgresReport, evidence: Evidence
     wanted = streaming
     for unwanted in (faulty_members(evidence.reports), evidence.leaving):
         wanted = {data_id: node for data_id, node in wanted.items() if node not in unwanted} or wanted
+    if wanted:
+        group = replace(group, stalled_since_ms=None)
     if wanted and wanted != group.synchronous:
         return _synchronize(group, wanted)
     # If the primary is at fault, it may never hear that it can go on alone, and no standby could take over any more.
     may_go_alone = evidence.prefers_availability and not _outvotes_primary(group, evidence)
     if not wanted and may_go_alone and not group.is_asynchronous:
-        if evidence.has_witness:
-            group = replace(group, alone_since_ms=group.alone_since_ms or evidence.now_ms)
-        return _go_alone(group)
+        return _go_alone_beside_witness(group, evidence) if evidence.has_witness else _go_alone(group)
     if group.is_asynchronous and not evidence.prefers_availability:
         return _revised(group, is_asynchronous=False)
     return group
@@ -198,6 +201,19 @@ def _synchronize(group: PostgresGroup, wanted: dict[str, NodeId]) -> PostgresGro
 
 def _go_alone(group: PostgresGroup) -> PostgresGroup:
     return _revised(group, synchronous={}, guarantors={}, is_protected=False, is_asynchronous=True)
+
+
+def _go_alone_beside_witness(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
+    """Go alone, but first wait if only the link between two healthy servers has failed.
+
+    The primary's node may be the end that is given up. Its clients would then move to where they cannot reach it.
+    """
+    now_ms = evidence.now_ms
+    if evidence.are_standbys_usable and can_fail_over(group, evidence.reports):
+        since_ms = min(group.stalled_since_ms or now_ms, now_ms)
+        if now_ms < since_ms + STALL_MS:
+            return replace(group, stalled_since_ms=since_ms)
+    return _go_alone(replace(group, stalled_since_ms=None, alone_since_ms=group.alone_since_ms or now_ms))
 
 
 def _check_primary(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:

@@ -56,6 +56,8 @@ class PostgresGroup(
     """The range of versions that a forced quorum recovery may have discarded."""
     alone_since_ms: WallMs | None = None
     """Beside a witness (schema 6), when the primary began to acknowledge commits that are still on no standby."""
+    stalled_since_ms: WallMs | None = None
+    """Beside a witness, when the primary lost a standby that could still take over."""
 
     def __repr__(self) -> str:
         return f"PostgresGroup({self.id}, {self.phase.value} on {self.primary}, version {self.version})"

@@ -32,6 +32,7 @@ from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, NodeId
 from orca.model.postgres import PostgresRole, PostgresSpec, Priority
 from orca.model.spec import ServiceSpec
+from orca.model.units import WallMs
 
 
 def reconcile_postgres(situation: SchedulingContext, record: ServiceRecord, ids: IdSource) -> ReconcileResult:
@@ -116,6 +117,8 @@ class _Members:
         is_writable = accepts_writes(group, self._reports)
         is_safe = failover.can_fail_over(group, self._reports) or not self._streaming
         deadlines = [primary_given_up_at_ms(situation, group)]
+        if group.stalled_since_ms is not None:
+            deadlines.append(WallMs(group.stalled_since_ms + failover.STALL_MS))
         deadlines += (at_ms for _, at_ms in rebuild_times(situation, self._spec, group, self._reports))
         upcoming = [at_ms for at_ms in deadlines if at_ms is not None and at_ms > situation.now_ms]
         is_stuck = not (is_writable or slots) and self._is_started()
@@ -155,6 +158,7 @@ class _Members:
             leaving=self._leaving,
             prefers_availability=goes_alone or self._is_seeding(),
             has_witness=has_witness,
+            are_standbys_usable=all(is_usable(situation, node) for node in group.guarantors.values()),
         )
         if (advanced := failover.advance(group, evidence)) != group:
             return advanced

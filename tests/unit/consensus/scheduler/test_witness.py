@@ -17,6 +17,8 @@ from orca.model.ingress_facts import IngressFacts
 from orca.model.node import NodeAvailability
 from orca.model.protection import GapKind, ProtectionLevel
 from orca.model.spec import ServiceMode
+from simulations.control_plane import facts_of
+from simulations.postgres import cluster as simulated_cluster
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.consensus.scheduler.fake_world import make_node
 from tests.support.postgres_site import Site
@@ -194,3 +196,18 @@ def test_stale_postgres_waits_for_the_survivor():
     site.hosts["n2"].has_power = True
     assert site.accepts_writes()
     assert (site.problem, site.group.alone_since_ms) == ("", None)
+
+
+@pytest.mark.parametrize(("given_up", "primary"), [("n1", "n2"), ("n2", "n1"), ("neither", "n1")])
+def test_postgres_ends_on_the_side_of_a_broken_link_that_is_not_given_up(monkeypatch, given_up, primary):
+    site = Site(3, has_witness=True)
+    site.broken_links = {frozenset(("n1", "n2"))}
+    site.wait(12)
+
+    def facts(node):
+        return replace(facts_of(node), disk_problem="sick" if node == given_up else "")
+
+    monkeypatch.setattr(simulated_cluster, "facts_of", facts)
+
+    assert site.accepts_writes(after_s=30)
+    assert site.group.primary == primary
