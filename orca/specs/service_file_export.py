@@ -19,6 +19,7 @@ from orca.model.image_pin import without_pin
 from orca.model.ingress import IngressSpec, RelayedPort, TlsSpec
 from orca.model.mount_options import MountOptions
 from orca.model.network_options import NetworkAttachment, NetworkDefinition
+from orca.model.postgres import PostgresSpec
 from orca.model.rollout_settings import DeploySpec, JobSpec, UpdateOrder
 from orca.model.route_rules import NO_RULES, RedirectSpec, RouteRules
 from orca.model.scaling import ScaleSpec
@@ -159,7 +160,14 @@ def _failover(setting: FailoverSpec) -> Table:
     history: Value = (_fields(setting.history) or True) if setting.history.keep_s else False
     if not setting.fails_over:
         return {"history": history}
-    return {"failover": _fields(setting, skip=("history",))} | ({} if history is True else {"history": history})
+    return {"failover": _replication(setting)} | ({} if history is True else {"history": history})
+
+
+def _replication(setting: FailoverSpec | PostgresSpec) -> Table:
+    table = _fields(setting, skip=("history", "is_strict"))
+    if setting.is_strict:
+        table["prefer"] = setting.prefer.value
+    return table
 
 
 def _module(module: WasmModule) -> Table:
@@ -298,5 +306,6 @@ _WRITERS: Final[Mapping[type, Callable[[Any], Value]]] = {
     ProbeSpec: _probe,
     RelayedPort: lambda one: one.port if one.listen == one.port else f"{one.listen}:{one.port}",
     RestartSpec: _restart,
+    PostgresSpec: _replication,
     TlsSpec: lambda tls: {"certificate": _secret(tls.certificate), "key": _secret(tls.key)},
 }

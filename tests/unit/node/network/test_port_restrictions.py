@@ -36,7 +36,7 @@ class Cluster:
         self.calls = self.readings = 0
 
     def start(self, name, *rules):
-        self.state.nodes.setdefault(name, SimpleNamespace(name=name, schema=6))
+        self.state.nodes.setdefault(name, SimpleNamespace(name=name, schema=6, is_witness=False))
         self.observed.nodes[name] = None
         self.rules[name] = rules
         (self.path / name).mkdir(exist_ok=True)
@@ -116,7 +116,7 @@ async def test_new_node_opens_nothing_before_it_has_heard_from_another(cluster):
 
 async def test_peer_of_an_earlier_release_closes_nothing(cluster):
     cluster.state.schema = 5
-    cluster.state.nodes["old"] = SimpleNamespace(name="old", schema=5)
+    cluster.state.nodes["old"] = SimpleNamespace(name="old", schema=5, is_witness=False)
     cluster.observed.nodes["old"] = None
     cluster.start("n1")
     assert await cluster.answers() == {"n1": True}

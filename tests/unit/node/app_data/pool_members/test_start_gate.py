@@ -111,7 +111,8 @@ def test_replica_of_an_isolated_owner_stops_for_good(owner):
         (group(), ISOLATION_S - 1, 3600, False),
         (group(), 3600, ISOLATION_S - 1, False),
         (group(guarantors=()), 3600, 3600, False),
-        (group(settings=FailoverSpec(prefer=Priority.AVAILABILITY)), 3600, 3600, False),
+        (group(settings=FailoverSpec(prefer=Priority.AVAILABILITY)), 3600, 3600, True),
+        (group(settings=FailoverSpec(standbys=0)), 3600, 3600, False),
     ],
 )
 def test_writers_stop_only_if_the_owner_may_have_been_replaced(current, standby_silence_s, quorum_silence_s, must_stop):
