@@ -1,5 +1,7 @@
 """Two servers and a witness: when an owner goes on alone, what it reports, and how a node changes its role."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -12,6 +14,7 @@ from node.core.public_address.eligibility import candidates
 from node.services.deploy_warnings import protection_warnings
 from node.workloads.images.retention import holders
 from orca.backup_times import format_time
+from orca.cli.servers.reboot_plan import second_copy_risk
 from orca.model.failover import FailoverSpec
 from orca.model.ingress_facts import IngressFacts
 from orca.model.node import NodeAvailability
@@ -78,6 +81,21 @@ def test_stale_copy_waits_for_the_survivor():
 
     assert world.group.owner == "n-b"
     assert "--accept-loss" in world.view().problem
+
+
+def test_reboots_and_upgrades_wait_until_the_second_copy_is_current():
+    def risk():
+        nodes = [SimpleNamespace(facts=node, availability=NodeAvailability.ACTIVE) for node in world.nodes]
+        return second_copy_risk(SimpleNamespace(nodes=nodes, services=(), failover=(world.view(),)))
+
+    world = with_witness()
+    world.faults["b"] = {"has_data": False}
+    world.run(12)
+    assert "a standby is catching up" in risk()
+
+    world.faults.clear()
+    world.run()
+    assert risk() == ""
 
 
 def test_explicit_durability_stops_writes_and_is_partly_protected():

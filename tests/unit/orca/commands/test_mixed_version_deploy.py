@@ -41,6 +41,21 @@ async def test_platform_is_left_out_with_a_warning_for_a_node_that_ignored_it():
     assert "`platform`" in warnings[0].text
 
 
+async def test_explicit_durability_deploys_through_a_node_for_which_it_is_the_only_default():
+    async def send(sent):
+        if b'"is_strict"' in msgspec.json.encode(sent):
+            raise InvalidRequestError("Object contains unknown field `is_strict`")
+        return sent
+
+    warnings = []
+    request = DeployRequest(specs=(make_spec(failover=FailoverSpec(is_strict=True)),))
+
+    sent = await send_specs(send, request, (), warnings.append)
+
+    assert sent.specs[0].failover.needs_standby
+    assert "deploy again" in warnings[0].text
+
+
 async def test_failover_is_never_left_out_for_an_older_node():
     async def send(sent):
         assert sent.specs[0].failover is not None

@@ -1,0 +1,42 @@
+"""A witness among real daemons. `tests/system/witness` has the trials with data."""
+
+from tests.process.cluster.test_worker import SAY_ENVIRONMENT
+from tests.support.local_cluster import SETTLE_S, Peer, running_cluster
+from tests.support.waiting import until
+
+EVERYWHERE = '[[service]]\nname = "agent"\nruntime = "wasm"\nmodule = "agent.wat"\nport = 80\nmode = "global"\n'
+
+
+def test_witness_votes_but_runs_nothing_and_changes_its_role_without_abandoning_a_replica(tmp_path):
+    def own_view():
+        return witness.get("/v1/node").json()
+
+    def restart_with(*options):
+        witness.kill()
+        witness.options = options
+        witness.start()
+
+    with running_cluster(2) as cluster:
+        first = cluster.nodes[0]
+        witness = Peer(tmp_path, name="tiny", options=("--witness",))
+        witness.peers = (first.address,)
+        witness.token = first.make_token()
+        cluster.nodes.append(witness)
+        witness.start()
+        cluster.wait_settled()
+        witness.file("agent.wat", SAY_ENVIRONMENT)
+        witness.cli("deploy", witness.file("agent.toml", EVERYWHERE)).good()
+        assert own_view()["allocations"] == 0
+        assert "alive, witness" in first.cli("nodes").good().out
+
+        restart_with()
+        until(lambda: own_view()["allocations"] == 1, "the full node has a replica", SETTLE_S)
+
+        restart_with("--witness")
+        until(lambda: "orca drain tiny" in own_view()["facts"]["witness_problem"], "it names the drain", SETTLE_S)
+        assert own_view()["facts"]["accepts_work"]
+        first.cli("drain", "tiny").good()
+        until(lambda: own_view()["facts"]["is_witness"], "it is a witness again", SETTLE_S)
+
+        cluster.wait_leader(other_than=witness).kill()
+        until(lambda: cluster.leader() not in (None, witness), "the other server leads", SETTLE_S)
