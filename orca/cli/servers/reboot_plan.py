@@ -117,4 +117,6 @@ def lost_runtime(before: NodeFacts, now: NodeFacts) -> str:
 
 
 def _runtimes(facts: NodeFacts) -> set[str]:
+    if facts.is_witness:
+        return set()  # one that has been a full node gives up its engine when it restarts
     return {runtime.kind.value for runtime in facts.runtimes if runtime.is_available}

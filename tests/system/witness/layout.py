@@ -28,6 +28,7 @@ class SmallServer(Server):
         super().format_disk()
         self.path("/etc/systemd/system/multi-user.target.wants/docker.service").unlink()
         self.path("/etc/systemd/system/docker.service").rename(self.path("/root/docker.service"))
+        self.path("/etc/systemd/system/docker.service").symlink_to("/dev/null")  # this also hides the machine's unit
 
     def boot(self):
         super().boot()

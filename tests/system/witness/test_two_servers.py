@@ -9,6 +9,7 @@ import pytest
 from tests.support.apps.failover import failover_view, start_write
 from tests.support.apps.sites import visited
 from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.host import INSTALLATION
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
 from tests.support.waiting import pause
 from tests.system.witness.layout import INIT, OUTAGE_S_MAX
@@ -164,7 +165,7 @@ def test_witness_has_had_no_replica_pool_or_address(cluster, layout):
 
     assert witness.ask("/v1/node")["allocations"] == 0
     assert not witness.pool_file.exists()
-    assert not (witness.directory / "docker").exists()
+    assert witness.run("pgrep", "dockerd").out == ""
     assert [node["name"] for node in layout.laptop.json("address")["nodes"]] == ["n1", "n2"]
     assert cluster.request(witness, "docs.test", "/").status == 0
 
@@ -192,6 +193,18 @@ def test_witness_becomes_a_full_node_and_back_without_a_failed_write(cluster, la
         wait_for_standbys(1)
 
     assert layout.witness.container_ids() == []
+    ledger.check()
+
+
+def test_upgrade_loses_nothing(cluster, layout, ledger):
+    layout.laptop.edit(f"{INSTALLATION}/node/agent/main.py", "import os\n", "import os  # another build\n")
+    layout.laptop.run("uv", "tool", "install", "--reinstall", INSTALLATION).good()
+    containers = layout.servers.container_starts()
+
+    with visited(layout.sites):
+        assert sorted(layout.laptop.json("upgrade", "--yes")["upgraded"]) == ["n1", "n2", "n3"]
+
+    assert layout.servers.container_starts() == containers
     ledger.check()
 
 

@@ -189,6 +189,8 @@ def _check_health(before: dict[str, Any]) -> None:
 
 
 def _runtimes(node: dict[str, Any]) -> set[str]:
+    if node["facts"].get("is_witness"):
+        return set()  # one that has been a full node gives up its engine when it restarts
     return {one["kind"] for one in node["facts"].get("runtimes", ()) if one["is_available"]}
 
 
