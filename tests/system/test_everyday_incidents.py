@@ -188,6 +188,12 @@ def test_real_model_summarizes_the_reports_without_a_network(traffic, recordings
         pytest.skip("no language model is installed (orca model get)")
     traffic.close()
 
+    # Take the change out of one headline, so that the model has something certain to add.
+    login = recordings / "login.json"
+    without_change, count = re.subn(r" Shortly before, .*?SESSION_TTL.*?\.(?= )", "", login.read_text())
+    assert count
+    login.write_text(without_change)
+
     offline = ["unshare", "--map-root-user", "--net", sys.executable, "-m", "simulations.bench.summaries"]
     command = [*offline, "accounts", "--recordings", str(recordings), "--model", installed]
     done = subprocess.run(command, capture_output=True, text=True, timeout=MODEL_TIMEOUT_S, cwd=ROOT, check=False)

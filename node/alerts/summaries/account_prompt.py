@@ -87,8 +87,8 @@ def selection_prompt(headline: str, candidates: Sequence[ReportItem]) -> Prompt:
 def account_prompt(
     report: IncidentReport, lines: Sequence[ReportItem], changes: Sequence[ReportItem], characters_max: int
 ) -> Prompt | None:
-    """Return the prompt with the selected `lines` and `changes` and the impact, or None if nothing was selected."""
-    if not lines and not changes:
+    """Return the prompt with the selected `lines` and `changes` and the impact, or None if none of them is news."""
+    if not lines and all(change.text in report.finding for change in changes):
         return None
 
     # The best line and the changes come first, because small models retell the evidence in order.
