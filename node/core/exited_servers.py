@@ -14,6 +14,7 @@ from consensus.scheduler.reconciliation.rollout_pacing import is_probed
 from consensus.state.cluster import ClusterState, ServiceRecord
 from node.core.service_references import dependencies_of
 from orca.model.allocation import Phase
+from orca.model.image_pin import pin_of
 from orca.model.spec import DependencyCondition, MountKind, ServiceSpec
 
 SERVED_MS_MIN: Final = 10_000
@@ -37,11 +38,11 @@ def is_exited_server(state: ClusterState, record: ServiceRecord) -> bool:
     exited_ms = max(exits_ms)
     if record.rollout.started_at_ms <= exited_ms:
         has_served = exited_ms - (record.rollout.ended_at_ms or exited_ms) >= SERVED_MS_MIN
-        return has_served and (is_probed(spec) or _keeps_data_to_itself(spec, siblings))
+        return has_served and (is_probed(spec) or _looks_like_a_store(spec, siblings))
 
     # A rollback has brought back an earlier result, and the end of that rollout is no longer known.
     ages_ms = [exited_ms - revision.at_ms for revision in record.revisions if revision.at_ms <= exited_ms]
-    return min(ages_ms, default=0) >= SERVED_MS_MIN and _keeps_data_to_itself(spec, siblings)
+    return min(ages_ms, default=0) >= SERVED_MS_MIN and _looks_like_a_store(spec, siblings)
 
 
 def _has_clients(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> bool:
@@ -51,9 +52,9 @@ def _has_clients(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> bool:
     return any(dependencies_of(replace(other, depends_on=()), [spec], (), ()) for other in siblings)
 
 
-def _keeps_data_to_itself(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> bool:
-    """Return whether it looks like a database. A one-shot works on another service, or on files that one mounts."""
+def _looks_like_a_store(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> bool:
+    """Return whether it has a port or data of its own. A one-shot works on another service, or on its files."""
     shared = {mount.source for other in siblings for mount in other.mounts}
     if any(mount.source in shared for mount in spec.mounts) or dependencies_of(spec, siblings, (), ()):
         return False
-    return any(mount.kind is MountKind.VOLUME for mount in spec.mounts)
+    return bool(spec.ports or pin_of(spec).volumes) or any(mount.kind is MountKind.VOLUME for mount in spec.mounts)

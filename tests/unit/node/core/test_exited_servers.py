@@ -5,7 +5,7 @@ import pytest
 from consensus.state.commands import RestartService, RollbackService
 from node.services.views import service_view
 from orca.model.allocation import Phase
-from orca.model.spec import DependencyCondition, DependencySpec, MountKind, MountSpec, RestartSpec
+from orca.model.spec import DependencyCondition, DependencySpec, MountKind, MountSpec, PortSpec, RestartSpec
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.state.test_volume_homes import raise_schema
 from tests.unit.consensus.volume_cluster import VolumeCluster
@@ -30,6 +30,7 @@ def exited(own, sibling, ran_s):
     ("own", "sibling", "ran_s", "ready"),
     [
         pytest.param(DATA, {}, 15, 0, id="database"),
+        pytest.param({"ports": (PortSpec(port=6379),)}, {}, 15, 0, id="cache"),
         pytest.param({}, {"env": {"URL": "redis://web:6379"}}, 1, 0, id="has-a-client"),
         pytest.param(DATA, {}, 2, 1, id="brief"),
         pytest.param(DATA, READS, 60, 1, id="prepares-files"),
