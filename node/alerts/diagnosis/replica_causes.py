@@ -101,6 +101,8 @@ def limit_causes(seen: Observation) -> list[PossibleCause]:
 
 def exit_causes(seen: Observation) -> list[PossibleCause]:
     """Return what the exit codes mean, most frequent first."""
+    if seen.rule is AlertRule.SERVER_EXITED:
+        return []  # it did serve, so its code 0 does not mean that it is a job or went into the background
     codes = Counter(one.exit_code for one in seen.failures if one.exit_code is not None)
     return exit_code_causes(seen.name, codes)
 
