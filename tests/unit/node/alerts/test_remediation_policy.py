@@ -58,6 +58,7 @@ SILENCE = SilenceView(id=SilenceId("s"), by="ann", since_ms=NOW, ends_at_ms=NOW,
     ("alerts", "actions", "chosen"),
     [
         ([alert("web"), alert("api", for_s=400)], [], ["api", "web"]),
+        ([alert("web", root_service="default/db")], [record("db")], []),
         ([alert(for_s=119)], [], []),
         ([alert(acknowledged=AlertDeed(by="ann", at_ms=NOW))], [], []),
         ([alert(silence=SILENCE)], [], []),
