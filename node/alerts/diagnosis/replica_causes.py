@@ -22,7 +22,11 @@ def start_causes(seen: Observation) -> list[PossibleCause]:
     """Return the causes that are certain, because the program never ran or the kernel killed it."""
     last = seen.failures[-1] if seen.failures else None
     if last is not None and last.kind is EventKind.ALLOCATION_START_FAILED:
-        return start_error_causes(seen.name, failure_reason(last))
+        # Even an unfamiliar error says more than the logs, which are those of other replicas.
+        unfamiliar = PossibleCause(
+            cause="the runtime reports an error", because="the program never ran", command=f"orca ps {seen.name}"
+        )
+        return start_error_causes(seen.name, failure_reason(last)) or [unfamiliar]
     exit_ = _last(seen, EventKind.ALLOCATION_EXITED)
     is_child = seen.rule is AlertRule.OUT_OF_MEMORY and any(one.figure == OOM_KILL for one in seen.failures)
     if is_child or (exit_ is not None and is_out_of_memory(exit_)):

@@ -69,6 +69,15 @@ def test_stopped_dependency_is_the_root():
     assert found == ("db", CauseKind.DEPENDENCY_DOWN, "db is stopped")
 
 
+def test_unfamiliar_start_error_is_not_explained_by_the_log_of_another_replica():
+    seen = api(REFUSED.format("db", 5432), rule=AlertRule.START_FAILED, failure="failed to start shim")
+    seen = replace(seen, failures=(replace(seen.failures[0], kind=EventKind.ALLOCATION_START_FAILED),))
+
+    found = diagnose(seen.spec.id, project_of(seen, service("db", 5432)))
+
+    assert (found.start_error, found.line) == ("failed to start shim", "")
+
+
 def test_stopped_dependency_explains_errors_that_are_not_logged():
     assert first_cause(api(), stopped(service("db", 5432)))[0] == "db"
 
