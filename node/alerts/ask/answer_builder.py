@@ -45,6 +45,10 @@ EXAMPLES: Final = (
     "what should I do first?",
     "is everything ok?",
 )
+_GUESSED: Final = (
+    "This is the closest answer that Orca has. It cannot see what waits in an app's queues, business figures such as "
+    "sales, or the state of outside providers."
+)
 _FROM_SPEC: Final = {
     Topic.SETTINGS: spec_answers.settings,
     Topic.DEPENDENCIES: spec_answers.dependencies,
@@ -65,8 +69,10 @@ _CHECKS: Final[dict[Topic, Callable[[Question, Facts], list[Statement]]]] = {
     Topic.NETWORK: host_answers.network,
     Topic.NOTIFICATIONS: cluster_answers.notifications,
     Topic.REPLICATION: data_answers.replication,
+    Topic.ROLLBACK_DATA: data_answers.after_rollback,
     Topic.RUNTIME: host_answers.runtimes,
     Topic.SECRETS: data_answers.secrets,
+    Topic.SILENCE: incident_answers.silencing,
     Topic.SPACE: host_answers.disks,
     Topic.STORAGE: data_answers.volumes,
     Topic.TOLERANCE: cluster_answers.tolerance,
@@ -108,6 +114,8 @@ def answer(text: str, question: Question, facts: Facts, observation: Observation
     alerts = {
         one.id: one for service in (*question.services, *question.more_services) for one in facts.alerts_of(service)
     }
+    if question.is_guessed and not question.services:  # a wrong guess must not hide the incident
+        alerts = {alert.id: alert for alert in incident_answers.asked_alerts(question, facts)}
     found += [
         one for alert in list(alerts.values())[:STATEMENTS_MAX] for one in alert_statements(alert, has_cause=False)
     ]
@@ -133,6 +141,8 @@ def _preface(question: Question, facts: Facts) -> list[Statement]:
     texts += [f"{display_name(one)} is no longer deployed." for one in question.services if facts.service(one) is None]
     if question.left_out:
         texts.append(f"Not checked: “{quotable(' '.join(question.left_out))}”, which Orca does not recognize.")
+    if question.is_guessed:
+        texts.append(_GUESSED)
     return [state_statement(facts, text, "services", "orca ls") for text in texts]
 
 
@@ -152,6 +162,8 @@ def _statements(question: Question, topic: Topic, facts: Facts) -> list[Statemen
     if topic in HISTORY or (question.services and not views):
         rollouts = views if topic is Topic.CHANGES and len(views) == 1 else []
         outcomes = [one for view in rollouts for one in service_answers.last_rollout(facts, view)]
+        if topic is Topic.CHANGES and any(alert.blamed_change for alert in facts.firing):
+            outcomes += incident_answers.causing_change(question, facts)  # it may not be among those listed
         return change_answers.changes(question, facts) + outcomes
     if not views:
         return _cluster_statements(question, topic, facts)

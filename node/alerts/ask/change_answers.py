@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from node.alerts.ask.cited_statements import USER_ACTIONS, ago, event_statement, listed, safe_message, state_statement
 from node.alerts.ask.fact_types import Facts, name_of
 from node.alerts.ask.question_parser import Question, span_text
@@ -96,6 +98,8 @@ class Change(NamedTuple):
     subjects: tuple[str, ...]
     has_author: bool
     statement: Statement
+    revision: int | None = None
+    """The revision that it made, if any."""
 
 
 def all_changes(facts: Facts) -> list[Change]:
@@ -133,10 +137,23 @@ def changes(question: Question, facts: Facts) -> list[Statement]:
     if (from_ms := max(facts.events_from_ms, audit[0].at_ms if len(audit) >= AUDIT_RECORDS_MAX else 0)) > start_ms:
         notes.append(f"The records that were read begin {ago(facts, from_ms)}; earlier changes may be missing.")
     return [
-        *(one.statement for one in sorted(shown, key=lambda one: -one.at_ms)),
+        *(_with_verdict(one, facts) for one in sorted(shown, key=lambda one: -one.at_ms)),
         *(state_statement(facts, text, "events", "orca events --limit 1000") for text in notes),
         *(one.statement for one in ([] if recent else found[:1])),
     ]
+
+
+def _with_verdict(change: Change, facts: Facts) -> Statement:
+    """Return the statement of a change. During an incident, add whether the diagnosis blames its revision."""
+    if change.revision is None or not facts.firing:
+        return change.statement
+
+    verdict = "Orca blames no firing alert on it."
+    for alert in reversed(facts.firing):  # the most urgent alert has the last word
+        for suspect in alert.changes:
+            if suspect.is_blamed and suspect.service in change.subjects and suspect.revision == change.revision:
+                verdict = f"It probably broke {alert.subject}."
+    return replace(change.statement, text=f"{change.statement.text} {verdict}")
 
 
 def _subjects(question: Question, facts: Facts, *, is_wide: bool) -> set[str]:
@@ -169,7 +186,8 @@ def _of_events(facts: Facts) -> Iterator[Change]:
         elif (subject := facts.node_name(event.node)) not in text:
             text = f"On {subject}: {text}"
         statement = event_statement(facts, f"{text}, {ago(facts, event.at_ms)}.{details}", event, command)
-        yield Change(event.at_ms, _EVENTS[event.kind], (subject,), has_actor(event), statement)
+        revision = event.revision if event.kind in _REVISING else None
+        yield Change(event.at_ms, _EVENTS[event.kind], (subject,), has_actor(event), statement, revision)
 
 
 def _is_made_by(revision: RevisionView, event: NodeEvent) -> bool:
@@ -189,7 +207,7 @@ def _of_revisions(facts: Facts) -> Iterator[Change]:
             text = f"Revision {one.revision} of {name} ({one.cause}) was made{by}, {ago(facts, one.created_at_ms)}."
             kind = next(iter(change_kinds_of(one.cause)), ChangeKind.DEPLOY)
             said = state_statement(facts, text + _fields(service, one), f"history of {name}", f"orca history {name}")
-            yield Change(one.created_at_ms, kind, (service,), bool(by), said)
+            yield Change(one.created_at_ms, kind, (service,), bool(by), said, one.revision)
 
 
 def _of_secrets(facts: Facts) -> Iterator[Change]:

@@ -175,3 +175,12 @@ def _without_volume(question: Question, facts: Facts, consequence: str) -> list[
 def _title(volume: VolumeView) -> str:
     users = listed(list(dict.fromkeys(name_of(owner_of(one.service)) for one in volume.mounts)))
     return f"The volume {quotable(volume.path) or volume.id}{f' of {users}' if users else ''}"
+
+
+def after_rollback(_question: Question, facts: Facts) -> list[Statement]:
+    """Explain what a rollback does to data."""
+    text = (
+        "A rollback leaves the data in volumes as it is, so it undoes no migration; `orca restore` does that. "
+        "The earlier revision sees only the volumes that it mounts. Replaced replicas lose what is not in a volume."
+    )
+    return check_statements(facts, [Check(text)], "how rollbacks work", "orca rollback --help")

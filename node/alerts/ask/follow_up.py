@@ -13,6 +13,7 @@ from orca.model.ids import split_service_id
 
 _CONTINUATION: Final = re.compile(
     r"(?i)^\W*(?:(?:ok(?:ay)?|so|but)\W+)?(?:and\W+)?(?:(?:what|how) about|same for|and)\b"
+    r"|^\W*(?:(?:ok(?:ay)?|now|then|also)\W+)+(?=(?:for |the )*(?!what)\S+$)"
 )
 _PRONOUN: Final = re.compile(r"(?i)\b(?:it|its|it's|that|this|they|them|their|there|those)\b")
 _OBJECT: Final = re.compile(r"(?i)(?<!\bis )\bit\b(?!')")
@@ -22,6 +23,10 @@ _WHOLE_CLUSTER: Final = re.compile(
     r"anything(?! changed?\b| in\b)|(?:which|what) service)\b|^\W*what'?s? (?:is )?(?:wrong|broken|running)"
 )
 _POINTS_BACK: Final = re.compile(r"(?i)\b(?:its|their|(?:with|on|in|to|of|for|about) (?:it|them))\b")
+_WHAT_ELSE: Final = re.compile(r"(?i)\b(?:else|other \w+) (?:does|did|will|would|uses?|needs?) (?:it|that|this)\b")
+_EARLIER: Final = re.compile(r"(?i)\b(?:before|earlier|previous)\b")
+_REVISED: Final = frozenset({Topic.VERSION, Topic.SETTINGS, Topic.REPLICAS})
+"""The earlier values of these are in the list of changes."""
 _OWN_SUBJECT: Final = (THINGS - {Topic.MEMORY, Topic.CPU}) | {Topic.SERVICES, Topic.TOLERANCE}
 """A question such as "are the backups ok?" needs no subject."""
 
@@ -55,6 +60,8 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
     if is_named or not _keeps_subject(found, text, is_continuation=bool(is_continuation)):
         return found
     topic = found.topic or (last.topic if found.span_s is not None else None)
+    if found.topic is None and last.topic in _REVISED and _EARLIER.search(text):
+        topic = Topic.CHANGES
     if topic is Topic.NODES and last.services:
         topic = Topic.WHERE
     return msgspec.structs.replace(
@@ -73,7 +80,7 @@ def _continued(last: Question, text: str, known: KnownNames) -> Question:
 
 def _keeps_subject(found: Question, text: str, *, is_continuation: bool) -> bool:
     """Return whether a question that names nothing is about the subject of the previous one."""
-    if _POINTS_BACK.search(text):
+    if _POINTS_BACK.search(text) or _WHAT_ELSE.search(text):
         return True
     if _WHOLE_CLUSTER.search(text) or (found.is_summary and not is_continuation):
         return False

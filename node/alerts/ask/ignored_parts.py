@@ -8,7 +8,8 @@ from node.alerts.ask.topics import HISTORY, TROUBLE, Topic, topics_in
 
 _CLAUSE_END: Final = re.compile(r"[,;?!]|\.\s|\b(?:and|but|also|then|plus)\b")
 _PREDICTION: Final = re.compile(r"\b(?:is it (?:safe|ok|okay)|what (?:\w+ )?(?:happens? )?if)\b(?! *$)")
-_OVER_TIME: Final = TROUBLE | HISTORY | {Topic.LOGS, Topic.TRAFFIC, Topic.MEMORY, Topic.CPU}
+_PREDICTING: Final = frozenset({Topic.TOLERANCE, Topic.ROLLBACK_DATA})
+_OVER_TIME: Final = TROUBLE | HISTORY | {Topic.LOGS, Topic.TRAFFIC, Topic.MEMORY, Topic.CPU, Topic.SILENCE}
 """The other topics report only the present."""
 _GENERAL: Final = frozenset({Topic.HEALTH, Topic.NODES})
 """Their keywords, such as "ok" and "why", also occur in questions about anything else."""
@@ -26,6 +27,6 @@ def ignored_parts(text: str, topics: Collection[Topic], names: Collection[str], 
         asked = set(topics_in(" ".join("…" if word in names else word for word in clause.split())))
         if covered.isdisjoint(asked) and asked - _GENERAL:
             found.append(clause)
-        elif Topic.TOLERANCE not in topics and (prediction := _PREDICTION.search(clause)):
+        elif _PREDICTING.isdisjoint(topics) and (prediction := _PREDICTION.search(clause)):
             found.append(prediction[0])
     return (*found, *([time_range] if time_range and _OVER_TIME.isdisjoint(topics) else []))

@@ -15,8 +15,10 @@ from node.monitoring.alert_rules import SPECS
 from orca.model.alert import AlertState, AlertView
 from orca.model.ask_view import Statement
 from orca.model.remedy import RemedyAction
+from orca.model.units import format_duration
 
 ALERTS_MAX: Final = 3
+SILENCE_S: Final = 3600
 _OF_ONE_SERVICE: Final = frozenset(
     {Topic.AUTHOR, Topic.DEPENDENCIES, Topic.REPLICAS, Topic.SETTINGS, Topic.VERSION, Topic.WHERE}
 )
@@ -34,11 +36,16 @@ def in_view_of(alerts: Sequence[AlertView], question: Question) -> Question:
     left_out = tuple(word for word in question.left_out if f"/{word.removesuffix('s')}" not in paths)
     question = replace(question, left_out=left_out)
 
-    needs_subject = question.topic is Topic.LOGS or (question.refers_back and question.topic in _OF_ONE_SERVICE)
-    if not (needs_subject and firing) or question.services or question.nodes or question.secrets or left_out:
+    if not firing or question.services or question.nodes or question.secrets or left_out:
         return question
+
+    if question.is_guessed and question.topic in {Topic.WHERE, Topic.DEPENDENCIES} and not question.refers_back:
+        # These make little sense without a subject, so the incident is more likely meant.
+        return replace(question, topic=Topic.IMPACT, more_topics=(Topic.FIX, *question.topics))
+
+    needs_subject = question.topic is Topic.LOGS or (question.refers_back and question.topic in _OF_ONE_SERVICE)
     root = firing[0].root_service or firing[0].service
-    return question if root is None else replace(question, services=(root,))
+    return replace(question, services=(root,)) if needs_subject and root else question
 
 
 def asked_alerts(question: Question, facts: Facts) -> list[AlertView]:
@@ -123,3 +130,17 @@ def next_steps(question: Question, facts: Facts) -> list[Statement]:
         found.append(state_statement(facts, text, first.id, f"orca alerts fix {first.id}"))
     found += alert_statements(first)
     return found + [about_alert(alert, f"After that: {alert.headline_with_impact}") for alert in later]
+
+
+def silencing(question: Question, facts: Facts) -> list[Statement]:
+    """Give the commands that silence the most urgent alert in question, or else the question's subjects."""
+    filters = [*map(name_of, question.services), *(f"--on {node}" for node in question.nodes)]
+    if alerts := asked_alerts(question, facts):  # silencing a service that only suffers from it would not stop it
+        filters = [name_of(alerts[0].service) if alerts[0].service else f"--rule {alerts[0].rule.value}"]
+
+    duration = format_duration(question.span(SILENCE_S))
+    found = []
+    for chosen in filters or ["SERVICE"]:
+        text = f"To stop all such notifications, run `orca alerts silence {chosen} --for {duration} --reason TEXT`."
+        found.append(state_statement(facts, text, "how silences work", "orca alerts silences"))
+    return found

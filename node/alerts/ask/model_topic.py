@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from node.alerts.ask.question_parser import Question
 from node.alerts.ask.service_terms import DESCRIPTIONS
-from node.alerts.ask.topics import Topic
+from node.alerts.ask.topics import ChangeKind, Topic
 from node.alerts.local_model.grammar import one_of
 from node.alerts.local_model.messages import Completion
 
@@ -59,14 +59,21 @@ def with_topic(question: Question, topic: Topic | None) -> Question:
     if topic is None:
         return replace(question, topic=None)
 
-    # A specific keyword is as good a witness as a small model, so the answer covers both.
+    # A warning about the loss of a node would alarm someone who mentioned none.
     topics = [topic]
+    mentions_node = bool(question.nodes) or ChangeKind.NODE in question.change_kinds
+    if topic is Topic.TOLERANCE and topic not in question.topics and not mentions_node:
+        topics = [Topic.IMPACT, Topic.FIX]
+
+    # A specific keyword is as good a witness as a small model, so the answer covers both.
     if question.topic is not None and question.topic not in _GENERAL:
-        topics = list(question.topics) if topic in _GENERAL else [*question.topics, topic]
+        topics = list(question.topics) if topic in _GENERAL else [*question.topics, *topics]
 
     # The model only chooses a query. It cannot find a thing that Orca has no name for.
     unchecked = (*question.unknown, *(word for word in question.left_out if word in DESCRIPTIONS))
-    return replace(question, topic=topics[0], more_topics=tuple(topics[1:]), unknown=(), left_out=unchecked)
+    return replace(
+        question, topic=topics[0], more_topics=tuple(topics[1:]), unknown=(), left_out=unchecked, is_guessed=True
+    )
 
 
 def topic_request(question: str) -> Completion:

@@ -104,6 +104,8 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     """It is about a reboot or the like, which keeps the node's disk."""
     refers_back: bool = False
     """It has a pronoun in place of a subject."""
+    is_guessed: bool = False
+    """The model chose a topic, which may be wrong."""
 
     @property
     def is_summary(self) -> bool:
@@ -187,6 +189,8 @@ def _more_topics(topic: Topic | None, rest: str, named: Sequence[str], names: Na
     """Return the other things to check, as in "are disks and backups ok?" or "is example.com up?"."""
     if topic is Topic.CHANGES and "happen" in rest:
         return (Topic.DOWN,)
+    if topic is Topic.ROLLBACK_DATA:
+        return (Topic.STORAGE,)
     if topic is Topic.SINCE and Topic.RESTARTS in topics_in(rest):
         return (Topic.RESTARTS,)
     if topic is Topic.RESTARTS and Topic.MEMORY in topics_in(rest):

@@ -48,6 +48,8 @@ class Topic(enum.Enum):
     RUNTIME = "container engine"
     CLOCK = "clocks"
     NOTIFICATIONS = "notifications"
+    SILENCE = "silencing"
+    ROLLBACK_DATA = "data after a rollback"
 
 
 class ChangeKind(enum.Enum):
@@ -120,7 +122,13 @@ _CHANGE_WORDS: Final = {
     ChangeKind.SECRET: _SECRET,
     ChangeKind.NODE: rf"{_NODE}|(?:un)?(?:drain|cordon)\w*|join(?:ed)?",
 }
+_A_ROLLBACK: Final = r"(?:roll(?:ing)?(?: \S+){0,2} ?back|revert(?:ing)?|undo(?:ing)?)"
+_DATA: Final = "(?:data|volumes?|files|rows|migrations?|lose|wipe)"
+_QUIET: Final = r"(?:shut|stop|quiet|pause|suppress|disable|turn off)(?: (?:up|the|this|that|these|all|it|…))*"
+_FILLING: Final = "… (?:filling|getting full)"
 _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
+    (Topic.SILENCE, ("silenc(?:e|ing)", "mute", "snooze", rf"{_QUIET} (?:alerts?|alarms?|pager|paging|notifications)")),
+    (Topic.ROLLBACK_DATA, (rf"{_A_ROLLBACK}\b.*\b{_DATA}", rf"{_DATA}\b.*\b{_A_ROLLBACK}")),
     (
         Topic.AUTHOR,
         (rf"(?:who|by whom|whose)\b.*?\b(?:{_ACTIONS}|did|set|responsible)\w*",),
@@ -130,7 +138,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         (
             rf"{_A_CHANGE}\b(?:(?!before|since|after).)*\b{_BLAME}",
             rf"{_BLAME}\b.*\b{_A_CHANGE}",
-            rf"(?:was|is) (?:it|this|that) (?:a|the|my|our|from)\b.*\b{_A_CHANGE}",
+            rf"(?:was|is) (?:it|this|that) (?:a|the|my|our|from|something)\b.*\b{_A_CHANGE}",
             rf"(?:start|begin) (?:\w+ )?(?:after|with)\b.*\b{_A_CHANGE}",
         ),
     ),
@@ -167,7 +175,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
             r"repair\w*",
             "mend",
             "solve",
-            "(?:what|where|which)(?: \\S+){0,2} (?:i|we)(?: \\w+ to)? (?:do|start|begin|look|check|try)",
+            "(?:what|where|which)(?: \\S+){0,2} (?:i|we)(?: \\w+ to| even)? (?:do|start|begin|look|check|try)",
             "(?:next|first) (?:steps?|thing)",
             "what (?:now|next|to do)",
             r"(?:should|do) (?:i|we)\b.*\bfirst",
@@ -218,7 +226,10 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         ("replicat(?:ion|ed|ing)", "standbys?", "primary", "fail(?:ed)? ?over", r"replicas? (?:lag\w*|in sync)"),
     ),
     (Topic.STORAGE, ("volumes?", "mounts?", r"persist\w*", "data", "how (?:big|large)")),
-    (Topic.SPACE, ("disks?", "space", "inodes?", "storage", "drives?", "file ?systems?", "(?:volumes?|…) full")),
+    (
+        Topic.SPACE,
+        (_FILLING, "disks?", "space", "inodes?", "storage", "drives?", "file ?systems?", "(?:volumes?|…) full"),
+    ),
     (Topic.JOBS, (r"(?:cron)?jobs?(?! (?:queue|\w+ing up))", "crons?", "scheduled tasks?", "(?:last|next) run")),
     (Topic.SECRETS, (_SECRET,)),
     (
@@ -259,7 +270,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         ),
     ),
     (Topic.GPU, ("gpus?", "cuda", "vram", "nvidia", "graphics cards?")),
-    (Topic.MEMORY, ("memory", "ram", "mem")),
+    (Topic.MEMORY, ("memory", "ram", "mem", _FILLING)),
     (Topic.CPU, ("cpus?", "processors?", "cores?", "(?<!t )(?<!to )load(?! balancer)")),
     (
         Topic.SLOW,
@@ -289,7 +300,7 @@ _WORDS: Final[tuple[tuple[Topic, tuple[str, ...]], ...]] = (
         Topic.DOWN,
         (
             *("down", "broken", "unavailable", "un?reachable", "offline", "dead", "unhealthy", r"fail\w*", "wrong"),
-            *("problems?", "outages?", "stuck", "trouble", "issues?"),
+            *("problems?", "outages?", "stuck", "trouble", "issues?", "bugs?"),
             "going on",
             "paged?",
             "broke",
@@ -375,7 +386,7 @@ _PLAIN_TEXT: Final = """
     ago second clue usual eat eats eating hog hogging leak leaking handle handling several related break breaks
     progress previous exact actual level amount left remaining
     already earlier before were times number count close near hit hitting coming staying itself we'll
-    nightly daily weekly hourly usage renew renewed daemon
+    nightly daily weekly hourly usage renew renewed daemon shows says showing worked even stuff browser roll wipe
 """
 STOP_WORDS: Final = frozenset(_PLAIN_TEXT.split())
 """Stop words, which say nothing about the topic."""

@@ -105,6 +105,10 @@ class AskEndpoints:
         observation = status.observation
         # In a thread: suggestions compare a word with the names of thousands of services.
         question = await trio.to_thread.run_sync(parse_conversation, call.query.earlier, text, known)
+        if question.left_out:  # a word such as "orders" may be a path that fails
+            evaluated = await self.queries.evaluate(call.caller, page, uses_model=False)
+            question = in_view_of(evaluated.alerts, question)
+
         topic, failure = None, ""
         if needs_model(text, question):
             topic, failure = await self._topic_by_model(text)

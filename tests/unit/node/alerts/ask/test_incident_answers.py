@@ -8,6 +8,7 @@ from node.alerts.ask.follow_up import parse_conversation
 from node.alerts.ask.incident_answers import in_view_of
 from node.alerts.ask.model_topic import needs_model, with_topic
 from node.alerts.ask.topics import Topic
+from orca.model.core_api_view import RevisionView
 from orca.model.event import Severity
 from orca.model.incident_evidence import ChangeSupport, RecentChange
 from orca.model.node_loss_view import LossImpact, LossTopic
@@ -34,6 +35,10 @@ OUTAGE = replace(alert(LOOP, "crm/api", NOW_MS - 300_000), service="crm/api", ch
         ("was it the metrics release?", "No evidence points to shop/metrics."),
         ("are customers affected?", "Affected: crm/api."),
         ("where does it run?", "crm/api.1 is on n1"),
+        ("mute it for two hours", "To stop all such notifications, run `orca alerts silence crm/api --for 2h "),
+        ("can I turn off alerts?", "To stop all such notifications, run `orca alerts silence crm/api --for 1h "),
+        ("will a rollback wipe the volume?", "A rollback leaves the data"),
+        ("what happens to the data if I revert it?", "A rollback leaves the data"),
     ],
 )
 def test_answer_starts_with_what_was_asked(earlier, text, start):
@@ -76,3 +81,52 @@ def test_reboot_interrupts_services_but_only_a_loss_takes_data():
     assert "Down until n1 is back: db." in reboot
     assert "loses data" not in reboot
     assert "loses data" in said("what if n1 dies?", **facts)
+
+
+def guessed(text, topic):
+    question = in_view_of([OUTAGE], with_topic(parse_conversation([], text, KNOWN), topic))
+    reply = answer(text, question, replace(FACTS, alerts=(OUTAGE,)), OBSERVATION)
+    return question.topics, sentences(reply)
+
+
+@pytest.mark.parametrize(
+    ("text", "chosen", "topics"),
+    [
+        ("may I go to bed", Topic.TOLERANCE, (Topic.IMPACT, Topic.FIX)),
+        ("may I yank a server", Topic.TOLERANCE, (Topic.TOLERANCE,)),
+        ("where to dig", Topic.WHERE, (Topic.IMPACT, Topic.FIX, Topic.WHERE)),
+        ("where does api dwell", Topic.WHERE, (Topic.WHERE,)),
+    ],
+)
+def test_choice_that_lacks_its_subject_gives_way_to_the_incident(text, chosen, topics):
+    assert guessed(text, chosen)[0] == topics
+
+
+def test_wrong_choice_admits_its_limits_and_still_shows_the_incident():
+    _, text = guessed("how many refunds so far", Topic.VERSION)
+    assert "It cannot see" in text
+    assert OUTAGE.headline in text
+    assert "It cannot see" not in said("is api ok?")
+
+
+def test_changes_say_which_revision_is_blamed():
+    first = RevisionView(revision=1, created_at_ms=NOW_MS, cause="deploy", workload="", replicas=1, is_current=False)
+    second = replace(first, revision=2, author="ann")
+    facts = {"revisions": {"crm/api": (second, first), "shop/metrics": (second,)}, "alerts": (OUTAGE,)}
+
+    every = said("what changed?", **facts)
+    assert (every.count("It probably broke crm/api."), every.count("blames no firing alert")) == (1, 2)
+
+    innocent = said("what changed in metrics?", **facts)
+    assert "blames no firing alert" in innocent
+    assert "A change probably broke crm/api" in innocent
+    assert "blames" not in said("what changed?", revisions=facts["revisions"])
+
+
+def test_service_can_fill_its_disk_or_its_memory():
+    assert parse_conversation([], "is api getting full?", KNOWN).topics == (Topic.SPACE, Topic.MEMORY)
+
+
+@pytest.mark.parametrize("text", ["api shows ready, right?", "is it an api bug?", "can my browser reach api?"])
+def test_everyday_words_need_no_model(text):
+    assert not needs_model(text, parse_conversation([], text, KNOWN))
