@@ -38,7 +38,7 @@ class RepositorySources:
             return None
         if runner.is_alive(repository.runner):  # a directory may be mounted only there
             return None if repository.runner == runner.node else repository.runner
-        return next(iter(runner.secrets.sealers()), None)
+        return next(iter(runner.substitutes()), None)
 
     async def find(
         self, wanted: Sequence[WantedVolume], at_ms: WallMs, warn: Callable[[str], None]

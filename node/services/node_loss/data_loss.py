@@ -60,7 +60,8 @@ def _standby_fix(scenario: Scenario, volume: str) -> str:
     state, record = scenario.state, scenario.state.volumes.get(volume)
     owners = set() if record is None else {one.node for one in record.homes}
     free = (state.nodes[one] for one in (scenario.remaining & state.nodes.keys()) - owners)
-    target = min((one.name for one in free if one.availability is NodeAvailability.ACTIVE), default="")
+    usable = (node for node in free if node.availability is NodeAvailability.ACTIVE and not node.is_witness)
+    target = min((node.name for node in usable), default="")
     source = f" --from {scenario.name}" if len(owners) > 1 else ""
     command = f"`orca volume standby {volume}{source} --to {target or 'NODE'}`"
     return f"keep a copy: {command}" if target else f"add a node, and keep a copy there: {command}"

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterator
 
+from consensus.state.witnesses import witnesses
 from node.core.public_address.forecast import AddressKind, forecast_address
 from node.services.node_loss.scenario import Scenario
 from orca.model.event import Severity
@@ -13,6 +14,8 @@ from orca.model.units import format_duration
 def address_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     """Yield the effect on each public domain. An unmanaged one is only a warning: it may have a load balancer."""
     state, nodes = scenario.state, scenario.facts.observed.nodes
+    if scenario.node in witnesses(state):
+        return  # no client goes there
     specs = (one.spec for one in state.services.values() if not one.is_stopped)
     for project, domain in sorted({(spec.project, one.domain or "") for spec in specs for one in spec.routes}):
         found = forecast_address(state, nodes, domain or None, scenario.node, has_quorum=scenario.keeps_quorum)

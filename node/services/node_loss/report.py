@@ -51,7 +51,7 @@ def _quorum_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     if broken := sorted(scenario.name_of(one) for one in voters if one not in alive or alive[one].store_problem):
         fix = f"repair or replace {', '.join(broken)}"
     elif members < 3:
-        fix = f"join {3 - members} more node{'' if members == 2 else 's'}, to have three voters"
+        fix = f"join {3 - members} more node{'' if members == 2 else 's'}, to have three voters (one may be a witness)"
     else:
         fix = "let three nodes vote; `orca quorum` says why they do not"
     message = (

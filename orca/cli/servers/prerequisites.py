@@ -40,7 +40,7 @@ _PYTHON_ADVICE: Final = {
 _OPTIONAL: Final = ("btrfs", "restic")
 """Only failover and a backup repository need these, so a system on which Orca installs nothing may lack them."""
 _FOR_WITNESS: Final = ("systemd", "python", "restic")
-"""A witness needs restic because the leader runs the backups, and it leads while no server can."""
+"""With restic, a witness can still list the backups when no server is up."""
 
 
 class Survey(NamedTuple):

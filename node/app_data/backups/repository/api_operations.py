@@ -55,7 +55,7 @@ class RepositoryOperations:
         runner, record = self._runner, self._proposer.state.known_backups.repository
         if record is not None and url in {"", record.settings.url} and runner.is_alive(record.runner):
             return None if record.runner == runner.node else record.runner
-        return next(iter(runner.secrets.sealers()), None)
+        return next(iter(runner.substitutes()), None)
 
     def show(self) -> RepositoryReply:
         """Return the settings and latest results."""

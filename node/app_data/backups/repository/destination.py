@@ -43,7 +43,7 @@ class RepositoryDestination:
             return record
         # Another member may reach the repository, or have restic, where the runner has just failed.
         is_vacant = (replaces_failed and record.status.needs_runner) or not runner.is_alive(record.runner)
-        return record if is_vacant and not runner.secrets.sealers() else None
+        return record if is_vacant and not runner.substitutes() else None
 
     def jobs(self) -> list[Job]:
         """Return the repository's job if this node may write to it."""

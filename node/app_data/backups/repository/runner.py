@@ -11,6 +11,7 @@ import trio
 from consensus.scheduler.placement.node_snapshot import NodeSnapshot
 from consensus.state.commands.backups import ClaimRepository
 from consensus.state.repository_records import RepositoryRecord, Verification
+from consensus.state.witnesses import witnesses
 from node.app_data.backups.archive_contents import PreparedBackup
 from node.app_data.backups.repository.catalog import Catalog, Manifest
 from node.app_data.backups.repository.peer_rpc import BackupPeers
@@ -26,6 +27,7 @@ from orca.errors import ConflictError, NotAvailableError, NotFoundError, OrcaErr
 from orca.model.backup_repository import RepositoryAccess, VerifyRequest
 from orca.model.event import EventKind, Severity
 from orca.model.ids import ClusterId, NodeId
+from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import format_bytes
 
 
@@ -74,6 +76,18 @@ class RepositoryRunner:
     def is_alive(self, node: NodeId) -> bool:
         """Return whether gossip reports the node as alive."""
         return any(one.id == node for one in self.live_nodes())
+
+    def substitutes(self) -> list[NodeId]:
+        """Return the nodes that should become the runner instead of this one; none if it may do so itself.
+
+        A worker cannot read the credentials. A witness can, but all the data would pass through its small host.
+        """
+        members = self.secrets.sealers()
+        small = witnesses(self.proposer.state)
+        if self.node not in small:
+            return sorted(members, key=lambda node: node in small)
+        records = (site.record for site in self.live_nodes() if not site.is_witness)
+        return [record.id for record in records if record is not None and record.role is NodeRole.MEMBER]
 
     @asynccontextmanager
     async def session(self) -> AsyncGenerator[RepositorySession, None]:

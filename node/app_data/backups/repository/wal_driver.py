@@ -103,7 +103,7 @@ class WalDriver:
     def _tick(self, nursery: trio.Nursery, record: RepositoryRecord | None) -> None:
         runner = self._runner
         is_vacant = record is not None and record.runner != runner.node and not runner.is_alive(record.runner)
-        if record is not None and is_vacant and record.status.copies and not runner.secrets.sealers():
+        if record is not None and is_vacant and record.status.copies and not runner.substitutes():
             if self._vacant_since is None and any(item.method == "postgres" for item in record.status.copies):
                 self._vacant_since = trio.current_time()
             self._start_chore(nursery, self._take_over)

@@ -9,6 +9,7 @@ from consensus.state.commands import AdmitNode, CordonNode, DrainNode, RemoveNod
 from consensus.state.commands.base import SCHEMA
 from consensus.state.schema import schema_of
 from consensus.state.witnesses import relies_on_witness
+from node.app_data.backups.repository.runner import RepositoryRunner
 from node.cluster.replication.blob_holders import ranked_holders
 from node.core.public_address.eligibility import candidates
 from node.services.deploy_warnings import protection_warnings
@@ -66,6 +67,15 @@ def test_survivor_goes_on_alone_and_says_since_when(lost, survivor):
     assert lost_at_ms < view.alone_since_ms <= world.at_ms
     assert f"since {format_time(view.alone_since_ms)} its writes are only on {survivor}" in view.concerns[0]
     assert view.protection.level is ProtectionLevel.UNPROTECTED
+
+
+def test_witness_leaves_the_backups_to_a_server():
+    world = with_witness()
+    world.lose("a")
+    common = {"proposer": world, "secrets": SimpleNamespace(sealers=tuple), "live_nodes": lambda: world.fleet().sites}
+
+    assert RepositoryRunner.substitutes(SimpleNamespace(node="n-w", **common)) == ["n-b"]
+    assert RepositoryRunner.substitutes(SimpleNamespace(node="n-b", **common)) == []
 
 
 def test_stale_copy_waits_for_the_survivor():

@@ -230,7 +230,7 @@ def test_member_takes_the_job_only_from_a_dead_or_failed_runner(runner, needs_ru
     node = SimpleNamespace(
         node="self",
         proposer=SimpleNamespace(state=state),
-        secrets=SimpleNamespace(sealers=lambda: ("alive",) if is_worker else ()),
+        substitutes=lambda: ("alive",) if is_worker else (),
         is_alive=lambda other: other != "dead",
     )
     assert bool(RepositoryDestination(node, "n1").jobs()) == has_job
