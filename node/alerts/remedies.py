@@ -8,7 +8,7 @@ working replica before its replacement is healthy. It changes the service in whi
   that leaves the service its data and the protection of it. Only a confirmed change is undone without an operator.
 - Double the memory limit, if replicas reach it.
 - Add 50% more replicas, if they reach their CPU limit or fill their request queue.
-- Replace the replicas, if they hang, have used up their files or processes, or stopped working in a past outage.
+- Replace the replicas, if they hang, have used up their files or processes, or stay down after an outage or a shutdown.
 
 A symptom alone, such as errors or slow responses, justifies none of these.
 """
@@ -148,7 +148,8 @@ def _rollback(alert: AlertView, service: ServiceView, completed: Collection[Spec
         text=f"roll {display_name(service.id)} back to revision {before}, which was fully rolled out",
         because=f"the alert started after {change.text}",
         revision=before,
-        needs_operator=change.support is not ChangeSupport.CONFIRMED,
+        # Later revisions would be undone too, and nothing speaks against them.
+        needs_operator=change.support is not ChangeSupport.CONFIRMED or change.revision < service.revision,
     )
 
 
@@ -200,7 +201,7 @@ def _restart(alert: AlertView, service: ServiceView) -> Remedy | None:
     if _kind(alert) in _LEAKS:
         because = "new replicas start below the limit that these have reached; if they leak, they will reach it again"
     elif _needs_only_restart(alert):
-        because = "what stopped their work is over, but they do not resume it"
+        because = "their work has stopped, and they do not resume it on their own"
     elif _is_unexplained(alert) and alert.rule is AlertRule.UNHEALTHY and alert.blamed_change is None:
         because = "they are running but not responding correctly"
     else:

@@ -29,6 +29,8 @@ _ADDRESSES: Final = tuple(
 )
 _NAMED_PORT: Final = re.compile(rf"\bport[= ]{_PORT}", re.IGNORECASE)
 _HOST_VARIABLE: Final = re.compile("host|addr|server|upstream|backend|endpoint|broker", re.IGNORECASE)
+_URL: Final = re.compile(rf"[\w+:]+://(?:[^/?#\s]*@)?{_HOST}(?::\d+)?(?:[/?][^@]*)?")
+"""Only a URL in which no part of a credential can be taken for the host."""
 _CLIENT_LIBRARIES: Final = (
     (re.compile(r"psycopg|asyncpg|\bPG::|postgres", re.IGNORECASE), 5432, "postgres"),
     (re.compile(r"redis", re.IGNORECASE), 6379, "redis"),
@@ -71,6 +73,14 @@ def addresses_in(text: str) -> list[Address]:
 def hosts_in(files: Iterable[str]) -> tuple[str, ...]:
     """Return the hosts that configuration files name."""
     return tuple(dict.fromkeys(one.host for text in files for one in addresses_in(text)))[:FILE_HOSTS_MAX]
+
+
+def outside_hosts(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> list[str]:
+    """Return the hosts in the service's environment that are no services or domains of its project."""
+    urls = [f"tcp://{value}" if key.endswith("HOST") and "/" not in value else value for key, value in spec.env.items()]
+    hosts = {url["host"] for url in map(_URL.fullmatch, urls) if url and "." in url["host"]}
+    hosts -= {"0.0.0.0", "127.0.0.1", *(route.domain for other in siblings for route in other.routes)}  # noqa: S104
+    return sorted(host for host in hosts if not (host.endswith(".orca.internal") or service_named(host, siblings)))
 
 
 def service_named(host: str, specs: Iterable[ServiceSpec]) -> ServiceSpec | None:

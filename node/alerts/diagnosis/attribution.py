@@ -28,7 +28,7 @@ _DELAYS: Final = frozenset(
 )
 """Faults that make requests wait. The others make them fail."""
 SERVER_ERROR: Final = re.compile(
-    r"(?i)\b(?:error|status|returned|answered|code|http)\W{1,3}5\d\d\b|\b5\d\d server error"
+    r"(?i)\b(?:error|status|returned|answered|code|http)\W{1,3}5\d\d\b|\b5\d\d (?:server error|bad gateway)"
 )
 _OF_CALLS: Final = frozenset(
     {_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.TIMEOUT, _K.CERTIFICATE, _K.AUTHENTICATION, _K.CONNECTION_LIMIT}

@@ -149,7 +149,7 @@ class _ChangeCheck:
     def _support(self, changed: Observation, revision: RevisionView, field: FieldChange, shared: str) -> ChangeSupport:
         if is_inert(field) and not governs(field, self._kinds):
             return _S.UNRELATED
-        if 0 < self._seen.first_logged_ms < revision.created_at_ms - SKEW_MS:
+        if self._failed_before(revision.created_at_ms):
             return _S.UNRELATED
         if self._outside_error:
             return self._outside_support(field) if self._is_own(changed) else _S.UNRELATED
@@ -166,6 +166,9 @@ class _ChangeCheck:
         is_late = self._seen.since_ms - revision.created_at_ms > SOON_MS
         has_worked = is_late and changed.view.rollout.state is RolloutState.COMPLETED
         return _S.POSSIBLE if support is _S.LIKELY and has_worked and not governs(field, self._kinds) else support
+
+    def _failed_before(self, at_ms: int) -> bool:
+        return 0 < self._seen.first_logged_ms < at_ms - SKEW_MS
 
     def _outside_support(self, field: FieldChange) -> ChangeSupport:
         """Only the address of an outside server, or how the service talks to it, can explain that server's error."""
@@ -205,7 +208,9 @@ class _ChangeCheck:
             return _S.LIKELY
         if changed.view.id in self._found.affected:
             return _S.POSSIBLE  # it is a victim, whatever else it may be
-        if field is _CREATED and kind not in _HELD:
+        last_ms = changed_ms(replace(changed, since_ms=self._seen.since_ms))
+        is_superseded = last_ms > revision.created_at_ms and not self._failed_before(last_ms)
+        if field is _CREATED and (kind not in _HELD or is_superseded):
             return _S.POSSIBLE
 
         is_through_server = self._server is not None or (bool(self._found.affected) and not self._root.failures)

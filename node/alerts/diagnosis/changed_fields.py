@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+from node.core.credential_masking import MASK
 from node.core.redaction import QUOTE_CHARACTERS_MAX, READ_CHARACTERS_MAX, Redact, quotable
 from node.core.service_references import addresses_in
 from orca.model.alert import AlertRule, CauseKind
@@ -92,6 +93,7 @@ def governs(field: FieldChange, kinds: Iterable[CauseKind | AlertRule | None]) -
 
 def is_named_in(field: FieldChange, error: str) -> bool:
     """Return whether `error` has the variable's name, or a part of its value that changed."""
+    error = error.replace(MASK, "")  # all credentials look alike once they are masked
     tokens = set(_TOKEN.findall(error))
     # An ordinary word or a small number matches by chance, unless the error singles it out.
     names = {token for token in tokens if not _ORDINARY.fullmatch(token)}

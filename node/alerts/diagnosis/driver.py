@@ -107,7 +107,7 @@ class Diagnoser:
         firing = [_completed(alert, by_alert.get(alert.id), found) for alert in firing]
         firing = [self._with_recovery(alert) for alert in firing]
         if uses_model:
-            firing = [replace(one, summary=self._summarizer.summary(one)) for one in firing]
+            firing = [self._summarizer.with_summary(alert) for alert in firing]
         if not projects:
             self.history.note(firing)
         if not has_output:

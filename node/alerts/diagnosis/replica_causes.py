@@ -4,6 +4,7 @@ import re
 from collections import Counter
 from typing import Final
 
+from node.alerts.diagnosis.evidence import recent_secrets, suspect_revision
 from node.alerts.diagnosis.observations import STARVED_RULES, Observation
 from node.alerts.possible_causes import exit_code_causes, start_error_causes
 from node.core.event_identity import OOM_KILL, failure_reason, is_out_of_memory
@@ -11,6 +12,8 @@ from orca.model.alert import AlertRule, CauseKind, PossibleCause
 from orca.model.event import EventKind, NodeEvent
 from orca.model.units import format_bytes, format_cpu
 
+WORKED_MS: Final = 20_000
+_OF_PARSER: Final = re.compile(r"(?i)(?<!config)pars|decode|unexpected token")
 _NEAR: Final = 0.9
 _REFUSED: Final = re.compile(r"(?:port |GET :)(\d+)\S*: Connection refused")
 _REJECTED: Final = re.compile(r"HTTP (40[0-5]) from :\d+(\S*?);?(?:\s|$)")
@@ -84,6 +87,17 @@ def setting_causes(seen: Observation, line: str) -> list[PossibleCause]:
     ][:1]
 
 
+def input_causes(seen: Observation) -> list[PossibleCause]:
+    """Blame the input for a parse error in a process that has long since read its unchanged configuration."""
+    has_worked = 0 < seen.ready_ms <= seen.first_logged_ms - WORKED_MS
+    is_of_parser = has_worked and any(_OF_PARSER.search(match.sign) for match in seen.lines[0].matches[:1])
+    if not is_of_parser or seen.failures or suspect_revision(seen) or recent_secrets(seen):
+        return []
+    cause, because = "it received data that it cannot parse", "it had worked with the same configuration"
+    command = f"orca logs {seen.name} --tail 50"
+    return [PossibleCause(cause=cause, because=because, command=command, kind=CauseKind.APPLICATION_ERROR)]
+
+
 def limit_causes(seen: Observation) -> list[PossibleCause]:
     """Return the limits that a running replica has reached."""
     limits, found = seen.spec.resources, []
@@ -105,8 +119,6 @@ def limit_causes(seen: Observation) -> list[PossibleCause]:
 
 def exit_causes(seen: Observation) -> list[PossibleCause]:
     """Return what the exit codes mean, most frequent first."""
-    if seen.rule is AlertRule.SERVER_EXITED:
-        return []  # it did serve, so its code 0 does not mean that it is a job or went into the background
     codes = Counter(one.exit_code for one in seen.failures if one.exit_code is not None)
     return exit_code_causes(seen.name, codes)
 

@@ -5,19 +5,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.alerts.diagnosis.attribution import as_seen_by, is_tied, outside_error
+from node.alerts.diagnosis.attribution import SERVER_ERROR, as_seen_by, is_tied, outside_error
 from node.alerts.diagnosis.cause_ranking import LogCauses, log_causes
 from node.alerts.diagnosis.change_causes import with_changes
 from node.alerts.diagnosis.dependency_causes import DependencyCheck
 from node.alerts.diagnosis.evidence import start_error
 from node.alerts.diagnosis.host_causes import disturbing_fault, exhausted_host, stranding_fault
 from node.alerts.diagnosis.host_faults import HostFault
-from node.alerts.diagnosis.log_analysis import Line
+from node.alerts.diagnosis.log_analysis import Line, informative_lines, is_exception
 from node.alerts.diagnosis.new_messages import with_new_messages
 from node.alerts.diagnosis.observations import SLOW_RULES, STARVED_RULES, Observation
 from node.alerts.diagnosis.replica_causes import (
     check_causes,
     exit_causes,
+    input_causes,
     limit_causes,
     setting_causes,
     start_causes,
@@ -26,12 +27,16 @@ from node.alerts.diagnosis.replication_causes import replication_diagnosis
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import server_limit
 from node.alerts.possible_causes import usual_causes
+from node.alerts.summaries.brief import listed
 from node.core.redaction import quotable
+from node.core.service_references import addresses_in, is_server_of, outside_hosts
 from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.ids import ServiceId
 
 CHAIN_MAX: Final = 6
+LAST_LINES: Final = 3
 _K = CauseKind
+_ONLY_OF_CALLS: Final = frozenset({_K.DEPENDENCY_UNREACHABLE, _K.UNKNOWN_HOST, _K.AUTHENTICATION, _K.CERTIFICATE})
 _Done = dict[tuple[ServiceId, tuple[Line, ...]], Diagnosis]
 """The diagnosis of each service, for the lines of its log that concern a client."""
 
@@ -85,6 +90,11 @@ def _diagnose(seen: Observation, project: Project, path: tuple[ServiceId, ...], 
     if (fault := stranding_fault(seen, project.faults)) is not None:
         # What its replicas logged and how they exited is a result of the fault, and would mislead.
         return _of_host(Diagnosis(root=service, causes=()), fault)
+
+    # An orderly shutdown has alarming words too, so only a known error at its very end outranks the exit.
+    last_lines = [line for line in seen.lines[:1] if line.index >= -LAST_LINES]
+    if seen.rule is AlertRule.SERVER_EXITED and not log_causes(seen.name, last_lines).is_clear:
+        return replace(own_diagnosis(seen, usual_causes(seen.rule, seen.name)), advice="Bring it back", is_clear=False)
 
     replication = replication_diagnosis(seen)
     if replication is None:
@@ -147,17 +157,37 @@ def _diagnose_service(seen: Observation, project: Project, path: tuple[ServiceId
         limits = [one for one in limits if one.kind is not _K.CPU_LIMIT]  # throttling causes no other errors
     if blamed is not None and (blamed.is_clear or not limits):
         return blamed
+    if bad_input := input_causes(seen):
+        logs = replace(logs, causes=(*bad_input, *logs.causes), is_clear=False)
     if logs.is_clear and is_tied(seen, logs.kind) and not (limits and logs.kind in {_K.TIMEOUT, _K.LOCKED}):
-        return own_diagnosis(seen, [*logs.causes, *limits], logs)
+        return _of_own_log(seen, [*logs.causes, *limits], logs, project)
     specific = [*limits, *(one for one in exits if one.kind is not _K.OTHER)]
     if specific:
         return own_diagnosis(seen, [*specific, *logs.causes], logs if logs.is_error else None)
-    return replace(own_diagnosis(seen, [*logs.causes, *exits], logs), is_clear=False)
+    return replace(_of_own_log(seen, [*logs.causes, *exits], logs, project), is_clear=False)
 
 
-def _of_outside_server(seen: Observation, logs: LogCauses) -> Diagnosis:
+def _of_own_log(seen: Observation, causes: list[PossibleCause], logs: LogCauses, project: Project) -> Diagnosis:
+    """Blame what the service logs. For a failed call, say whether the server responded, and which it may be."""
+    # A program also logs the status of its own response, alone or beside the reason for it.
+    rest, statuses = SERVER_ERROR.subn("", logs.line)
+    is_of_call = logs.kind is _K.DEPENDENCY_UNREACHABLE or is_exception(logs.line)
+    if statuses and is_of_call and not log_causes(seen.name, informative_lines([rest])).is_clear:
+        found = _of_called_server(seen, replace(logs, causes=()), "a server that it calls responds with errors")
+    else:
+        found = own_diagnosis(seen, causes, logs)
+
+    is_inside = any(is_server_of(logs.line, spec) for spec in project.specs if spec.id in seen.dependencies)
+    hosts = outside_hosts(seen.spec, project.specs)
+    if not hosts or found.kind not in _ONLY_OF_CALLS or is_inside or addresses_in(logs.line):
+        return found
+    text = f"{found.causes[0].cause}; outside the project, its spec names {listed(hosts)}"
+    return replace(found, causes=(replace(found.causes[0], cause=text), *found.causes[1:]))
+
+
+def _of_called_server(seen: Observation, logs: LogCauses, text: str) -> Diagnosis:
     cause = PossibleCause(
-        cause="a server outside the project fails",
+        cause=text,
         because="its log shows a failed call",
         command=f"orca logs {seen.name} --tail 50",
         kind=_K.DEPENDENCY_UNREACHABLE,
@@ -174,7 +204,7 @@ def _blame_dependency(
         return done[key]
 
     if logs.kind in {_K.APPLICATION_ERROR, _K.OTHER} and (line := outside_error(seen, project.specs)):
-        return _of_outside_server(seen, replace(logs, line=line))
+        return _of_called_server(seen, replace(logs, line=line), "a server outside the project fails")
 
     dependencies = seen.dependencies if len(path) < CHAIN_MAX else ()
     used = [project.observed[one] for one in dependencies if one in project.observed and one not in path]

@@ -33,7 +33,7 @@ class Brief(msgspec.Struct, frozen=True, kw_only=True):
         if self.command.startswith("orca rollback "):
             return f"{advice}, or undo the deploy with {command}" if advice else f"Undo the deploy with {command}"
         if self.command.startswith(_FIXES):
-            return f"{advice} with {command}"
+            return f"{advice} with {command}" if advice else f"Run {command}"
         return f"{advice}; see {command}" if advice else f"Start with {command}"
 
 

@@ -4,6 +4,8 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.alerts.local_model.background import BackgroundCompletions
 from node.alerts.local_model.messages import Completion
 from node.alerts.summaries.brief import without_marks
@@ -16,6 +18,7 @@ from node.alerts.summaries.decisive_line import (
     with_line,
 )
 from orca.model.alert import AlertSummary, AlertView, SummaryAuthor
+from orca.model.ids import display_name
 
 ALERTS_MAX: Final = 256
 REQUESTS_MAX: Final = 32
@@ -39,6 +42,12 @@ class Summarizer:
         self._completions = completions
         self._progress: dict[Hashable, _Progress] = {}
 
+    def with_summary(self, alert: AlertView) -> AlertView:
+        """Add the summary and its advice. The causes and changes, from which remedies follow, stay as they are."""
+        summary = self.summary(alert)
+        steps = (_next_step(alert, change) for change in candidate_changes(alert))
+        return replace(alert, summary=summary, next_step=next(filter(summary.text.endswith, steps), alert.next_step))
+
     def summary(self, alert: AlertView) -> AlertSummary:
         """Return the summary of a diagnosed `alert`, which has its template in `summary` and its log lines in `output`.
 
@@ -59,7 +68,8 @@ class Summarizer:
         text = with_line(template, alert.subject, decisive_line(lines, progress.ratings))
         change = decisive_change(alert.failure, changes, progress.ratings)
         if change and change not in template:
-            text += f" The change that fits best is “{without_marks(change)}”."
+            text = text.replace(f" {alert.next_step}", "")
+            text += f" The change that fits best is “{without_marks(change)}”. {_next_step(alert, change)}"
 
         # The first choice waits for every rating. It is not withdrawn while later lines are rated.
         if text != template and (progress.has_shown_line or not (is_pending or problem)):
@@ -90,3 +100,12 @@ class Summarizer:
             else:
                 progress.ratings[request], progress.model = result.log_odds, result.model
         return is_pending, ""
+
+
+def _next_step(alert: AlertView, chosen: str) -> str:
+    """Return advice that leads to the `chosen` change. That of the rules follows, because the model may be wrong."""
+    change = next(change for change in alert.changes if change.text == chosen)
+    if change.is_blamed and alert.causes[0].command.startswith("orca rollback "):
+        return alert.next_step
+    check = f"Check {without_marks(change.key)} first; see `orca history {display_name(change.service)}`."
+    return f"{check} If that is not the cause, {alert.next_step[:1].lower()}{alert.next_step[1:]}"

@@ -164,8 +164,8 @@ RULES: Final = (
         headline="{name} exited with code 0 and stays down.",
         symptom="has exited and stays down",
         began="exited",
-        causes=(("it was shut down, and lacks `restart: always`", "its exit code is 0", "orca logs {name}"),),
-        remedies=frozenset({RemedyAction.ROLLBACK}),
+        causes=(("it was shut down, and lacks `restart: always`", "its exit code is 0", "orca restart {name}"),),
+        remedies=frozenset({RemedyAction.ROLLBACK, RemedyAction.RESTART}),
     ),
     RuleSpec(
         rule=AlertRule.UNHEALTHY,

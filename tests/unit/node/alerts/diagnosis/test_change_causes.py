@@ -12,6 +12,7 @@ from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.diagnosis.summary_parts import alert_brief
 from node.alerts.remedies import remedies_of, service_to_fix
 from node.alerts.summaries.summarizer import Summarizer
+from node.core.credential_masking import MASK
 from orca.model.alert import AlertRule, AlertSummary, CauseKind, SummaryAuthor
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
 from tests.support.node.api.fake_model import FakeModel, InstantCompletions
@@ -62,7 +63,9 @@ def incident(*services):
     project, first = project_with(*services), services[0]
     found = diagnose(first.spec.id, project)
     view = with_diagnosis(alert(first.rule, first.name, SINCE_MS), found)
-    view = replace(view, summary=AlertSummary(text=alert_brief(view, found).template, by=SummaryAuthor.TEMPLATE))
+    brief = alert_brief(view, found)
+    summary = AlertSummary(text=brief.template, by=SummaryAuthor.TEMPLATE)
+    view = replace(view, summary=summary, next_step=f"{brief.next_step}.")
     target = project.observed[service_to_fix(view)]
     remedies = remedies_of(view, target.view, target.spec, (1, 2, 3))
     rollbacks = [(target.name, remedy.revision) for remedy in remedies if remedy.revision]
@@ -200,3 +203,105 @@ def test_thread_that_died_in_a_past_outage_needs_a_restart():
 def test_value_in_every_log_line_confirms_nothing():
     seen = web("INFO r2041 started", "INFO r2041 sent mail", "ERROR r2041 the vault is sealed")
     assert incident(deployed(seen, ("env.RELEASE", "r2040", "r2041")))[1] == []
+
+
+def failing_after(seen, worked_s, ago_s=8):
+    """Let the replica work for `worked_s` until its first error."""
+    first_ms = SINCE_MS - ago_s * 1000
+    replica = replace(allocation_view(seen.name, 0, 1, ready=True), since_ms=first_ms - worked_s * 1000)
+    lines = (replace(seen.lines[0], first_ms=first_ms),)
+    return replace(seen, view=replace(seen.view, allocations=(replica,)), lines=lines)
+
+
+@pytest.mark.parametrize(("failed_ago_s", "revision"), [(8, 2), (40, 1)])
+def test_new_neighbour_is_blamed_only_if_the_failure_began_before_its_next_revision(failed_ago_s, revision):
+    importer = client("importer")
+    created = deployed(replace(importer, view=replace(importer.view, revision=0)), ago_s=60)
+    seen = failing_after(web("ERROR max number of clients reached"), 300, failed_ago_s)
+    view, _ = incident(seen, REDIS, deployed(created, ("env.LANES", "2", "90")))
+    assert f"revision {revision} of importer" in view.headline
+
+
+@pytest.mark.parametrize(
+    ("line", "has_responded"),
+    [
+        ("urllib.error.HTTPError: HTTP Error 503: SERVICE UNAVAILABLE", True),
+        ("AxiosError: Request failed with status code 500", True),
+        ("ERROR https://rates.example.com: 502 Bad Gateway", True),
+        ("ERROR connection refused, status=502", False),
+        ("ERROR GET /cart status=500", False),
+    ],
+)
+def test_server_that_responds_is_not_called_unreachable(line, has_responded):
+    view, _ = incident(web(line))
+    assert ("responds with errors" in view.headline) == ("Check that server" in view.next_step) == has_responded
+
+
+@pytest.mark.parametrize(
+    ("env", "host"),
+    [
+        ({"URL": "https://ann.lee:12@34@pay.example:8443/hook/t0ken?k=v"}, "pay.example"),
+        ({"URL": f"redis://:{MASK}@cache.example/0"}, "cache.example"),
+        ({"SMTP_HOST": "mail.example", "HOST": "0.0.0.0"}, "mail.example"),
+        ({"URL": "https://ann.lee:12/34@pay.example", "LOGIN": "ann.lee:1234"}, ""),
+        ({"URL": "http://api.shop.orca.internal", "OTHER": "http://localhost"}, ""),
+    ],
+)
+def test_outside_hosts_are_named_without_credentials(env, host):
+    view, _ = incident(service("web", 80, "OSError: Connection refused", rule=SURGE, env=env))
+    assert view.causes[0].cause.partition("its spec names ")[2] == host
+
+
+@pytest.mark.parametrize("line", [BUG, "redis.exceptions.AuthenticationError: no", "ERROR db:5432: Connection refused"])
+def test_outside_hosts_are_not_named_for_an_error_inside(line):
+    seen = service("web", 80, line, rule=SURGE, env={"A": "redis://redis", "B": "https://pay.example"})
+    assert "pay.example" not in incident(seen, REDIS)[0].headline
+
+
+def test_parse_error_is_blamed_on_data_only_after_work_with_the_same_configuration():
+    seen = web("json.decoder.JSONDecodeError: Expecting value")
+    assert "data that it cannot parse" in incident(failing_after(seen, 60))[0].headline
+
+    changed = deployed(failing_after(seen, 60), THEME, ago_s=70)
+    for other in (failing_after(seen, 1), changed, failing_after(web("ERROR invalid dsn"), 60)):
+        assert incident(other)[0].causes[0].kind is CauseKind.INVALID_CONFIG
+
+
+@pytest.mark.parametrize(
+    ("logs", "is_restarted"),
+    [
+        ([], True),
+        (["aborting open sessions", "bye"], True),
+        (["ERROR no such table: a", "stopping", "saving", "bye"], True),
+        (["FATAL: No space left on device", "bye"], False),
+    ],
+)
+def test_server_that_was_shut_down_needs_a_restart_by_an_operator(logs, is_restarted):
+    seen = web(*logs, rule=AlertRule.SERVER_EXITED)
+    view, _ = incident(seen)
+    remedies = [(remedy.action.value, remedy.needs_operator) for remedy in remedies_of(view, seen.view, seen.spec, ())]
+    assert (view.next_step == "Bring it back with `orca restart web`.") == is_restarted
+    assert remedies == [("restart", True)] * is_restarted
+
+
+def test_advice_leads_to_the_change_that_the_model_chose():
+    model = FakeModel()
+    model.reason, model.ratings = "", {"TENANT": 3.0}
+    seen = deployed(web("ERROR no such table: guests"), THEME, ("env.TENANT", "a", "b"))
+    view = Summarizer(InstantCompletions(model)).with_summary(incident(seen)[0])
+
+    assert view.next_step.startswith("Check env.TENANT first; see `orca history web`. If that is not the cause, run")
+    assert view.summary.text.endswith(view.next_step)
+    assert view.summary.text.count("migrations") == 1
+    assert remedies_of(view, seen.view, seen.spec, (1,)) == ()
+
+
+def test_masked_credential_in_an_error_confirms_nothing():
+    assert incident(deployed(web(f"ERROR the vault {MASK} is sealed"), ("env.MAIL", "", MASK)))[1] == []
+
+
+def test_later_revisions_are_not_undone_unattended():
+    faulty = deployed(web("KeyError: 'dark'"), THEME, ago_s=60)
+    for seen, needs_operator in ((faulty, False), (deployed(faulty, ("env.TZ", "a", "b")), True)):
+        (remedy,) = remedies_of(incident(seen)[0], seen.view, seen.spec, (1,))
+        assert remedy.needs_operator == needs_operator
