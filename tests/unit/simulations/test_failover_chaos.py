@@ -16,7 +16,7 @@ from tests.unit.simulations.test_mutations import search
 SEEDS = range(1, 25)
 FIRST_SEEDS = {
     "ReceivesWhileElecting": 13,
-    "ResumesAfterReboot": 8,
+    "ResumesAfterReboot": 13,
     "OutlastsItsLease": 3,
     "ForgetsAGuarantor": 2,
     "FailsOverAfterGoingAlone": 4,

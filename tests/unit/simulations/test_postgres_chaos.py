@@ -12,7 +12,8 @@ from tests.unit.simulations.test_mutations import search
 FIRST_SEEDS = {
     "DropsGuarantorsEarly": 7,
     "KeepsTheFirstSlot": 24,
-    "ReportsWhileConnected": 35,
+    "ReportsWhileConnected": 13,
+    "TrustsItsDisk": 11,
     "StaysProtectedAlone": 67,
 }
 SEEDS = (*range(1, 13), 1329)  # in 1329, a new primary first reports no timeline
