@@ -65,7 +65,7 @@ def with_topic(question: Question, topic: Topic | None) -> Question:
     if topic is Topic.TOLERANCE and topic not in question.topics and not mentions_node:
         topics = [Topic.IMPACT, Topic.FIX]
 
-    # A specific keyword is as good a witness as a small model, so the answer covers both.
+    # A specific keyword is as reliable as a small model, so the answer covers both.
     if question.topic is not None and question.topic not in _GENERAL:
         topics = list(question.topics) if topic in _GENERAL else [*question.topics, *topics]
 
