@@ -80,9 +80,13 @@ def test_forecast_includes_the_ttl_and_everything_that_stops_a_move(cluster):
     floating = ("192.0.2.9",)
     nodes = {
         "n-1": SimpleNamespace(
-            accepts_work=True, ingress=IngressFacts(addresses=("192.0.2.1",), floating=floating, floating_held=floating)
+            accepts_work=True,
+            is_witness=False,
+            ingress=IngressFacts(addresses=("192.0.2.1",), floating=floating, floating_held=floating),
         ),
-        "n-2": SimpleNamespace(accepts_work=True, ingress=IngressFacts(addresses=("192.0.2.2",), floating=floating)),
+        "n-2": SimpleNamespace(
+            accepts_work=True, is_witness=False, ingress=IngressFacts(addresses=("192.0.2.2",), floating=floating)
+        ),
     }
 
     def forecast(domain, lost="n-1", **options):
