@@ -113,7 +113,7 @@ def account_of_the_change(question):
     change = re.search(r"(\[\d+\]) revision 2 of shop changed", question)
     if change is None:
         return NOTHING
-    return f"{change[1]} The command <b>has echo and exit 3.\n{change[1]} It lost 99 disks."
+    return f"{change[1]} Revision 2 <b>changed httpd to echo FATAL and exit 3.\n{change[1]} It lost 99 disks."
 
 
 @pytest.fixture(scope="module")
@@ -268,7 +268,7 @@ def test_deploy_break_read_the_alert_and_roll_back(bed, page):
     page.see(".headline", "shop")
     page.see(".card", "Evidence", "DATABASE_URL is not set", "changed source.command from", "Export Markdown")
     page.see(".card", "Log context", "DATABASE_URL is not set")
-    page.see(".cited-sentence", "The command <b>has echo and exit 3.", "changed source.command from")
+    page.see(".cited-sentence", "Revision 2 <b>changed httpd to echo FATAL and exit 3.", "changed source.command from")
     assert "99 disks" not in page.see(".card", "Written by the model large", "Omitted 1 sentence")
     page.see(".fix", "revision 1")
     page.click("Silence")
