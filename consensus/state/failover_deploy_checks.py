@@ -46,8 +46,8 @@ def pooled_database_conflict(state: ClusterState, spec: ServiceSpec) -> str:
 
 def _single_host_conflict(state: ClusterState, spec: ServiceSpec) -> str:
     """A project that has a group can still be deployed, for example to repair it after its other hosts are gone."""
-    is_strict = spec.failover is not None and spec.failover.needs_standby
-    if not is_strict or spec.project in state.failover or server_count(state) >= 2:
+    needs_standby = spec.failover is not None and spec.failover.needs_standby
+    if not needs_standby or spec.project in state.failover or server_count(state) >= 2:
         return ""
     return (
         f"{spec.project}: with `failover`, modifying requests would wait for a standby, but the cluster has one host "

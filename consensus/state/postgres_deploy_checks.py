@@ -51,8 +51,8 @@ def deploy_conflict(state: ClusterState, specs: Sequence[ServiceSpec], leaving: 
 def _own_conflict(state: ClusterState, spec: ServiceSpec, volumes: Sequence[str]) -> str:
     if not volumes:
         return "a replicated database needs a volume"
-    is_strict = spec.postgres is not None and spec.postgres.prefer is Priority.DURABILITY
-    if is_strict and server_count(state) < 2 and spec.id not in state.postgres:
+    needs_standby = spec.postgres is not None and spec.postgres.prefer is Priority.DURABILITY
+    if needs_standby and server_count(state) < 2 and spec.id not in state.postgres:
         return 'writes would wait for a standby, but the cluster has one host; add one, or set prefer = "availability"'
     if standbys_of(state, volumes):
         return (

@@ -32,5 +32,5 @@ def relies_on_witness(state: ClusterState) -> bool:
 
 
 def copies_wanted(state: ClusterState, asked: int) -> int:
-    """Return how many of the `asked` copies of a database should exist. A witness is no missing server."""
+    """Return how many of the `asked` copies of a database should exist. Beside a witness, two are enough."""
     return min(asked, 2) if relies_on_witness(state) else asked

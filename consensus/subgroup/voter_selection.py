@@ -148,11 +148,11 @@ class _VoterSelector:
         return bool(self._others or self._learners)
 
     def _least_suitable(self) -> Peer:
-        """Return the voter to remove: dead first, then a witness, then by zone and age; otherwise the leader last."""
+        """Return the voter to remove: dead first, then from the most crowded zone, then the youngest; leader last."""
 
         def cost(peer: Peer) -> tuple[bool, bool, bool, tuple[int, int, int, str]]:
             rest = zones_of(other for other in self._lasting if other.node != peer.node)
-            # A sole voter always leads. Among several, a witness is as good as any.
+            # A sole voter always leads, so it should not be a witness. Among several, a witness is as good as any.
             return (
                 not peer.is_alive,
                 peer.is_witness and self._target == 1,
@@ -219,7 +219,7 @@ class _VoterSelector:
         return Change(kind=ChangeKind.ADD_LEARNER, node=comes.node, reason=reason)
 
     def _relieve_leader(self) -> Change | None:
-        """Rule 8."""
+        """Rule 8: return a handover if the leader is a witness or cut off, and another voter can take it."""
         leader = next((peer for peer in self._voters if peer.node == self._leader), None)
         if leader is None or not (leader.is_witness or leader.is_cut_off):
             return None

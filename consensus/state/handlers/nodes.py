@@ -160,13 +160,15 @@ def witness_obstacle(state: ClusterState, record: NodeRecord) -> str:
     node = record.id
     if record.is_witness:
         return ""
-    if record.role is not NodeRole.MEMBER:
-        return "it joined as a worker, which does not vote; remove it, and join with a member's token"
 
     counts_for_pool = any(node in {group.owner, *group.guarantors} for group in state.failover.values())
     counts_for_database = any(node in {group.primary, *group.guarantors.values()} for group in state.postgres.values())
     if counts_for_pool or counts_for_database or unfinished_replicas(state, node) or volumes_on(state, node):
         return f"it has replicas or data that no other server has taken; run `orca drain {record.name} --with-volumes`"
+
+    # This comes last, because removing a node that still has data would lose it.
+    if record.role is not NodeRole.MEMBER:
+        return "it joined as a worker, which does not vote; remove it, and join with a member's token"
     return ""
 
 

@@ -18,6 +18,7 @@ from tests.support.hosts.slow_links import delayed_packets
 
 INIT = ("init", "root@n1", "root@n2", "--witness", "root@n3", "--yes")
 OUTAGE_S_MAX = 20
+DOCKER_UNIT = "/etc/systemd/system/docker.service"
 MEMORY_V1 = Path("/sys/fs/cgroup/memory")
 
 
@@ -27,8 +28,8 @@ class SmallServer(Server):
     def format_disk(self):
         super().format_disk()
         self.path("/etc/systemd/system/multi-user.target.wants/docker.service").unlink()
-        self.path("/etc/systemd/system/docker.service").rename(self.path("/root/docker.service"))
-        self.path("/etc/systemd/system/docker.service").symlink_to("/dev/null")  # this also hides the machine's unit
+        self.path(DOCKER_UNIT).rename(self.path(f"{DOCKER_UNIT}.off"))
+        self.path(DOCKER_UNIT).symlink_to("/dev/null")  # this also hides the machine's unit
 
     def boot(self):
         super().boot()
@@ -40,7 +41,7 @@ class SmallServer(Server):
     def enlarge(self):
         """Give it the memory and the engine of a server."""
         self._limit_memory(8 * 2**30)
-        self.path("/root/docker.service").rename(self.path("/etc/systemd/system/docker.service"))
+        self.path(f"{DOCKER_UNIT}.off").rename(self.path(DOCKER_UNIT))
         self.run("systemctl", "daemon-reload").good()
 
     def _limit_memory(self, size):

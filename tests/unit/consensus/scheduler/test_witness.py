@@ -20,6 +20,7 @@ from orca.model.failover import FailoverSpec
 from orca.model.ingress_facts import IngressFacts
 from orca.model.node import NodeAvailability
 from orca.model.protection import GapKind, ProtectionLevel
+from orca.model.roles_and_ca_states import NodeRole
 from orca.model.spec import ServiceMode
 from simulations.control_plane import facts_of
 from simulations.postgres import cluster as simulated_cluster
@@ -185,6 +186,15 @@ def test_node_with_the_only_copy_of_a_stopped_service_does_not_become_a_witness(
     world.run()
 
     assert "--with-volumes" in world.set_witness("a")
+
+
+def test_worker_with_data_is_told_to_drain_before_it_is_removed():
+    world = FailoverWorld.running(app(failover=None), schema=SCHEMA)
+    for node in ("n-a", "n-b"):
+        world.state.nodes[node] = replace(world.state.nodes[node], role=NodeRole.WORKER)
+
+    assert "--with-volumes" in world.set_witness("a")
+    assert "member's token" in world.set_witness("b")
 
 
 def test_one_server_is_told_what_to_use_instead():
