@@ -49,6 +49,7 @@ from consensus.state.records import (
 from consensus.state.restore_records import FormerService, ProjectRestore
 from consensus.state.service_table import ServiceTable
 from consensus.state.transfer_records import LeftoverRecord, MoveRecord, StandbyRecord
+from consensus.state.update_records import UpdateRecord
 from consensus.state.volume_records import DataSettings, VolumeRecord
 from orca import compat
 from orca.model.allocation import Allocation, DesiredStatus
@@ -121,6 +122,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     project_copies: dict[ProjectName, PreviewRecord] = {}
     expired_copies: dict[ProjectName, WallMs] = {}
     independent_projects: dict[ProjectName, WallMs] = {}
+    updates: dict[ProjectName, UpdateRecord] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
     retired_subnets: dict[str, NodeId] = {}
@@ -241,6 +243,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         assert self.schema > 4 or not self.former_services, "former services need schema 5"
         assert self.schema > 4 or not self.data_settings, "data settings need schema 5"
         assert self.schema > 5 or not self.independent_projects, "independent projects need schema 6"
+        assert self.schema > 5 or not self.updates, "updates need schema 6"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"

@@ -28,3 +28,5 @@ class PreviewRecord(Record, frozen=True, kw_only=True):
     volumes: tuple[str, ...] = ()
     earlier_secrets: tuple[SecretId, ...] = ()
     budget_bytes: int | None = None
+    is_rehearsal: bool = False
+    """Whether an update has started it. Since schema 6."""

@@ -33,6 +33,7 @@ def confined(spec: ServiceSpec, preview: PreviewRecord, volume_names: Mapping[st
         failover=None if preview.pool_node is None or is_run(spec) else _HISTORY,
         postgres=None,
         standby=None,
+        updates=None,
         backup=spec.backup if Allowance.BACKUPS in preview.allows else None,
         preempts=False,
     )

@@ -42,6 +42,8 @@ _CRON_SINCE_2: Final = re.compile(r"@midnight|@annually|\b(?!(?:sun|0+)-)\w+-(?:
 
 def schema_of_spec(spec: ServiceSpec) -> int:  # noqa: PLR0911 - one for each gate
     """Return the oldest schema that has every field that `spec` uses."""
+    if spec.updates is not None:
+        return SchemaGate.UPDATES
     if without_strictness(spec) is not spec:
         return SchemaGate.WITNESSES
     if spec.holds_calls or spec.is_tunnel or spec.ingress.tunnel is not None:

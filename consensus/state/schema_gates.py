@@ -66,3 +66,4 @@ class SchemaGate:
     HELD_CALLS: Final = 6  # every node holds the replies to other projects and to tunnels, if a spec asks for that
     SICK_NODES: Final = 6  # every node responds to link checks, and a group records that its project has stalled
     WITNESSES: Final = 6  # a node may be a witness, and a spec may insist on a second copy beside one
+    UPDATES: Final = 6  # every ingress makes the clients of a project wait during its update

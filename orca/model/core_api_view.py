@@ -33,6 +33,7 @@ from orca.model.preview import CopyRequest, CopyView
 from orca.model.registry_credentials import RegistryCredentials
 from orca.model.spec import MountSpec, RouteSpec, RuntimeKind, ScheduleSpec, ServiceSpec
 from orca.model.units import WallMs
+from orca.model.updates.progress import RehearsalRequest, UpdateView
 from orca.model.wording import Condition, ServiceCounts
 
 
@@ -246,6 +247,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     `prune` does not remove the services in `keep`.
     `credentials` are values in the specs to mask and encrypt, in addition to those that the node recognizes.
     `copy` creates or changes a copy of another project. Its restrictions apply to every later deploy, also without it.
+    With `rehearsal`, the deploy only begins an update, which applies the specs once they have worked on a copy.
     """
 
     specs: tuple[ServiceSpec, ...]
@@ -263,6 +265,7 @@ class DeployRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     keep: tuple[ServiceId, ...] = ()
     credentials: Annotated[tuple[str, ...], msgspec.Meta(max_length=10_000)] = ()
     copy: CopyRequest | None = None
+    rehearsal: RehearsalRequest | None = None
 
     def __repr__(self) -> str:
         return f"DeployRequest({[spec.id for spec in self.specs]}, secrets {sorted(self.secrets)})"
@@ -286,12 +289,16 @@ class ServiceChange(_View, frozen=True):
 
 
 class ChangeReply(_View, frozen=True):
-    """A committed change. It is durable but may not have taken effect yet. A deploy lists its `project_copies`."""
+    """A committed change. It is durable but may not have taken effect yet. A deploy lists its `project_copies`.
+
+    A rehearsed deploy has changed no service yet, and has begun an `update` unless it would change nothing.
+    """
 
     observation: Observation
     changes: tuple[ServiceChange, ...]
     warnings: tuple[str, ...] = ()
     project_copies: tuple[CopyView, ...] = ()
+    update: UpdateView | None = None
 
 
 class FieldChange(_View, frozen=True):

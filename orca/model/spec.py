@@ -34,6 +34,7 @@ from orca.model.route_rules import RedirectSpec, RouteRules
 from orca.model.scaling import ScaleSpec
 from orca.model.standby_setting import StandbySpec
 from orca.model.units import Bytes, MilliCpu
+from orca.model.updates.setting import UpdateSetting
 from orca.model.volume_backup_setting import SavingSpec
 
 TEMPLATE_DIGITS = 16
@@ -492,6 +493,7 @@ class ServiceSpec(_Value, frozen=True):
     has_append_only_file: bool = False
     holds_calls: bool = False
     is_tunnel: bool = False
+    updates: UpdateSetting | None = None
 
     @property
     def id(self) -> ServiceId:
@@ -606,7 +608,7 @@ def without_wasm_options(spec: ServiceSpec) -> ServiceSpec:
 _NOT_IN_TEMPLATE = (
     *("replicas", "routes", "placement", "deploy", "depends_on", "drain_timeout_s", "restart", "ingress"),
     *("mode", "priority", "preempts", "disconnect", "schedule", "scale", "backup", "standby", "failover"),
-    *("holds_calls", "is_tunnel"),
+    *("holds_calls", "is_tunnel", "updates"),
 )
 
 

@@ -1,7 +1,7 @@
 """Pin the images of a deploy or plan."""
 
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
@@ -19,7 +19,7 @@ from node.workloads.images.tag_resolution import ImageLookup, ImageQuery, query_
 from orca.errors import ForbiddenError, ImageNotFoundError, OrcaError
 from orca.model.allocation import DesiredStatus
 from orca.model.core_api_view import DeployRequest
-from orca.model.ids import NodeId, ProjectName, display_name
+from orca.model.ids import NodeId, ProjectName, ServiceId, display_name
 from orca.model.image_pin import (
     UNBUILT,
     ImagePin,
@@ -41,10 +41,14 @@ CONCURRENT_SERVICES_MAX: Final = 16
 
 @dataclass(frozen=True)
 class Deployer:
-    """The caller's permissions. Empty `projects` means all; `store_login` stores a login on its behalf."""
+    """The caller's permissions. Empty `projects` means all; `store_login` stores a login on its behalf.
+
+    `pins` are the images that an update has chosen. They are used as they are, so they never come from a request.
+    """
 
     projects: tuple[ProjectName, ...] = ()
     store_login: Callable[[str, RegistryLoginRequest], Awaitable[object]] | None = None
+    pins: Mapping[ServiceId, ImagePin] = field(default_factory=dict)
 
 
 CLUSTER: Final = Deployer()
@@ -122,6 +126,8 @@ class Resolution:
         self.warnings.append(f"{display_name(spec.id)}: {message}")
 
     async def _pin(self, spec: ServiceSpec) -> ImagePin:
+        if spec.id in self._deployer.pins:
+            return self._deployer.pins[spec.id]
         running = await self._await_late_pin(spec)
         inherited = self._inherited_pin(spec)
         if inherited is not None and inherited.digest:

@@ -1,0 +1,50 @@
+"""The record of a project's latest update. It exists since schema 6; `handlers.updates` has its rules."""
+
+import msgspec
+
+from consensus.state.commands.services_and_plans import PutServices
+from consensus.state.records import Record
+from consensus.state.restore_records import ServiceGoal
+from orca.model.ids import ProjectName, ServiceId
+from orca.model.units import WallMs
+from orca.model.updates.findings import Findings
+from orca.model.updates.progress import UpdatePhase
+
+
+class UpdateRecord(Record, frozen=True, kw_only=True):
+    """An update, which has been in its `phase` since `phase_at_ms`."""
+
+    id: str
+    project: ProjectName
+    actor: str
+    phase: UpdatePhase
+    began_at_ms: WallMs
+    phase_at_ms: WallMs
+    preview: ProjectName
+    """The project in which it is rehearsed."""
+    check: tuple[str, ...]
+    downtime_s: float
+    has_data: bool
+    """Whether the project has volumes. If not, clients never wait, and the release is an ordinary rollout."""
+    release: PutServices | None = None
+    """The deploy, until the update ends."""
+    images: dict[ServiceId, str] = msgspec.field(default_factory=dict)
+    """The new digest of each service whose image changes."""
+    is_images_only: bool = False
+    """Whether the release changes nothing else."""
+
+    before: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
+    """What the services return to."""
+    baseline: dict[str, Findings] = msgspec.field(default_factory=dict)
+    """What the checks found with the earlier release, by the name of the service."""
+    rehearsal: str = ""
+    rehearsal_s: float = 0.0
+    shut_at_ms: WallMs | None = None
+    failure: str = ""
+    is_release_at_fault: bool = False
+    """Whether the `failure` counts against the release. It does not if a node was lost meanwhile, for example."""
+
+    @property
+    def is_shut(self) -> bool:
+        """Whether no client may reach the project."""
+        return self.has_data and self.phase.affects_production
