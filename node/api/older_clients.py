@@ -73,7 +73,7 @@ ADDED_FIELDS: Final[dict[Release, dict[type[msgspec.Struct], str]]] = {
         PlacementSpec: "architecture",
     },
     (0, 5): {
-        ServiceSpec: "holds_calls is_tunnel",
+        ServiceSpec: "holds_calls is_tunnel updates",
         IngressSpec: "tunnel",
         FailoverSpec: "is_strict",
         PostgresSpec: "is_strict",

@@ -54,6 +54,8 @@ from orca.model.spec import (
     WasmModule,
 )
 from orca.model.standby_setting import StandbySpec
+from orca.model.updates.progress import RehearsalRequest
+from orca.model.updates.setting import UpdateSetting
 from orca.model.volume_backup_setting import SavingSpec
 
 _DEFAULT_CAPABILITIES: Final = frozenset(
@@ -109,9 +111,11 @@ LIMITS: Final = (
         "Services",
         "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
         fields={
-            DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds",
+            DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds rehearsal",
+            RehearsalRequest: "check downtime_s",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
-            "disconnect deploy depends_on log schedule singleton backup postgres network files",
+            "disconnect deploy depends_on log schedule singleton backup postgres network files updates",
+            UpdateSetting: "mode at wait_s check downtime_s",
             RestartSpec: "policy attempts_max may_finish",
             DisconnectSpec: "replace_after_s stop_after_s",
             DependencySpec: "service condition is_required restarts",

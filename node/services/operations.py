@@ -255,6 +255,8 @@ class ServiceOperations:
         needed = max(map(schema_of_spec, request.specs), default=1)
         if needed < SchemaGate.FILE_OWNERS or not (lag := await wait_for_schema(self._replica, needed)):
             return request, warnings
+        if any(spec.updates for spec in request.specs):
+            raise NotAvailableError(f"`updates` works only once every node is upgraded; {lag}")
         if any(spec.failover for spec in request.specs):
             raise NotAvailableError(explain_failover_lag(self._replica.state, request.specs))
         if any(spec.schedule and spec.schedule.timeout_s is not None for spec in request.specs):

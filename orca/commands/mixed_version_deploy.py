@@ -25,6 +25,7 @@ _Reply = TypeVar("_Reply")
 _ESSENTIAL_KEYS: Final = {
     "failover": "failover",
     "snapshot_every_s": "failover.snapshot_every",
+    "updates": "updates",
     "hold": "hold",
     "tunnel": "ingress.tunnel",
     "copy": "copy",

@@ -116,6 +116,7 @@ def job_of(base: ServiceSpec, name: ServiceName, labels: dict[str, str]) -> Serv
         standby=None,
         postgres=None,
         failover=None,
+        updates=None,
         disconnect=DisconnectSpec(replace_after_s=None),
         deploy=DeploySpec(),
         depends_on=(),

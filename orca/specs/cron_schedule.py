@@ -282,16 +282,22 @@ def read_schedule_and_triggers(section: Section, origins: dict[str, Item]) -> Sc
     return schedule
 
 
+def find_cron_faults(path: str, cron: str) -> Iterator[Fault]:
+    """Validate the cron expression at `path`."""
+    try:
+        if next_after(ScheduleSpec(cron=cron), 0) is None:
+            yield Fault(path, f"{cron!r} never matches a date", _EXAMPLE)
+    except ValueError as error:
+        yield Fault(path, str(error), _EXAMPLE)
+
+
 def find_schedule_faults(spec: ServiceSpec) -> Iterator[Fault]:
     """Validate a scheduled service."""
     schedule = spec.schedule
     if schedule is None:
         return
-    try:
-        if (schedule.cron or not schedule.events) and next_after(ScheduleSpec(cron=schedule.cron), 0) is None:
-            yield Fault("schedule", f"{schedule.cron!r} never matches a date", _EXAMPLE)
-    except ValueError as error:
-        yield Fault("schedule", str(error), _EXAMPLE)
+    if schedule.cron or not schedule.events:
+        yield from find_cron_faults("schedule", schedule.cron)
     if schedule.timeout_s is not None and not 1 <= schedule.timeout_s <= 366 * 86_400:
         yield Fault("schedule", f"invalid timeout of {schedule.timeout_s:g} s", "1s to 366 days; omit it for no limit")
     yield from find_event_faults(schedule.events)

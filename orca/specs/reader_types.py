@@ -11,6 +11,7 @@ from orca.model.build import BuildSpec
 from orca.model.failover import FailoverSpec
 from orca.model.ids import BlobDigest, ProjectName, ServiceId
 from orca.model.spec import ServiceSpec
+from orca.model.updates.setting import UpdateSetting
 from orca.specs.budget import FILE_STEPS
 from orca.specs.compose_project_name import ProjectNames
 from orca.specs.error_collector import Findings
@@ -118,8 +119,8 @@ def note_origins(origins: dict[str, Item], field: str, item: Item) -> None:
 class Context(msgspec.Struct, frozen=True, kw_only=True):
     """Everything a reader needs besides the document.
 
-    `directory` is the file's absolute directory, or None for API requests. `failover` is the file's top-level setting,
-    which its services inherit.
+    `directory` is the file's absolute directory, or None for API requests. `failover` and `updates` are the file's
+    top-level settings, which its services inherit.
     """
 
     findings: Findings
@@ -129,6 +130,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     profiles: frozenset[str]
     directory: str | None = None
     failover: FailoverSpec | None = None
+    updates: UpdateSetting | None = None
 
 
 class ReadService(msgspec.Struct, frozen=True, kw_only=True):

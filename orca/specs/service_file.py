@@ -48,6 +48,7 @@ from orca.specs.shared_settings import (
     with_shared_settings,
 )
 from orca.specs.typed_cursor import Item, Section
+from orca.specs.update_setting import read_file_updates
 
 _CONTAINER_KEYS: Final = ("image", "build", "pull", "network_mode", "links", "healthcheck", *SERVICE_FILE_KEYS)
 _COMMON_KEYS: Final = (
@@ -55,13 +56,15 @@ _COMMON_KEYS: Final = (
     *("aliases", "restart", "stop_timeout", "labels", "depends_on", "log", "mode"),
 )
 SERVICE_KEYS: Final = (*_COMMON_KEYS, *SHARED_KEYS, *_CONTAINER_KEYS)
+_FILE_KEYS: Final = ("project", "failover", "history", "updates", "service")
 _ELSEWHERE: Final = {EXTENSION: "write `failover = true` or `history = true` before the first table"}
 
 
 def read_service_file(root: Node, context: Context) -> list[ReadService]:
     """Read every service. Problems are recorded in `context.findings`."""
-    top = Section(Item(root, "", context.findings), ("project", "failover", "history", "service"), elsewhere=_ELSEWHERE)
+    top = Section(Item(root, "", context.findings), _FILE_KEYS, elsewhere=_ELSEWHERE)
     context = replace(context, failover=read_file_failover(top.get("failover"), top.get("history")))
+    context = replace(context, updates=read_file_updates(top.get("updates")))
     project = ProjectName(top.read("project", Item.filled_text, context.project or DEFAULT_PROJECT))
     services = top.get("service")
     if services is None:

@@ -41,6 +41,7 @@ from orca.specs.routes import find_route_faults
 from orca.specs.scaling import find_scale_faults
 from orca.specs.singleton import find_singleton_faults
 from orca.specs.standby_setting import find_standby_faults
+from orca.specs.update_setting import find_update_faults
 from orca.specs.value_checks import ENTRIES_MAX, between, is_address, texts
 from orca.specs.volume_backup_setting import find_backup_faults
 
@@ -86,6 +87,7 @@ def find_limit_faults(spec: ServiceSpec) -> Iterator[Fault]:
         find_standby_faults,
         find_postgres_faults,
         find_failover_faults,
+        find_update_faults,
         find_scale_faults,
         _rollout,
     )

@@ -29,6 +29,7 @@ from orca.specs.singleton import read_singleton
 from orca.specs.standby_setting import read_standby
 from orca.specs.stored_content import read_digest
 from orca.specs.typed_cursor import Item, Section
+from orca.specs.update_setting import read_updates
 from orca.specs.volume_backup_setting import read_backup
 
 WASM_KEYS: Final = ("module", "world", "args", "request_timeout", "allowed_hosts", "orca_env")
@@ -36,6 +37,7 @@ SHARED_KEYS: Final = (
     *("runtime", "domain", "domains", "path", "routes", "triggers", "ingress", "internal", "drain_timeout"),
     *("health", "readiness", "liveness", "startup", "files", "deploy", "placement", "priority", "preempt"),
     *("disconnect", "schedule", "singleton", "scale", "backup", "standby", "postgres", "failover", "history"),
+    "updates",
     *WASM_KEYS,
 )
 _WASM_PORT: Final = 80
@@ -48,7 +50,7 @@ def with_shared_settings(
     """Add `SHARED_KEYS` to `spec`, except for the module, probes and `deploy`, whose defaults depend on the format."""
     for key in ("placement", "deploy", "priority", "disconnect", "schedule", "singleton", "scale", "backup", "standby"):
         note_key(origins, section, key, key)
-    for key in ("postgres", "failover", "history"):
+    for key in ("postgres", "failover", "history", "updates"):
         note_key(origins, section, key, key)
     note_key(origins, section, "preempts", "preempt")
     note_key(origins, section, "drain_timeout_s", "drain_timeout")
@@ -76,6 +78,7 @@ def with_shared_settings(
         standby=section.read("standby", read_standby, None),
         postgres=section.read("postgres", read_postgres, None),
         failover=read_service_failover(section.get("failover"), context.failover, section.get("history")),
+        updates=read_updates(section.get("updates"), context.updates),
     )
 
 

@@ -23,7 +23,9 @@ def with_present_adaptations(state: ClusterState, record: ServiceRecord, target:
     """Keep the held calls and ports and the append-only file, although `target` was deployed without them.
 
     They are taken from the last revision that has worked. In a later one, they may be the reason for the rollback.
+    The present `updates` stays too, because only a deploy may turn it on or off.
     """
+    target = replace(target, spec=replace(target.spec, updates=record.spec.updates))
     proven = record.current if record.rollout.state is RolloutState.COMPLETED else record.base or record.current
     target = replace(target, spec=_holding_calls_like(proven.spec, target.spec))
     spec = _adapted_like(proven.spec, target.spec)

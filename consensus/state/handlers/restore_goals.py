@@ -51,7 +51,8 @@ def _revision_for(state: ClusterState, service: ServiceId, goal: ServiceGoal) ->
     earlier = replace(kept.revision, secrets=_pins_for(state, kept, goal))
     record = state.services.get(service)
     if record is None:
-        return replace(earlier, spec=_with_project_failover(state, earlier.spec))
+        spec = replace(earlier.spec, updates=None)  # only a deploy may turn it on
+        return replace(earlier, spec=_with_project_failover(state, spec))
 
     present = record.spec
     spec = replace(earlier.spec, failover=present.failover, standby=present.standby, backup=present.backup)

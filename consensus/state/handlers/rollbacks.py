@@ -39,9 +39,10 @@ def roll_back_service(
         raise CommandRejected("conflict", f"{display_name(record.id)} is already at revision {command.to}")
     wanted = with_present_failover(state, record, kept)
     if wanted.spec == record.spec != kept.spec and pins_of(state, wanted) == pins_of(state, record.current):
+        key = "failover" if kept.spec.updates == record.spec.updates else "updates"
         raise CommandRejected(
             "conflict",
-            f"revision {command.to} of {display_name(record.id)} differs only in `failover`, which a rollback keeps; "
+            f"revision {command.to} of {display_name(record.id)} differs only in `{key}`, which a rollback keeps; "
             "choose an earlier revision with --to, or change the setting in the file and deploy",
         )
     _check_restorable(state, [wanted])

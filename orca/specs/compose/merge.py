@@ -29,6 +29,8 @@ _REPLACED: Final = _paths(
 _SHORT_FOR: Final[dict[Path, str]] = {
     (*SERVICE, "build"): "context",
     (*SERVICE, "x-orca", "schedule"): "cron",
+    (*SERVICE, "x-orca", "updates"): "mode",
+    ("x-orca", "updates"): "mode",
 }
 """A table, or the value of this key."""
 _PAIRS: Final = _paths(
@@ -78,7 +80,7 @@ def without_tags(node: Node, path: Path = ()) -> Node:
 
 
 def _below(path: Path, key: str) -> Path:
-    return (*path, "*" if len(path) == 1 else key)
+    return (*path, "*" if len(path) == 1 and path != ("x-orca",) else key)
 
 
 def _long_form(node: Node, path: Path) -> Node:

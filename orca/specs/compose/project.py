@@ -8,7 +8,7 @@ from orca.model.ids import DEFAULT_PROJECT, ProjectName, ServiceName, dns_label
 from orca.specs.compose.networks import connect_services
 from orca.specs.compose.restart_dependencies_and_updates import waits_for_completion
 from orca.specs.compose.service import read_service
-from orca.specs.compose.top_level_block import read_top_level_failover
+from orca.specs.compose.top_level_block import read_top_level_failover, read_top_level_updates
 from orca.specs.compose.top_level_declarations import ComposeService, Declared
 from orca.specs.compose.volumes import read_volume_definitions, share_volumes
 from orca.specs.compose.x_orca import TOP_LEVEL_KEYS
@@ -32,6 +32,7 @@ def read_compose_file(root: Node, context: Context) -> list[ReadService]:
     item = Item(root, "", context.findings)
     top = Section(item, FILE_KEYS, refused=FILE_UNSUPPORTED, elsewhere=_ELSEWHERE, allows_extensions=True)
     context = replace(context, failover=read_top_level_failover(root, context.findings))
+    context = replace(context, updates=read_top_level_updates(root, context.findings))
     if (version := top.get("version")) is not None:
         version.ignore("the version key is obsolete")
     project = context.project or ProjectName(top.read("name", Item.filled_text, DEFAULT_PROJECT))

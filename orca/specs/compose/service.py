@@ -88,6 +88,7 @@ def read_service(service: ComposeService, context: Context) -> ReadService:
         placement=PlacementSpec() if placement is None else read_placement(placement),
         log=section.read("logging", read_log, LogSpec()),
         failover=context.failover,
+        updates=context.updates,
     )
     if module is None:
         spec = with_nested_options(spec, section, resources, origins)

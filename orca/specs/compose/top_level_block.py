@@ -5,12 +5,14 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from orca.model.failover import FailoverSpec
+from orca.model.updates.setting import UpdateSetting
 from orca.specs.compose.x_orca import TOP_LEVEL_KEYS, as_untyped, top_level_advice
 from orca.specs.error_collector import Findings
 from orca.specs.extension_names import EXTENSION
 from orca.specs.failover_setting import read_file_failover
 from orca.specs.parse_tree import Node, as_table
 from orca.specs.typed_cursor import Item
+from orca.specs.update_setting import read_file_updates
 
 
 def without_foreign_block(document: Node) -> Node:
@@ -33,6 +35,12 @@ def read_top_level_failover(document: Node, findings: Findings) -> FailoverSpec 
     """Return the `failover` and `history` that the services of the merged `document` inherit."""
     items = {key: as_untyped(item) for key, item in top_level_items(document, findings).items()}
     return read_file_failover(items.get("failover"), items.get("history"))
+
+
+def read_top_level_updates(document: Node, findings: Findings) -> UpdateSetting | None:
+    """Return the `updates` that the services of the merged `document` inherit."""
+    item = top_level_items(document, findings).get("updates")
+    return None if item is None else read_file_updates(as_untyped(item))
 
 
 def check_included_settings(included: Iterable[tuple[str, Item]], document: Node, findings: Findings) -> None:

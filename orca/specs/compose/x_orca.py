@@ -29,7 +29,7 @@ from orca.specs.shared_settings import (
 from orca.specs.typed_cursor import Item, Section
 
 FAILOVER: Final = "failover"
-TOP_LEVEL_KEYS: Final = (FAILOVER, "history")
+TOP_LEVEL_KEYS: Final = (FAILOVER, "history", "updates")
 """The settings of the block at the top level."""
 BLOCK_KEYS: Final = (*SHARED_KEYS, "port", "resources", "healthcheck")
 COMPOSE_WORDS: Final = {
@@ -92,7 +92,8 @@ def _untyped(node: Node, path: tuple[str, ...]) -> Node:
 
 def top_level_advice(key: str) -> str:
     """Say how to turn on one of `TOP_LEVEL_KEYS`."""
-    return f"write `{EXTENSION}: {{ {key}: true }}` at the top level of the main Compose file"
+    value = "auto" if key == "updates" else "true"
+    return f"write `{EXTENSION}: {{ {key}: {value} }}` at the top level of the main Compose file"
 
 
 def check_top_level(document: Item) -> None:

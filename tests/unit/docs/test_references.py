@@ -96,7 +96,7 @@ def test_service_toml_lists_exactly_the_accepted_keys(monkeypatch):
         for alias, standard in KEY_ALIASES.items()
         if path.rpartition(".")[2] == standard
     }
-    assert set(opened[""]) == {"project", "failover", "history", "service"}
+    assert set(opened[""]) == {"project", "failover", "history", "updates", "service"}
     assert set(SERVICE_ROWS) == accepted | aliases
 
 
