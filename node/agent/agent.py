@@ -130,6 +130,7 @@ class Agent:
             describe_node=self._describe,
             serve_as=self._serve_as,
             apply_routes=self._network.apply_routes,
+            confirm_shut=self._ingress.confirm_shut,
             check_ports=self._network.port_restrictions.check,
             engine_networks=runtimes.network_names,
             sources=restores.sources,

@@ -5,8 +5,10 @@ of which change no route.
 """
 
 from consensus.state.cluster import ClusterState
+from consensus.state.records import ServiceRecord
 from consensus.state.replicated_data.lookup import member_groups
 from consensus.state.service_table import asks_for_failover
+from consensus.state.shut_services import shut_services
 from consensus.state.tracked_table import ChangeReader
 from node.core.observed_state import ObservedTable
 from node.core.zones import zone_of
@@ -31,6 +33,7 @@ class RouteCache:
         self._routed: dict[ServiceId, RoutedService] = {}
         self._shared_inputs: object = None
         self._replicated: set[ServiceId] = set()
+        self._shut: dict[ServiceId, ServiceRecord] = {}
         self._reachable: frozenset[NodeId] = frozenset()
         self._table: RouteTable | None = None
         self._own_services: list[RoutedService] = []
@@ -62,6 +65,11 @@ class RouteCache:
             if record.id in self._routed and self._routed[record.id].hold != hold_of(state, record):
                 changed.add(record.id)
 
+        # An update shuts and opens a project without changing its services.
+        changed.update(self._shut)
+        self._shut = shut_services(state)
+        changed.update(self._shut)
+
         is_other = self._table is None
         for service in sorted(changed):
             is_other |= self._rebuild(state, service, beliefs)
@@ -81,7 +89,7 @@ class RouteCache:
 
     def _rebuild(self, state: ClusterState, service: ServiceId, beliefs: ObservedTable) -> bool:
         """Rebuild the routes of `service` and return whether they changed."""
-        record = state.services.get(service)
+        record = self._shut.get(service) or state.services.get(service)
         if record is None or not is_served(record):
             return self._routed.pop(service, None) is not None
 

@@ -2,12 +2,14 @@
 
 from collections import Counter
 from collections.abc import Container, Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
 from consensus.scheduler.reconciliation.staged_rollout import traffic_weights
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
+from consensus.state.update_queries import is_shut
 from node.core.zones import zone_of
 from node.network.backend_selection import may_sleep
 from node.proxy.limits import WAKE_S
@@ -20,6 +22,9 @@ from orca.model.node import NodeFacts
 from orca.model.published_ports import WEB_PORTS, relays_of
 from orca.model.replication import replicates_itself
 from orca.model.spec import Protocol
+
+SHUT_QUEUE_MAX: Final = 2048
+"""So many requests may wait for the update of a service. It leaves half of a proxy's connections to the others."""
 
 
 def is_served(record: ServiceRecord) -> bool:
@@ -44,6 +49,14 @@ def routed_service(
 
     Replicas of an older revision serve alongside new ones until the scheduler stops them.
     """
+    if is_shut(state, record.spec.project):
+        return replace(
+            _routed(record, [], hold_of(state, record)),
+            is_shut=True,
+            queue_timeout_s=state.updates[record.spec.project].downtime_s,
+            queue_max=max(record.spec.ingress.queue_max, SHUT_QUEUE_MAX),
+        )
+
     home = zone_of(state, alive, own)
     datagram_ports = {one.port for one in record.spec.ingress.udp}
     heard: list[Target] = []

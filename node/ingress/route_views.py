@@ -48,6 +48,7 @@ def _of_service(
 ) -> Iterator[RouteView]:
     routed = routed_service(state, record, statuses, own, alive)
     placed = sorted(state.allocation_table.of_service(record.id).values(), key=lambda one: (one.slot, one.revision))
+    shut = "requests wait for an update" if routed.is_shut else ""
     for spec in record.spec.routes:
         port = routed.main_port if spec.port is None else spec.port
         targets = [one for one in routed.targets if one.port == port and one.protocol is Protocol.TCP]
@@ -70,7 +71,8 @@ def _of_service(
             path=spec.path,
             service=record.id,
             conditions=(*spec.methods, *(f"{name}: {value or '*'}" for name, value in spec.headers.items())),
-            state=_state(record, spec, has_target=bool(shares), is_failing=all(one in failing for one in shares)),
+            state=shut
+            or _state(record, spec, has_target=bool(shares), is_failing=all(one in failing for one in shares)),
             rules=tuple(_describe_rules(record, spec)),
             copies=() if spec.redirect is not None else replicas,
         )

@@ -6,6 +6,7 @@ from typing import Final
 import structlog
 import trio
 
+from consensus.state.update_queries import is_shut
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
 from node.feature import Feature, NodeContext
@@ -30,12 +31,17 @@ from node.proxy.access.rate_gossip import RateReporter
 from node.proxy.ingress_startup import open_port, open_udp_port
 from node.proxy.routing.cluster_drain import ClusterDrain
 from node.proxy.server import ProxyServer
+from orca.errors import ConflictError, NodeUnreachableError
 from orca.model.allocation import Allocation, DesiredStatus
 from orca.model.event import EventKind, Severity
-from orca.model.ids import AllocationId, ServiceId, display_name
+from orca.model.ids import AllocationId, NodeId, ProjectName, ServiceId, display_name
+from orca.model.updates.progress import UpdatePhase
 
 _log = structlog.get_logger("orca.node")
 WITHDRAW_S: Final = 5.0
+SHUT_S: Final = 10.0
+"""The time that a node has to shut a project, apart from the drain."""
+SHUT_RETRY_S: Final = 0.5
 
 
 class Ingress:
@@ -164,21 +170,69 @@ class Ingress:
             name = f"{display_name(allocation.service)}.{allocation.slot + 1}"
             _log.warning("drain timed out with requests in flight", copy=name, requests=cut_off)
 
+    async def confirm_shut(self, project: ProjectName) -> None:
+        """Return once every node makes the new clients of a shut project wait, and has drained the earlier ones.
+
+        A node that seems dead may still serve clients, so this raises NodeUnreachableError unless all confirm.
+        """
+        state = self._cluster.replica.state
+        if not is_shut(state, project):
+            raise ConflictError(f"no update has shut {project}")
+
+        records = state.service_table.of_projects(project)
+        replicas = [replica for record in records for replica in state.allocation_table.of_service(record.id)]
+        longest_s = max((record.spec.drain_timeout_s for record in records), default=0.0)
+        # One idle WebSocket must not use up the time that the release needs.
+        drain_s = min(longest_s, state.updates[project].downtime_s / 4)
+
+        own = self._context.identity.node
+        names = {node: record.name for node, record in state.nodes.items() if not record.is_witness}
+        failures = dict.fromkeys({own, *names}, "timed out")
+
+        async def ask(node: NodeId) -> None:
+            if node == own:
+                await self._update_proxy()
+                async with trio.open_nursery() as drains:
+                    for replica in replicas:
+                        drains.start_soon(self._drain_local, replica, drain_s)
+            else:
+                while failure := await self.cluster_drain.confirm([node], replicas, drain_s):
+                    failures.update(failure)
+                    await trio.sleep(SHUT_RETRY_S)
+            del failures[node]
+
+        with trio.move_on_after(SHUT_S + drain_s):
+            async with trio.open_nursery() as nursery:
+                for node in failures:
+                    nursery.start_soon(ask, node)
+
+        if failures:
+            silent = ", ".join(sorted(f"{names.get(node, node)} ({reason})" for node, reason in failures.items()))
+            raise NodeUnreachableError(
+                f"not every node has confirmed that the clients of {project} wait: {silent}",
+                hint="bring that node back or remove it, and then try again",
+            )
+
     async def _update_proxy(self) -> None:
         self.routes.publish()
         await self._proxy.wait_table_shared()
         await self.gate.catch_up()
 
     async def _wait_unrouted(self, allocation: AllocationId) -> None:
+        if any(update.is_shut for update in self._cluster.replica.state.updates.values()):
+            await self._update_proxy()  # the gates must follow too
         if not self.routes.outlives_daemon(allocation):
             await self._proxy.wait_unrouted(allocation)
 
     async def _drain_local(self, allocation: AllocationId, timeout_s: float) -> int:
         """Drain this node's traffic to a replica on any node; return the number of requests that were cut off."""
-        if self.routes.is_direct(allocation):
-            return 0  # its daemon is stopping, which open connections do not depend on
         state = self._cluster.replica.state
         placed = state.allocations.get(allocation)
+        if placed is not None and is_shut(state, state.spec_of(placed).project):
+            return await self._drain_shut(placed, timeout_s)
+        if self.routes.is_direct(allocation):
+            return 0  # its daemon is stopping, which open connections do not depend on
+
         # A peer that only restarts its daemon must not wait for database connections that never end.
         is_stopping = (
             placed is None or placed.node == self._context.identity.node or placed.desired is DesiredStatus.STOPPED
@@ -190,6 +244,18 @@ class Ingress:
             if is_stopping:
                 nursery.start_soon(self.gate.drain, allocation, timeout_s)
             cut_off = await self._proxy.drain(allocation, timeout_s, aborts=aborts)
+        return cut_off  # noqa: RET504 - after the nursery has ended
+
+    async def _drain_shut(self, allocation: Allocation, timeout_s: float) -> int:
+        """Like `_drain_local`, for a replica of a shut project. Calls inside the project go on."""
+        state = self._cluster.replica.state
+        spec = state.spec_of(allocation)
+        if state.updates[spec.project].phase is not UpdatePhase.SHUTTING:
+            return 0  # Its clients have had their time, and others are waiting.
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.gate.drain, allocation.id, timeout_s)
+            cut_off = await self._proxy.drain(allocation.id, timeout_s, aborts=aborts_after_drain(spec))
         return cut_off  # noqa: RET504 - after the nursery has ended
 
     def _port_failed(self, reason: str) -> None:

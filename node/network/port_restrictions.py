@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
-from consensus.state.service_table import has_host_ports
+from consensus.state.shut_services import services_with_ports
 from consensus.state.witnesses import witnesses
 from node.core.callback_hooks import Hook
 from node.core.observed_state_watch import WatchedObservedTable
@@ -293,7 +293,7 @@ class PortRestrictions:
                     )
 
     def _ports(self) -> list[ServedPort]:
-        return served_ports(record.spec for record in self._state().service_table.where(has_host_ports))
+        return served_ports(record.spec for record in services_with_ports(self._state()).values())
 
     def _name(self, node: NodeId) -> str:
         record = self._state().nodes.get(node)

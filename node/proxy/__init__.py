@@ -43,6 +43,7 @@ request waits a second for a new table. A stopped or scaled-to-zero service retu
 replica's concurrency limit wait in the same queue, in order. In terms of Envoy's circuit breaking, `copy_max` is max
 requests, `queue_max` is max pending requests and `RetryBudget` is max retries. Traefik's circuit breaker, which rejects
 all requests for a failing service, is an option of `outlier_detection`.
+During an update, a project's routes are *shut*: they have no targets, and a longer queue with a longer timeout.
 
 Retries. A failed connect is always retried on another target. An idempotent request without a body is retried if its
 connection died before the first response byte, for at most a fifth of all requests. Nothing else is safe to retry.

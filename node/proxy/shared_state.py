@@ -377,10 +377,11 @@ class ProxyState:
     async def wait_for_replica(self, head: RequestHead, route: Route, deadline: float, *, for_room: bool) -> bool:
         """Wait until the targets for `head` differ from those of `route`; return False on timeout.
 
-        With `for_room`, also return when a target has capacity and earlier waiters have been served.
+        Also return when the route is shut or opened, and with `for_room`, when a target has capacity and earlier
+        waiters have been served.
         """
         self.counters.waited += for_room or not route.targets
-        if not route.targets:
+        if not (route.targets or route.is_shut):
             self.activity.wanted(route.service)
         has_turn = not self.queue.has_waiters(route.service)
 
@@ -388,7 +389,7 @@ class ProxyState:
             nonlocal has_turn
             may_enter, has_turn = has_turn, True
             now = self._table.match(head.host, head.path, head)
-            if now is None or (now.targets and now.targets != route.targets):
+            if now is None or now.is_shut != route.is_shut or (now.targets and now.targets != route.targets):
                 return True
             return for_room and may_enter and any(self._has_capacity(now, one) for one in now.targets)
 
@@ -533,7 +534,7 @@ class ProxyState:
     def queues(self) -> dict[ServiceId, float]:
         """Return the used fraction of each service's request queue, omitting empty queues."""
         waiting = self.queue.counts()
-        rooms = {one.service: one.queue_max for one in self._table.routes()} if waiting else {}
+        rooms = {one.service: one.queue_max for one in self._table.routes() if not one.is_shut} if waiting else {}
         return {service: count / rooms[service] for service, count in waiting.items() if rooms.get(service)}
 
     def stats(self) -> ProxyStats:

@@ -44,13 +44,14 @@ from node.services.restores.operations import RestoreOperations
 from node.services.restores.prerequisites import Prerequisites
 from node.workloads.setup import Workloads
 from orca.model.core_api_view import NodeView
+from orca.model.ids import ProjectName
 
 
 class Services:
     """`serve_as` gives a git hook access to the API with the pusher's rights.
 
     `apply_routes` returns once this node's proxy and kernel follow its state. `check_ports` raises an error for specs
-    that would open a restricted port.
+    that would open a restricted port. `confirm_shut` returns once every node makes a project's clients wait.
     """
 
     def __init__(  # noqa: PLR0913 - injected dependencies
@@ -64,11 +65,13 @@ class Services:
         describe_node: Callable[[], NodeView],
         serve_as: ServeAs,
         apply_routes: Callable[[], Awaitable[None]],
+        confirm_shut: Callable[[ProjectName], Awaitable[None]],
         check_ports: CheckPorts,
         engine_networks: Callable[[], Awaitable[set[str]]],
         sources: SourceFinder,
     ) -> None:
         self._apply_routes = apply_routes
+        self._confirm_shut = confirm_shut
         self._context, self._cluster = context, cluster
         self._registries, self._egress = workloads.registries, workloads.egress
         self._losses = LossPredictor(context, cluster, workloads.images.peers)

@@ -15,7 +15,7 @@ from orca.model.held_calls import acts_as_tunnel, network_members, open_networks
 from orca.model.ids import ProjectName, ServiceId, display_name, service_id
 from orca.model.image_pin import pin_of, with_pin
 from orca.model.node import NodeFacts
-from orca.model.published_ports import WEB_PORTS, can_relay, describe_ports, is_held_if_relayed
+from orca.model.published_ports import WEB_PORTS, can_relay, describe_ports, wants_relay
 from orca.model.redis_server import DATA_DIRECTORY, can_get_append_only_file, official_program
 from orca.model.spec import RuntimeKind, ServiceSpec
 
@@ -34,7 +34,7 @@ def with_relayed_ports(
         holders = [next((held.holder for held in node.held_ports if held.port == number), "") for node in nodes]
         is_web_port = number in WEB_PORTS.values() and "ingress" in holders
         if number in relayed_before:
-            return is_web_port or is_held_if_relayed(spec, number)
+            return is_web_port or wants_relay(spec, number)
         if not can_keep_addresses:
             return False
         if is_web_port:
@@ -42,8 +42,8 @@ def with_relayed_ports(
             if is_confined:
                 return False
             # If the ingress of some node leaves the port free, the service may already be reached there.
-            return all(holders) or is_held_if_relayed(spec, number)
-        return not any(holders) and is_held_if_relayed(spec, number)
+            return all(holders) or wants_relay(spec, number)
+        return not any(holders) and wants_relay(spec, number)
 
     candidates = {port.host_port for port in spec.ports if port.host_port is not None and can_relay(spec, port)}
     return replace(spec, relayed_ports=tuple(filter(is_relayed, sorted(candidates))))

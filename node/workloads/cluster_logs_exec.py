@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 import trio
 
+from consensus.state.update_queries import is_shut
 from node.api.caller import Caller
 from node.api.peer_client import RESPONSE_TIMEOUT_S, PeerClients, describe_unreachable
 from node.api.query_param_types import LogsQuery, StatsQuery
@@ -26,9 +27,9 @@ from node.workloads.log_archive.local_search import LocalSearch
 from node.workloads.log_merge import merge_logs
 from node.workloads.remote_exec import remote_exec
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
-from orca.errors import NotFoundError, OrcaError
+from orca.errors import ConflictError, NotFoundError, OrcaError
 from orca.model.core_api_view import LogRecord, NodeSilence, StatsView
-from orca.model.ids import AllocationId, NodeId
+from orca.model.ids import AllocationId, NodeId, split_service_id
 from orca.model.units import WallMs
 
 BUFFER: Final = 256
@@ -50,6 +51,17 @@ class ClusterReplicas:
     def placed(self, selection: ReplicaSelector) -> tuple[PlacedReplica, ...]:
         """Return the selected replicas. Raises NotFoundError for an unknown name."""
         return self.local.placed(selection)
+
+    def to_enter(self, caller: Caller, allocation: AllocationId) -> PlacedReplica:
+        """Return a replica in which `caller` may change data. Raises NotFoundError or ConflictError."""
+        (replica,) = self.placed(ReplicaSelector(allocation=allocation, projects=caller.visible_projects))
+        project, _ = split_service_id(replica.service)
+        if is_shut(self.reader.current_state(), project):
+            raise ConflictError(
+                f"{project} is being updated, and a change to its data could still be undone",
+                hint="try again when the update has ended",
+            )
+        return replica
 
     def by_other_node(self, placed: Sequence[PlacedReplica]) -> dict[NodeId, list[PlacedReplica]]:
         """Group the remote replicas by node."""

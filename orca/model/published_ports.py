@@ -34,13 +34,14 @@ def has_opted_out(spec: ServiceSpec, listen: int) -> bool:
     return spec.ingress.rules.hold == () or listen in spec.ingress.unheld_ports
 
 
-def is_held_if_relayed(spec: ServiceSpec, listen: int) -> bool:
-    """Return whether failover asks for the ingress to serve a published port.
+def wants_relay(spec: ServiceSpec, listen: int) -> bool:
+    """Return whether the ingress should serve a published port, so that it can wait for a standby or an update.
 
     The clients of a global service want the replica on the node that they chose. A replicated database has its own
     standbys.
     """
-    return spec.fails_over and not (has_opted_out(spec, listen) or spec.is_global or replicates_itself(spec))
+    has_to_wait = spec.fails_over or (spec.failover is not None and spec.updates is not None)
+    return has_to_wait and not (has_opted_out(spec, listen) or spec.is_global or replicates_itself(spec))
 
 
 def relays_of(spec: ServiceSpec) -> tuple[RelayedPort, ...]:

@@ -16,7 +16,7 @@ from orca.model.storage import local_volumes
 
 TURN_ON: Final = "remove `failover: false` from the service"
 DEPLOY_AGAIN: Final = "deploy again once every node is upgraded"
-_OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
+OPT_IN: Final = "remove it from `ingress.unheld_ports`, and do not set `ingress.hold` to false"
 _MONGO: Final = re.compile(r"(.*/)?(mongo|mongodb(-community-server)?|percona-server-mongodb)([:@][^/]*)?")
 _DELAYED_COMMIT: Final = re.compile(r"synchronous[_-]commit=off|innodb[_-]flush[_-]log[_-]at[_-]trx[_-]commit=0")
 
@@ -84,17 +84,24 @@ def _port_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:
 def _opt_out_fix(spec: ServiceSpec, listen: int) -> str:
     if not spec.fails_over:
         return TURN_ON
-    return _OPT_IN if has_opted_out(spec, listen) else ""
+    return OPT_IN if has_opted_out(spec, listen) else ""
 
 
 def _publishing_fix(spec: ServiceSpec, port: PortSpec) -> str:
     if spec.is_relayed(port):
         return ""
+    return (
+        relay_obstacle(spec, port) or "deploy again once every node is upgraded, runs as root and leaves the port free"
+    )
+
+
+def relay_obstacle(spec: ServiceSpec, port: PortSpec) -> str:
+    """Return what to change in `spec` so that the ingress can serve a published TCP port; empty if it can."""
     if spec.is_global:
         return "use a route or `ingress.tcp`, because each replica of a global service publishes its own port"
     if not can_relay(spec, port):
         return f"it is bound to {port.host_ip}. If everyone may reach it, publish it without an address"
-    return "deploy again once every node is upgraded, runs as root and leaves the port free"
+    return ""
 
 
 def _route_gaps(spec: ServiceSpec) -> Iterator[ProtectionGap]:

@@ -7,7 +7,7 @@ from consensus.state.records import RevisionRecord, ServiceRecord
 from consensus.state.secret_pins import pins_of, replica_pins
 from orca.model.core_api_view import RolloutState
 from orca.model.held_calls import wants_held_calls
-from orca.model.published_ports import can_relay, is_held_if_relayed
+from orca.model.published_ports import can_relay, wants_relay
 from orca.model.redis_server import can_get_append_only_file
 from orca.model.spec import ServiceSpec, template_hash
 
@@ -52,5 +52,5 @@ def _adapted_like(present: ServiceSpec, earlier: ServiceSpec) -> ServiceSpec:
         earlier = replace(earlier, has_append_only_file=True)
 
     relayable = {port.host_port for port in earlier.ports if can_relay(earlier, port)}
-    held = {number for number in present.relayed_ports if number in relayable and is_held_if_relayed(earlier, number)}
+    held = {number for number in present.relayed_ports if number in relayable and wants_relay(earlier, number)}
     return replace(earlier, relayed_ports=tuple(sorted(held.union(earlier.relayed_ports))))

@@ -15,6 +15,7 @@ from node.ingress.gate.messages import Destination, Replica, Service, Table
 from node.ingress.gate.occupancy import Occupancy
 from node.network.client_addresses import ClientAddresses, is_neighbour
 from node.proxy.limits import HOP
+from node.proxy.routing.request_queue import QueueDeadline
 from node.proxy.transport.buffered_socket import bare_socket
 from orca.errors import RuntimeUnavailableError
 from orca.model.failover import WriteHold
@@ -51,14 +52,14 @@ class Dialer:
 
     async def reach_any(self, destination: Destination, client: str) -> tuple[socket.socket, Path]:
         """Connect to a replica on any node, and wait for one during a deploy or a takeover. Raises OSError."""
-        began_at = trio.current_time()
+        deadline = QueueDeadline()
         pause_s = FIRST_RETRY_S
         while (service := self._table().services.get(destination.service)) is not None:
             for replica in self._candidates(service, destination):
                 with suppress(OSError):
                     return await self._reach(replace(destination, allocation=replica.allocation), client)
 
-            if trio.current_time() - began_at >= service.wait_s:
+            if deadline.after(service.wait_s) <= trio.current_time():
                 break
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, LONGEST_RETRY_S)

@@ -9,6 +9,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
+from consensus.state.shut_services import shut_services
 from node.cluster.setup import ClusterServices
 from node.feature import NodeContext
 from node.ingress.gate.links import LinkRequest, open_link
@@ -186,7 +187,10 @@ class Gate:
     def _may_open(self, port: int, version: int) -> bool | None:
         """Return whether a published port is open for an IP version; None if that is not decided yet."""
         destination = self._table.ports.get(port)
-        record = None if destination is None else self._cluster.replica.state.services.get(destination.service)
+        if destination is None:
+            return False
+        state = self._cluster.replica.state
+        record = shut_services(state).get(destination.service) or state.services.get(destination.service)
         if record is None or self._cluster.local_node.facts.is_witness:
             return False
 

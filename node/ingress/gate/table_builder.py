@@ -4,7 +4,8 @@ from collections.abc import Callable, Iterable, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.replicated_data.lookup import takes_traffic
-from consensus.state.service_table import has_host_ports
+from consensus.state.shut_services import services_with_ports
+from consensus.state.update_queries import is_shut
 from node.core.observed_state import ObservedTable
 from node.ingress.gate.messages import Destination, Replica, Service, Table
 from node.ingress.route_builder import hold_of, queue_timeout_s
@@ -30,8 +31,8 @@ def build_table(
 
     ports: dict[int, Destination] = {}
     services = {}
-    candidates = state.services.values() if called else state.service_table.where(has_host_ports)
-    for record in candidates:
+    candidates = {service: state.services[service] for service in called} | services_with_ports(state)
+    for record in candidates.values():
         spec = record.spec
         if not (spec.relayed_ports or record.id in called):
             continue
@@ -61,6 +62,9 @@ def called_addresses(held: Iterable[HeldService]) -> dict[str, Destination]:
 def _service(
     state: ClusterState, observed: ObservedTable, record: ServiceRecord, own: NodeId, hosts_of: HostsOf
 ) -> Service:
+    if is_shut(state, record.spec.project):
+        return Service(hold=hold_of(state, record), wait_s=state.updates[record.spec.project].downtime_s)
+
     ready = taking_traffic(record, ready_backends(state, record, observed.statuses, own, observed.nodes))
     is_even = record.spec.ingress.balance is Balance.EVEN
     distances = {backend.allocation: 0 if is_even else backend.distance for backend in ready}

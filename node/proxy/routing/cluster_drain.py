@@ -2,10 +2,10 @@
 
 The replica's node sends a request to all others over the mesh. Each acknowledges twice: when it has applied the stop
 and removed the target from its route table, and when its last request to the replica has finished. A node that does not
-respond in time is skipped, so a dead node cannot keep a replica running.
+respond in time is skipped, so a dead node cannot keep a replica running. An update skips nobody (`confirm`).
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Protocol
 
 import structlog
@@ -16,6 +16,7 @@ from node.mesh.length_prefixed_stream import FrameStream
 from node.mesh.stream_purpose import Purpose
 from node.proxy.routing.drain_messages import (
     DRAINED,
+    NO_REPLICA,
     UNROUTED,
     UNROUTED_S,
     DrainRequest,
@@ -65,14 +66,25 @@ class ClusterDrain:
 
     async def drain_all(self, allocation: AllocationId, timeout_s: float, also: tuple[AllocationId, ...] = ()) -> None:
         """Wait until every other live node has drained `allocation` and `also`, or has timed out."""
-        drain_request = DrainRequest(
-            allocation=allocation, timeout_s=timeout_s, after=self._intent.applied_index, also=also
-        )
-        async with trio.open_nursery() as nursery:
-            for node in self._others():
-                nursery.start_soon(self._request_drain, node, drain_request)
+        failures = await self.confirm(self._others(), (allocation, *also), timeout_s)
+        for node, reason in failures.items():
+            _log.warning("peer did not confirm replica drain", peer=node, copy=allocation, reason=reason)
 
-    async def _request_drain(self, node: NodeId, drain_request: DrainRequest) -> None:
+    async def confirm(
+        self, nodes: Iterable[NodeId], allocations: Sequence[AllocationId], timeout_s: float
+    ) -> dict[NodeId, str]:
+        """Ask other `nodes` to catch up and drain `allocations`. Return those that do not confirm it, with reasons."""
+        first, *also = allocations or (NO_REPLICA,)
+        request = DrainRequest(
+            allocation=first, timeout_s=timeout_s, after=self._intent.applied_index, also=tuple(also)
+        )
+        failures: dict[NodeId, str] = {}
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(self._request_drain, node, request, failures)
+        return failures
+
+    async def _request_drain(self, node: NodeId, drain_request: DrainRequest, failures: dict[NodeId, str]) -> None:
         reason = "timed out"
         with trio.move_on_after(UNROUTED_S) as scope:
             try:
@@ -84,7 +96,7 @@ class ClusterDrain:
                     return
             except OrcaError as error:
                 reason = error.message
-        _log.warning("peer did not confirm replica drain", peer=node, copy=drain_request.allocation, reason=reason)
+        failures[node] = reason
 
     async def serve(self, peer: NodeId, frames: FrameStream) -> None:
         """Handle one peer's drain request. Raises PeerProtocolError if it is malformed."""

@@ -11,6 +11,8 @@ UNROUTED_S: Final = 3.0
 """Time for a node to learn that the replica is stopping; replication normally takes milliseconds."""
 GRACE_S: Final = 2.0
 TIMEOUT_S_MAX: Final = 3600.0
+NO_REPLICA: Final = AllocationId("")
+"""Stands in a request that only asks a node to catch up."""
 UNROUTED: Final = b"\x01"
 """First acknowledgement: no new requests go to the replica."""
 DRAINED: Final = b"\x02"

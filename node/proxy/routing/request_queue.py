@@ -7,6 +7,25 @@ import trio
 from orca.model.ids import ServiceId
 
 
+class QueueDeadline:
+    """The time until which one client waits for a replica."""
+
+    def __init__(self) -> None:
+        self._timeout_s: float | None = None
+        self._deadline = 0.0
+
+    def after(self, timeout_s: float) -> float:
+        """Return the deadline (trio time) under the service's present timeout.
+
+        The wait begins again when that changes, as it does at both ends of an update. Otherwise a client that has
+        waited for the update would fail if its node learned of the new replicas a moment after the opening.
+        """
+        if timeout_s != self._timeout_s:
+            self._timeout_s = timeout_s
+            self._deadline = trio.current_time() + timeout_s
+        return self._deadline
+
+
 class _Waiter:
     """A waiting request; `news` is set when it should re-check its condition."""
 

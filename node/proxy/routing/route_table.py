@@ -74,6 +74,8 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
 
     The service publishes `shared_http` and `shared_tls`, which are the ingress's own ports. It gets the names that no
     route claims there, at its `unready_targets` if it has no others. The output on `unheld_ports` does not wait.
+
+    A service that `is_shut` has no targets until an update of its project has ended.
     """
 
     service: ServiceId
@@ -103,6 +105,7 @@ class RoutedService(msgspec.Struct, frozen=True, kw_only=True):
     shared_http: RelayedPort | None = None
     shared_tls: RelayedPort | None = None
     unheld_ports: tuple[int, ...] = ()
+    is_shut: bool = False
 
     def holds_port(self, listen: int) -> bool:
         """Return whether the output on a port of the host waits for a standby if the service fails over."""
@@ -164,6 +167,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     holds_every_write: bool = False
     is_published: bool = False
     is_lenient: bool = False
+    is_shut: bool = False
 
     def hold_for(self, method: bytes, target: str = "") -> WriteHold | None:
         """Return the hold of a request that may write; None for one that only reads, or if the route holds nothing."""
@@ -562,6 +566,7 @@ def _route_of(service: RoutedService, spec: RouteSpec) -> Route:
         drain_timeout_s=service.drain_timeout_s,
         queue_timeout_s=service.queue_timeout_s,
         queue_max=service.queue_max,
+        is_shut=service.is_shut,
         to_https=service.to_https,
         new_path=spec.new_path,
         care=_policy_of(service, spec),

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import h11
 import trio
+from msgspec.structs import replace
 
 from node.core.trace_spans import ActiveSpan
 from node.proxy.access.access_control import Admission
@@ -24,6 +25,7 @@ from node.proxy.http1.header_forwarding_rules import (
 from node.proxy.http1.header_parser import Field, Framing, HeadScanner, RequestHead, ResponseHead, parse_response_head
 from node.proxy.output_gate import UploadPacer, read_ahead, unconfirmed
 from node.proxy.published_web_ports import ForGate, as_sent
+from node.proxy.routing.request_queue import QueueDeadline
 from node.proxy.routing.route_policy import RoutePolicy, cookie_in
 from node.proxy.routing.route_table import Route, Target
 from node.proxy.serving.fast_path_upstream import Handover
@@ -77,7 +79,8 @@ class Exchange:
         self._upload_failure: RejectedRequestError | ClientGoneError | None = None
         self._head_scope = trio.CancelScope()
         self._watch_scope = trio.CancelScope()
-        self._queue_deadline = math.inf
+        self._queue_deadline = QueueDeadline()
+        self._shut_route: Route | None = None  # set if the request has waited for an update
         self._has_waited = False
         self._since: float = traffic.clock.now()
         self.route: Route | None = None
@@ -136,7 +139,7 @@ class Exchange:
                 await self._admit(route)
             target = begun.target if begun else self._choose(route, tried)
             if target is None:
-                if not await self._wait_for_replica(route, has_tried=bool(tried)):
+                if not await self._wait(route, has_tried=bool(tried)):
                     break
                 tried.clear()
                 continue
@@ -193,8 +196,17 @@ class Exchange:
             place = self._traffic.https_url(self._head)
             if place is not None:
                 raise RejectedRequestError(308, may_keep_alive=not self._head.has_body, location=place)
-        if route.care is None or self._policy is not None:
+        if route.care is None:
             return
+        if route.is_shut and route.care.rules.ask is not None:
+            return  # The auth service may be part of the project, so the check follows the opening.
+        if self._policy is not None:
+            # The release that the request has waited for may admit fewer clients.
+            if self._shut_route is None or self._policy.rules == route.care.rules:
+                return
+            self.release()
+            self._admission = Admission()
+
         care = self._policy = route.care
         visit = await self._traffic.access_control.admit(
             care,
@@ -230,6 +242,19 @@ class Exchange:
         drawn, self.drawn = self.drawn, None
         return self._traffic.choose(route, tried, self._cookie, has_waited=self._has_waited, drawn=drawn)
 
+    async def _wait(self, route: Route, *, has_tried: bool) -> bool:
+        """Wait for the end of an update, or else for a replica; return False on timeout."""
+        if not route.is_shut:
+            if self._shut_route is not None:  # all who have waited arrive at once
+                route = replace(route, queue_max=self._shut_route.queue_max)
+            return await self._wait_for_replica(route, has_tried=has_tried)
+
+        self._shut_route = route
+        try:
+            return await self._wait_for_replica(route, has_tried=False)
+        finally:
+            self._since = self._traffic.clock.now()  # the wait says nothing about the service's latency
+
     async def _wait_for_replica(self, route: Route, *, has_tried: bool) -> bool:
         """Wait for a replica that can take the request; return False on timeout.
 
@@ -240,8 +265,7 @@ class Exchange:
         if shut_s := self._traffic.breaker_open_s(route):
             raise RejectedRequestError(503, may_keep_alive=not self._head.has_body, retry_after_s=shut_s)
         patience_s = min(route.queue_timeout_s, self._limits.refused_patience_s if has_tried else math.inf)
-        self._queue_deadline = min(self._queue_deadline, trio.current_time() + route.queue_timeout_s)
-        deadline = min(self._queue_deadline, trio.current_time() + patience_s)
+        deadline = min(self._queue_deadline.after(route.queue_timeout_s), trio.current_time() + patience_s)
         has_replica = has_left = False
 
         async def watch() -> None:

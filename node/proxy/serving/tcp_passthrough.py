@@ -15,6 +15,7 @@ import trio
 from node.core.client_address import plain_address
 from node.proxy.byte_relay import run_tunnel
 from node.proxy.errors import ClientGoneError, TransportError, UpstreamLostError
+from node.proxy.routing.request_queue import QueueDeadline
 from node.proxy.routing.route_table import Relay, Relays
 from node.proxy.shared_state import ProxyState
 from node.proxy.transport.buffered_socket import BufferedSocket
@@ -62,10 +63,9 @@ class TcpPassthrough:
     async def _through(self, client: BufferedSocket, peer: str, find: FindRelay) -> bool:
         """Connect to a target and relay; return whether the connection closed cleanly. Raises TransportError."""
         tried: list[AllocationId] = []
-        deadline = None
+        queue_deadline = QueueDeadline()
         while (relay := find()) is not None:
-            if deadline is None:
-                deadline = trio.current_time() + relay.queue_timeout_s
+            deadline = queue_deadline.after(relay.queue_timeout_s)
             target = self._traffic.pick_for(relay, tried)
             if target is None or len(tried) >= self._traffic.limits.attempts_max:
                 tried.clear()

@@ -26,7 +26,6 @@ from node.api.query_param_types import AttachQuery, ExecQuery
 from node.api.routing import RUNTIME_ERRORS, Call, NoBody, route
 from node.runtime.interface import ExecRequest, ExecSession, LogStream
 from node.workloads.cluster_logs_exec import ClusterReplicas
-from node.workloads.replica_selector import ReplicaSelector
 from orca.errors import (
     UNREADABLE,
     ErrorBody,
@@ -98,8 +97,7 @@ class ExecEndpoints:
             rows=query.rows,
             columns=query.columns,
         )
-        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
-        (replica,) = self.replicas.placed(selection)
+        replica = self.replicas.to_enter(call.caller, AllocationId(call.path["id"]))
         call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: {query.command[0]}"
         return Upgrade(run=partial(serve_session, call, partial(self.replicas.exec, call.caller, replica, request)))
 
@@ -121,8 +119,7 @@ class ExecEndpoints:
             return refusal
         query = call.query
         request = ExecRequest(command=(), tty=query.tty, stdin=query.stdin, rows=query.rows, columns=query.columns)
-        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
-        (replica,) = self.replicas.placed(selection)
+        replica = self.replicas.to_enter(call.caller, AllocationId(call.path["id"]))
         call.subject = display_name(replica.service)
         enter = partial(self.replicas.exec, call.caller, replica, request)
         return Upgrade(run=partial(serve_session, call, enter, announces_start=True))

@@ -12,7 +12,7 @@ from node.api.query_param_types import FilesQuery
 from node.api.routing import RUNTIME_ERRORS, BodyKind, Call, NoBody, check_content_type, route
 from node.runtime.docker.container.files import ContainerFiles
 from node.workloads.cluster_logs_exec import ClusterReplicas
-from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
+from node.workloads.replica_selector import PlacedReplica
 from orca.client.replica_files import ReplicaFileCalls
 from orca.client.volumes import TRANSFER_TIMEOUT_S
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, UnsupportedMediaTypeError
@@ -74,8 +74,7 @@ class FileEndpoints:
         return Response()
 
     def _replica(self, call: Call[FilesQuery, NoBody]) -> PlacedReplica:
-        selection = ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
-        (replica,) = self.replicas.placed(selection)
+        replica = self.replicas.to_enter(call.caller, AllocationId(call.path["id"]))
         call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: {call.query.path}"
         return replica
 

@@ -16,7 +16,7 @@ from node.api.routing import RUNTIME_ERRORS, Call, NoBody, NoQuery, route
 from node.runtime.interface import ExecSession, LogStream
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.exec import check_handshake, serve_session
-from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
+from node.workloads.replica_selector import PlacedReplica
 from orca.errors import (
     InvalidRequestError,
     NotAvailableError,
@@ -56,9 +56,7 @@ class PortForwardEndpoints:
         text = call.path["port"]
         if not (text.isdecimal() and 1 <= int(text[:6]) <= 65_535):
             raise InvalidRequestError(f"invalid port {text[:20]!r}: must be between 1 and 65535")
-        (replica,) = self.replicas.placed(
-            ReplicaSelector(allocation=AllocationId(call.path["id"]), projects=call.caller.visible_projects)
-        )
+        replica = self.replicas.to_enter(call.caller, AllocationId(call.path["id"]))
         call.subject = f"{display_name(replica.service)}.{replica.slot + 1}: port {text}"
         return Upgrade(run=partial(serve_session, call, partial(self._connect, replica, int(text))))
 

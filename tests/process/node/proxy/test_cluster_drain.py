@@ -136,3 +136,8 @@ async def test_stale_or_dead_node_does_not_block_the_drain(
             await drains.drain_all(REPLICA, 20.0)
     with trio.fail_after(5):
         await drains.drain_all(REPLICA, 20.0)
+
+
+async def test_confirmation_names_the_nodes_that_give_none(cluster: TrustedCluster) -> None:
+    async with proxy_world() as world, asking(cluster, world.proxy) as drain:
+        assert list(await drain.confirm([THERE, NodeId("n-gone")], (), 1.0)) == ["n-gone"]

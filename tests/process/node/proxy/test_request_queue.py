@@ -5,6 +5,7 @@ import trio
 import trio.testing
 
 from node.proxy.routing.outlier_detection import STREAK
+from orca.model.route_rules import AskSpec, RouteRules
 from tests.process.node.proxy.test_server import CLOSING_GET, GET, refused_target
 from tests.support.node.proxy.proxy_world import OK, Peer, proxy_world, until
 
@@ -169,3 +170,48 @@ async def test_failing_service_opens_the_breaker_and_is_reported(monkeypatch: py
         assert answer.startswith(b"HTTP/1.1 200 ")
         assert heard == [True, False]
         assert world.proxy.stats().shut_out >= 1
+
+
+async def test_requests_that_waited_for_an_update_also_wait_for_the_news_of_its_replicas() -> None:
+    async with proxy_world() as world:
+        upstream = await world.upstream()
+        world.route(queue_timeout_s=300.0, is_shut=True)
+        clients = [await world.client() for _ in range(3)]
+        for client in clients:
+            await client.send(CLOSING_GET)
+        await until(lambda: world.proxy.stats().waiting == 3)
+        assert not world.proxy.queues(), "neither alerts nor the autoscaler should see this queue"
+
+        world.route(queue_timeout_s=20.0, queue_max=1)
+        await until(lambda: world.proxy.stats().waited == 6)
+        world.route(upstream.target, queue_timeout_s=20.0, queue_max=1, copy_max=1)
+        for client in clients:
+            assert (await client.rest()).endswith(b"ok")
+
+
+async def test_request_that_waited_for_an_update_must_meet_the_rules_of_the_new_release() -> None:
+    async with proxy_world() as world:
+        upstream = await world.upstream()
+        world.route(queue_timeout_s=300.0, is_shut=True, rules=RouteRules(client_max=5))
+        client = await world.client()
+        await client.send(CLOSING_GET)
+        await until(lambda: world.proxy.stats().waiting == 1)
+
+        world.route(upstream.target, rules=RouteRules(deny=("127.0.0.0/8",)))
+        assert (await client.rest()).startswith(b"HTTP/1.1 403 ")
+
+
+async def test_auth_service_is_asked_only_after_the_update() -> None:
+    async with proxy_world() as world:
+        upstream = await world.upstream()
+        auth = await world.upstream()
+        rules = RouteRules(ask=AskSpec(url=f"http://127.0.0.1:{auth.port}/"))
+        world.route(queue_timeout_s=300.0, is_shut=True, rules=rules)
+        client = await world.client()
+        await client.send(CLOSING_GET)
+        await until(lambda: world.proxy.stats().waiting == 1)
+        assert not auth.received
+
+        world.route(upstream.target, rules=rules)
+        assert (await client.rest()).endswith(b"ok")
+        assert auth.received

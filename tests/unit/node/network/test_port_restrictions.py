@@ -29,7 +29,9 @@ IN_INPUT = f"-A INPUT {MANUAL}"
 class Cluster:
     def __init__(self, path):
         self.path = path
-        self.state = ClusterState(nodes={}, services={SPEC.id: SimpleNamespace(spec=SPEC)}, schema=6, revision=1)
+        self.state = ClusterState(
+            nodes={}, services={SPEC.id: SimpleNamespace(id=SPEC.id, spec=SPEC)}, updates={}, schema=6, revision=1
+        )
         self.observed = WatchedObservedTable()
         self.rules = {}
         self.running = {}

@@ -7,6 +7,8 @@ import pytest
 import trio
 import trio_websocket
 
+from orca.model.updates.progress import UpdatePhase
+from tests.support.consensus.update_records import put_update
 from tests.support.node.api.fake_node import REPLICA, FakeControl
 from tests.support.node.api.raw import serving
 
@@ -87,3 +89,11 @@ async def test_connection_that_vanishes_ends_the_command(url: str, control: Fake
         await stream.aclose()
         await control.wait_change(seen)
     assert control.open_execs == 0
+
+
+async def test_project_that_an_update_has_shut_cannot_be_entered(url: str, control: FakeControl) -> None:
+    put_update(control.current_state(), "default", UpdatePhase.APPLYING)
+    with pytest.RaisesGroup(pytest.RaisesExc(trio_websocket.ConnectionRejected, match="409")):
+        async with session(url, "command=cat"):
+            pass
+    assert not control.calls
