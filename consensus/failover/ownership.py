@@ -39,6 +39,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     owner_failed_at_ms: WallMs | None = None
     leaving: frozenset[NodeId] = frozenset()
     may_stop: bool = True
+    is_being_updated: bool = False
+    """A switchover would undo the update, and could leave the snapshot for that behind."""
     lacking_room: frozenset[NodeId] = frozenset()
     could_move: bool = False
     has_witness: bool = False
@@ -200,7 +202,7 @@ def _begin_switchover(group: FailoverGroup, owner: CopyReport, evidence: Evidenc
     # The newest data wins an election, even on a node that cannot run the services. They would then run nowhere.
     if successor is None and with_room and group.owner in evidence.lacking_room:
         successor = with_room[0]
-    is_ready = owner.is_confirmed and group.change is None and evidence.may_stop
+    is_ready = owner.is_confirmed and group.change is None and evidence.may_stop and not evidence.is_being_updated
     if successor is None or not is_ready or is_pausing(group, evidence.now_ms):
         return group
     return group.revised(phase=FailoverPhase.STEPPING_DOWN, successor=successor, since_ms=evidence.now_ms)

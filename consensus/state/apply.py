@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, get_args
 
+from consensus.state.commands.updates import UpdateCommand
+from consensus.state.handlers.updates import apply_update, settle_updates
 from consensus.state.cluster import (
     REQUEST_CHANGES_KEPT,
     REQUESTS_KEPT,
@@ -70,7 +72,7 @@ from consensus.state.handlers.previews import expire_preview, settle_previews
 from consensus.state.handlers.project_limits import check_limits, record_independent_projects
 from consensus.state.handlers.public_address import apply_public_address
 from consensus.state.handlers.quotas import apply_quota
-from consensus.state.handlers.restore_guard import check_not_restoring, settle_restores
+from consensus.state.handlers.restore_guard import check_not_restoring, check_not_updating, settle_restores
 from consensus.state.handlers.restores import apply_restore
 from consensus.state.handlers.results_and_validation import (
     NAME_MAX,
@@ -138,6 +140,7 @@ def _handlers() -> dict[type, _Handler]:
         (PostgresCommand, apply_postgres),
         (FailoverCommand, apply_failover),
         (RestoreCommand, apply_restore),
+        (UpdateCommand, apply_update),
         (ExpirePreview, expire_preview),
         (CleanupCommand, apply_cleanup),
         (LeaseCommand, apply_lease),
@@ -195,9 +198,12 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
     command = confine(state, command)
     check_limits(state, command)
     check_claims(state, command)
+    check_not_updating(state, command)
     check_not_restoring(state, command)
     done = _HANDLERS[type(command)](state, at, command)
     record_independent_projects(state, command)
+    if state.updates and state.revision == at:
+        settle_updates(state, at, command.at_ms)
     if state.project_copies:
         settle_previews(state, at, command)
     if state.former_services and state.plan_revision == at:

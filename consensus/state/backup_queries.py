@@ -2,6 +2,7 @@
 
 import msgspec
 
+from consensus.state.update_queries import is_shut
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
 from consensus.state.repository_records import Verification
@@ -121,7 +122,12 @@ def is_restore_in_phase(state: ClusterState, project: ProjectName, restore: str,
 
 def needed_sources(state: ClusterState, now_ms: WallMs) -> list[VolumeSource]:
     """Return the snapshots and backups that a restore of a project, or its undoing, needs."""
-    return [source for restore in state.restores.values() for source in restore.needed(now_ms)]
+    needed = []
+    for project, restore in state.restores.items():
+        needed += restore.needed(now_ms)
+        if is_shut(state, project):  # its update may yet return to the checkpoint
+            needed += restore.kept
+    return needed
 
 
 def is_being_restored(state: ClusterState, volume: str, node: NodeId) -> bool:
@@ -136,5 +142,7 @@ def describe_restore(state: ClusterState, project: ProjectName) -> str:
     restore = running_restore(state, project)
     if restore is None or restore.is_copy:
         return ""
+    if restore.is_checkpoint and not restore.is_stuck:
+        return f"{project} is being updated: {RESTORE_STEPS[restore.phase]}; see `orca updates`"
     step = "it has failed and cannot put the earlier data back" if restore.is_stuck else RESTORE_STEPS[restore.phase]
     return f"{project} is being restored: {step}; see `orca restore {project} --list`"

@@ -220,6 +220,8 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for services in (self.services.values() if present is None else present, self.removed.values(), former):
             for service in services:
                 yield from reversed(service.revisions)
+        for update in self.updates.values():
+            yield from update.pending_revisions
 
     @property
     def known_backups(self) -> BackupsRecord:

@@ -21,6 +21,12 @@ MAJOR_MIN: Final = 15
 _MAJOR_IN_TAG: Final = re.compile(r"(?:^|/)postg(?:res|is):(9|[1-3]\d)\b|:[^/]*\bpg([1-3]\d)\b")
 
 
+def major_in_tag(spec: ServiceSpec) -> int:
+    """Return the major version of Postgres that the image's name states, or 0."""
+    tag = _MAJOR_IN_TAG.search(image_of(spec))
+    return int(tag[1] or tag[2]) if tag else 0
+
+
 def is_turning_on(record: ServiceRecord) -> bool:
     """Return whether the service's unfinished rollout adds replication to a server that ran without."""
     if record.spec.postgres is None or record.rollout.state is RolloutState.COMPLETED:
@@ -61,8 +67,8 @@ def _own_conflict(state: ClusterState, spec: ServiceSpec, volumes: Sequence[str]
         )
     if active_moves(state, volumes):
         return f"volume {volumes[0]} is being moved; wait for the move or cancel it"
-    tag = _MAJOR_IN_TAG.search(image_of(spec))
-    major, owner = int(tag[1] or tag[2]) if tag else 0, replicating_service(state, volumes[:1])
+    major = major_in_tag(spec)
+    owner = replicating_service(state, volumes[:1])
     if major and owner is not None and state.postgres[owner].major not in {0, major}:
         return describe_major_change(state.postgres[owner].major, major)
     return f"replication needs Postgres {MAJOR_MIN} or later, not {major}" if 0 < major < MAJOR_MIN else ""

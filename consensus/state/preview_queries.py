@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from orca.model.updates.progress import UpdatePhase
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.previews import PreviewEntry
@@ -50,7 +51,11 @@ def preview_after(state: ClusterState, entry: PreviewEntry) -> PreviewRecord:
     """Return the record that `entry` leads to, unless it has a `preview_conflict`."""
     preview = state.project_copies.get(entry.project)
     if preview is None:
-        preview = PreviewRecord(source=entry.source, earlier_secrets=tuple(secrets_in(state, entry.project)))
+        preview = PreviewRecord(
+            source=entry.source,
+            earlier_secrets=tuple(secrets_in(state, entry.project)),
+            is_rehearsal=entry.source in state.updates and state.updates[entry.source].preview == entry.project,
+        )
     if entry.sources is not None:
         data = {source.volume: source.at_ms for source in entry.sources}
         preview = replace(
@@ -68,6 +73,9 @@ def preview_conflict(state: ClusterState, entry: PreviewEntry) -> str:
     if entry.sources is None:
         is_same = preview is not None and preview.source == entry.source
         return "" if is_same else f"{project} is no longer a preview of {entry.source}; deploy again"
+    update = state.updates.get(entry.source)
+    if update is not None and update.preview == project and update.phase is not UpdatePhase.CONTROL:
+        return f"the update of {entry.source} no longer needs {project}"
     if project in {entry.source, DEFAULT_PROJECT}:
         return f"a preview of {entry.source} needs a project name of its own; choose one with -p"
     if preview is None and is_in_use(state, project):

@@ -47,6 +47,7 @@ class ReplacedData(Record, frozen=True, kw_only=True):
     services: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
     volume: str = ""
     """The `volume` of that restore. Since schema 5."""
+    is_checkpoint: bool = False
 
     @property
     def until_ms(self) -> WallMs:
@@ -81,6 +82,8 @@ class ProjectRestore(Record, frozen=True, kw_only=True):
     replaced: tuple[ReplacedData, ...] = ()
     volume: str = ""
     """The one volume to which it is limited, if any. Its undo then leaves the code alone. Since schema 5."""
+    is_checkpoint: bool = False
+    """Whether it only keeps the data for an update; see `handlers.checkpoints`. Since schema 6."""
 
     @property
     def work(self) -> tuple[VolumeSource, ...]:

@@ -1,5 +1,6 @@
 """Queries about updates."""
 
+from orca.model.updates.progress import UpdatePhase
 from consensus.state.cluster import ClusterState
 from consensus.state.update_records import UpdateRecord
 from orca.model.ids import ProjectName
@@ -9,6 +10,11 @@ def running_update(state: ClusterState, project: ProjectName) -> UpdateRecord | 
     """Return the update of `project`, unless it has ended."""
     update = state.updates.get(project)
     return None if update is None or update.phase.has_ended else update
+
+
+def running_updates(state: ClusterState) -> list[UpdateRecord]:
+    """Return the updates that have not ended. The first one has the turn, and the others wait."""
+    return [update for update in state.updates.values() if not update.phase.has_ended]
 
 
 def is_shut(state: ClusterState, project: ProjectName) -> bool:
@@ -21,3 +27,19 @@ def is_rehearsal(state: ClusterState, project: ProjectName) -> bool:
     """Return whether `project` is a preview in which an update is or was rehearsed."""
     preview = state.project_copies.get(project)
     return preview is not None and preview.is_rehearsal
+
+
+def rehearsed_project(state: ClusterState, project: ProjectName) -> ProjectName:
+    """Return the project that a rehearsal stands for. Any other project stands for itself."""
+    return state.project_copies[project].source if is_rehearsal(state, project) else project
+
+
+def is_timed_by_update(state: ClusterState, project: ProjectName) -> bool:
+    """Return whether an update limits how long the project's replicas may take to start, in place of their specs.
+
+    A migration often takes longer than a rollout's deadline.
+    """
+    update = running_update(state, rehearsed_project(state, project))
+    if update is None:
+        return False
+    return update.phase is UpdatePhase.REHEARSING if project == update.preview else update.is_shut

@@ -3,9 +3,9 @@
 import msgspec
 
 from consensus.state.commands.services_and_plans import PutServices
-from consensus.state.records import Record
+from consensus.state.records import Record, RevisionRecord
 from consensus.state.restore_records import ServiceGoal
-from orca.model.ids import ProjectName, ServiceId
+from orca.model.ids import ProjectName, ServiceId, SpecRevision
 from orca.model.units import WallMs
 from orca.model.updates.findings import Findings
 from orca.model.updates.progress import UpdatePhase
@@ -35,14 +35,28 @@ class UpdateRecord(Record, frozen=True, kw_only=True):
 
     before: dict[ServiceId, ServiceGoal] = msgspec.field(default_factory=dict)
     """What the services return to."""
-    baseline: dict[str, Findings] = msgspec.field(default_factory=dict)
-    """What the checks found with the earlier release, by the name of the service."""
+    baseline: Findings = Findings()
+    """What the checks found with the earlier release."""
     rehearsal: str = ""
     rehearsal_s: float = 0.0
     shut_at_ms: WallMs | None = None
+    is_deployed: bool = False
+    ownership: str = ""
+    """The pool's group and epoch when the release was deployed."""
     failure: str = ""
     is_release_at_fault: bool = False
     """Whether the `failure` counts against the release. It does not if a node was lost meanwhile, for example."""
+
+    @property
+    def pending_revisions(self) -> list[RevisionRecord]:
+        """The specs of the release as revisions without a number, so that their images and files are kept."""
+        entries = () if self.release is None else self.release.entries
+        return [
+            RevisionRecord(
+                revision=SpecRevision(0), spec=entry.spec, template=entry.template, at_ms=self.began_at_ms, cause=""
+            )
+            for entry in entries
+        ]
 
     @property
     def is_shut(self) -> bool:

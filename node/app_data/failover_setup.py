@@ -2,8 +2,10 @@
 
 from collections.abc import Awaitable, Callable
 
+from pathlib import Path
+from orca.errors import NotAvailableError
 from node.app_data.backups.restore_locks import RestoreLocks
-from node.app_data.history.rpc import history_rpc
+from node.app_data.history.rpc import FindSnapshot, history_rpc
 from node.app_data.pool.context import PoolContext
 from node.app_data.pool.file_system import PoolLocation
 from node.app_data.pool_members.driver import PoolDriver
@@ -68,6 +70,14 @@ class Failover:
         """Bring the state up to date, and keep replicas from starting under an earlier one after a restart."""
         await self._replica.read_barrier()
         await self._shared.ownership.record_copy()
+
+    async def present_snapshot(self, group: str) -> Path:
+        """Return the directory of a snapshot with the present data of a group that this node owns."""
+        reply = await self.driver.query_history(FindSnapshot(group=group))
+        store = self._shared.stores.get(group)
+        if store is None or reply.found is None:
+            raise NotAvailableError("no snapshot could be taken; see `orca status`")
+        return store.path_of(reply.found.snapshot)
 
     async def largest_volumes(self, only_pooled: bool) -> tuple[str, VolumeSize | None]:
         """Describe the volumes that take the most space on this node, or only in its pool."""

@@ -36,6 +36,7 @@ class Purpose(enum.Enum):
     SNAPSHOT = "snapshot"
     CONFIRMATION = "confirmation"
     HISTORY = "history"
+    INSPECTION = "inspection"
     TRAFFIC = "traffic"
     SESSIONS = "sessions"
     FIREWALL = "firewall"

@@ -9,6 +9,10 @@ from pathlib import Path
 import msgspec
 import trio
 
+from node.services.updates.beginning import automatic_update_conflict, begin_command, check_rehearsal
+from node.services.updates.postgres_images import postgres_warnings
+from node.services.updates.progress import update_view
+from orca.model.updates.progress import RehearsalRequest
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.failover.port_gaps import gaps_on_nodes
 from consensus.scheduler.forecast import Forecast, copy_inputs
@@ -52,7 +56,7 @@ from node.core.credential_masking import check_unmasked
 from node.core.egress import Egress
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.plan_digests import check_plan
-from node.core.proposer import Proposer
+from node.core.proposer import Proposer, raise_if_rejected
 from node.core.service_lookup import require_service
 from node.core.state_freshness import StateReader
 from node.ingress.certificates.acme_api_operations import check_public
@@ -191,6 +195,11 @@ class ServiceOperations:
 
     async def prepare(self, request: DeployRequest) -> PreparedDeploy:
         """Confine the specs to their previews, as `plan` and `deploy` do first. Raises OrcaError."""
+        if request.rehearsal is not None:
+            if lag := await wait_for_schema(self._replica, SchemaGate.UPDATES):
+                raise NotAvailableError(f"a deploy can be rehearsed only once every node is upgraded; {lag}")
+            await self._reader.catch_up()
+            check_rehearsal(self._replica.state, request)
         if request.copy is not None:
             if lag := await wait_for_schema(self._replica, PutServices.fields_since["copy"]):
                 raise NotAvailableError(f"a project can be copied only once every node is upgraded; {lag}")
@@ -408,15 +417,39 @@ class ServiceOperations:
         if self._replica.state.schema != schema:  # the stored revisions may have been encrypted meanwhile
             request = await self._encrypted(request)
         self._check_reach(request.specs, deployer.projects)  # again: before schema 3, the log does not check
-        notes += await self._sources.snapshot_before_release({one.project for one in request.specs if not is_run(one)})
+        if request.rehearsal is None:  # an update takes its snapshot once the writers have stopped
+            projects = {spec.project for spec in request.specs if not is_run(spec)}
+            notes += await self._sources.snapshot_before_release(projects)
         command = self._put_command(request, request_id, by, preview)
-        reply = await self._change(self._secrets.attach(command, request.secrets) if is_atomic else command)
+        if is_atomic:
+            command = self._secrets.attach(command, request.secrets)
+        reply = await self._commit_deploy(command, request.rehearsal)
         # A new preview may have its data before the images have spread, and the client would not see that it is new.
         previews = preview_views(self._replica.state, {one.project for one in request.specs if not is_run(one)})
         late = await self._images.complete(request, reply, began_at)
         return _with_warnings(
             msgspec.structs.replace(reply, project_copies=previews), (*warnings, *notes, *unsecured, *late)
         )
+
+    async def _commit_deploy(self, release: PutServices, rehearsal: RehearsalRequest | None) -> ChangeReply:
+        """Commit `release`, or with `rehearsal` the update that will apply it."""
+        if rehearsal is None:
+            return await self._change(release)
+
+        outcome = self._replica.state.requests.get(release.request_id)
+        if outcome is not None:  # this is a retry, and its own update would be in the way of another
+            raise_if_rejected(outcome)
+        else:
+            command = begin_command(self._replica.situation(), release, rehearsal, self._proposer.request_id())
+            outcome = await self._proposer.commit(command or release)
+        reply = ChangeReply(observation=self._reader.observation(), changes=outcome.changes)
+        if outcome.changes:  # the release had nothing to rehearse
+            return reply
+
+        update = self._replica.state.updates.get(release.entries[0].spec.project)
+        if update is None or update.id != release.request_id:
+            raise ConflictError("a later update has taken the place of this one")
+        return msgspec.structs.replace(reply, update=update_view(update))
 
     async def _check_specs(self, request: DeployRequest, has_blob: Callable[[BlobDigest], bool]) -> None:
         def check(state: ClusterState) -> None:
@@ -452,6 +485,9 @@ class ServiceOperations:
         planned = self._storage.preview(storage)
         conflict, sharing = request_to_command.review_writers(self._replica.state, planned, request)
         conflict = conflict or unrunnable_update(self._replica.state, self._observed.nodes, request.specs)
+        conflict = conflict or automatic_update_conflict(self._replica.state, self._observed.nodes, request)
+        if request.rehearsal is None:
+            sharing += tuple(postgres_warnings(self._replica.state, request.specs))
         sharing += overlap_warnings(self._replica.state, request.specs, deployer.projects)
         renamed = () if request.copy is not None else rename_warnings(planned, request.specs, deployer.projects)
         return conflict, (*storage.warnings, *sharing, *renamed)

@@ -6,6 +6,7 @@ from typing import assert_never
 
 import msgspec
 
+from node.workloads.health.probe_selection import during_update
 from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
@@ -282,8 +283,9 @@ class ReplicaRunner:
             return endpoints
 
         def select(plain: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSet:
-            record = self._cluster.replica.state.services.get(spec.id)
-            return with_port_gate(probes_of(plain, of_image), spec, record, self._age_s(effect.allocation))
+            state = self._cluster.replica.state
+            probes = during_update(probes_of(plain, of_image), state, spec)
+            return with_port_gate(probes, spec, state.services.get(spec.id), self._age_s(effect.allocation))
 
         async def find_probes() -> ProbeSet:
             plain = await self._cluster.secrets.credentials.reveal(spec)

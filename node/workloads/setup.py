@@ -5,6 +5,7 @@ from functools import cached_property, partial
 
 import trio
 
+from node.workloads.inspection.inspector import Inspector
 from node.api.routing import routes_of
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
@@ -165,6 +166,11 @@ class Workloads:
             gate_changed=runner.reassign,
         )
 
+    @cached_property
+    def inspector(self) -> Inspector:
+        """Checks pages and databases for updates."""
+        return Inspector(self._context, self._cluster, self._runtimes, self.failover)
+
     def features(self, proxy: ProxyServer) -> tuple[Feature, Feature, Feature]:
         """Return the routes, mesh handlers, tasks and counters: those of replicas, of volumes and of failover."""
         node, cluster, runner, docker = self._context, self._cluster, self._runner, self._runtimes.docker
@@ -195,6 +201,7 @@ class Workloads:
             ),
             mesh_handlers={
                 Purpose.PINNED_IMAGE: self.images.peers.serve,
+                Purpose.INSPECTION: self.inspector.rpc.serve,
                 Purpose.STORAGE: self._survey.serve,
                 Purpose.LEASES: runner.singletons.rpc.serve,
                 **share_images(self._runtimes.docker, cluster.mesh, lambda: cluster.replica.state, cluster.other_nodes),

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from orca.model.updates.progress import UpdateView
 from orca.client import NodeClient
 from orca.commands.progress import Accepted, Report
 from orca.commands.rollout_tracker import Goal
@@ -15,7 +16,7 @@ class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """The committed changes and the result of waiting for them (None if detached).
 
     `failover` is where the deployed projects that ask for it stood at the end of the wait.
-    `project_copies` are those that are previews.
+    `project_copies` are those that are previews. A rehearsed deploy has its `update` instead of `changes`.
     """
 
     changes: tuple[ServiceChange, ...]
@@ -23,6 +24,7 @@ class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     failover: tuple[FailoverView, ...] = ()
     project_copies: tuple[CopyView, ...] = ()
+    update: UpdateView | None = None
 
 
 async def finish(

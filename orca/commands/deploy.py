@@ -8,6 +8,9 @@ from typing import Final
 import msgspec
 import trio
 
+from orca.commands.rollout_waiter import WaitOutcome
+from orca.commands.update_waiter import wait_for_update
+from orca.model.updates.progress import RehearsalRequest
 from orca.client import NodeClient
 from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
@@ -53,6 +56,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     `lock` is the ID of the held deploy lock. For `keep_images`, see `DeployRequest`. `before_submit` runs after the
     uploads and builds, and may return another ticket. Without a `ticket`, the deploy starts with its uploads.
     `confirm` gets the warnings if the deploy brings back code that a restore has undone, and may raise to prevent it.
+    With `rehearsal`, the deploy is an update, and raises an error unless that is applied.
     """
 
     prune: bool = False
@@ -65,6 +69,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     ticket: int | None = None
     copy: CopyRequest | None = None
     confirm: Confirm | None = None
+    rehearsal: RehearsalRequest | None = None
 
 
 def join_inputs(inputs: Sequence[DeployInput]) -> DeployInput:
@@ -123,6 +128,7 @@ async def deploy_services(
         host_binds=given.host_binds,
         credentials=given.credentials,
         copy=options.copy,
+        rehearsal=options.rehearsal,
     )
     if options.confirm is not None and (risks := await deploy_risks(client, request)):
         await options.confirm(risks)
@@ -137,6 +143,12 @@ async def deploy_services(
 async def _follow(
     client: NodeClient, given: DeployInput, reply: ChangeReply, report: Report, options: DeployOptions
 ) -> ChangeOutcome:
+    if reply.update is not None and options.is_detached:
+        return ChangeOutcome(changes=(), update=reply.update)
+    if reply.update is not None:
+        update = await wait_for_update(client, reply.update, report, options.timeout_s)
+        return ChangeOutcome(changes=(), wait=WaitOutcome(), update=update)
+
     previews = reply.project_copies
     if not options.is_detached:
         previews = await wait_for_previews(client, previews, report, options.timeout_s)

@@ -29,6 +29,7 @@ _ESSENTIAL_KEYS: Final = {
     "hold": "hold",
     "tunnel": "ingress.tunnel",
     "copy": "copy",
+    "rehearsal": "--rehearse",
 }
 """The fields that are never left out, each with the key by which a user knows it."""
 

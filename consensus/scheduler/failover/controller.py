@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from consensus.state.update_queries import is_shut
 from consensus.failover.ownership import (
     Evidence,
     advance,
@@ -116,6 +117,7 @@ def gather_evidence(situation: SchedulingContext, project: FailoverProject, grou
         lacking_room=out_of_order | _poor_owners(situation, project, group, reports, leaving | out_of_order),
         could_move=health.could_move(),
         has_witness=relies_on_witness(state),
+        is_being_updated=is_shut(state, group.project),
         may_stop=not any(_is_running_job(situation, one) for one in _unfinished(situation, group.owner, volumes)),
     )
 

@@ -4,6 +4,7 @@ from typing import Final
 
 import msgspec
 
+from consensus.state.update_queries import is_timed_by_update
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.placement.feasible import Blocker
 from consensus.scheduler.reconciliation.allocation_health import has_finished, healthy_after_ms
@@ -217,7 +218,9 @@ def _is_busy(situation: SchedulingContext, record: ServiceRecord) -> bool:
     An image pull has its own deadline and reports progress, a run-to-completion job may take hours, and a health
     check has its own start period and retries. A replica on probation only has to keep running.
     """
-    busy = {Phase.PREPARING, Phase.RUNNING} if is_healthy_on_completion(record.spec) else {Phase.PREPARING}
+    busy = {Phase.PREPARING}
+    if is_healthy_on_completion(record.spec) or is_timed_by_update(situation.state, record.spec.project):
+        busy.add(Phase.RUNNING)
     return any(
         status is not None and (status.phase in busy or status.health is Health.STARTING or is_promising(status))
         for _, status in _new_allocations(situation, record)

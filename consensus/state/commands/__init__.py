@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
+from consensus.state.commands.updates import UpdateCommand
 from consensus.state.commands import base
 from consensus.state.commands.acme_orders import (
     ClaimOrder,
@@ -171,6 +172,7 @@ Command: TypeAlias = (
     | PostgresCommand
     | FailoverCommand
     | RestoreCommand
+    | UpdateCommand
     | ExpirePreview
     | MoveCommand
     | StandbyCommand

@@ -5,6 +5,7 @@ from typing import Final, assert_never
 import msgspec
 from msgspec import UNSET
 
+from consensus.state.handlers.updates import abandon_updates
 from consensus.state.approvals import adopt_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
@@ -45,6 +46,7 @@ def apply_cluster_command(state: ClusterState, at: StateRevision, command: Clust
                     f"the cluster is in epoch {state.epoch}; the next must be higher and at most {EPOCH_MAX}",
                 )
             state.epoch = command.epoch
+            abandon_updates(state, at, command.at_ms)
             touch(state, at)
             return NOTHING
         case _:

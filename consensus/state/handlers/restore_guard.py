@@ -1,7 +1,11 @@
-"""Keep other commands from changing a project while it is being restored."""
+"""Keep other commands from changing a project while it is being restored or updated."""
 
 from msgspec.structs import replace
 
+from consensus.state.commands.restores import RestoreProject
+from consensus.state.commands.updates import BeginUpdate
+from consensus.state.commands.volume_transfers import RemoveVolume
+from consensus.state.update_queries import running_update
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
@@ -32,6 +36,23 @@ def check_not_restoring(state: ClusterState, command: Command) -> None:
             )
 
 
+def check_not_updating(state: ClusterState, command: Command) -> None:
+    """Reject a change to a project whose update is being applied or undone."""
+    if not state.updates:
+        return
+    projects = _changed_projects(state, command)
+    if isinstance(command, RemoveVolume):
+        projects.append(ProjectName(command.volume.partition("/")[0]))
+    # A restore is the way out of an undo that is stuck. While any other is running, its own handler rejects it.
+    if isinstance(command, RestoreProject) and running_restore(state, command.project) is None:
+        projects.append(command.project)
+
+    for project in projects:
+        update = running_update(state, project)
+        if update is not None and update.phase.affects_production:
+            raise CommandRejected("conflict", f"{project} is being updated; try again once `orca updates` shows the end")
+
+
 def settle_restores(state: ClusterState, command: Command) -> None:
     """Forget what no longer applies after services were removed. Their volumes may stay, and so does replaced data."""
     if not state.restores or not isinstance(command, PutServices | RemoveService | RemoveServices):
@@ -55,7 +76,7 @@ def _changed_projects(state: ClusterState, command: Command) -> list[ProjectName
     match command:
         case PutServices():
             return [*(entry.spec.project for entry in command.entries), *command.prune_projects]
-        case RollbackProject():
+        case RollbackProject() | BeginUpdate():
             return [command.project]
         case RemoveServices():
             specs = (state.services[service].spec for service in command.services if service in state.services)

@@ -132,7 +132,7 @@ def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> N
     if earlier is not None and is_on_mixture:
         before, replaced = earlier.before, _replaced_by(earlier, earlier.before)
     else:
-        before = {record.id: _present_goal(state, record) for record in services_of(state, project)}
+        before = {record.id: present_goal(state, record) for record in services_of(state, project)}
         replaced = () if earlier is None else earlier.replaced
     replaced = tuple(data for data in replaced if command.earliest_ms < data.until_ms)
     if len(replaced) >= REPLACED_MAX:
@@ -141,7 +141,7 @@ def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> N
         )
     revisions_for_goals(state, before | command.goals)
     set_marks(state, at, subjects_of((), (project,)), "restore", command)
-    _stop_project(state, project, command.at_ms)
+    stop_project(state, project, command.at_ms)
     state.restores[project] = ProjectRestore(
         id=command.request_id,
         phase=RestorePhase.KEEPING,
@@ -181,9 +181,10 @@ def _check_request(state: ClusterState, command: RestoreProject) -> None:
             raise CommandRejected("conflict", f"volume {source.volume} has left the pool that has its snapshots")
 
 
-def _present_goal(state: ClusterState, record: ServiceRecord) -> ServiceGoal:
-    """A revision that has failed, or still waits for a migration, must not start in place of the one that serves.
+def present_goal(state: ClusterState, record: ServiceRecord) -> ServiceGoal:
+    """Return the goal that keeps a service as it is.
 
+    A revision that has failed, or still waits for a migration, must not start in place of the one that serves.
     Nor is a migration repeated that has failed, or that the restore interrupts.
     """
     rollout, is_running = record.rollout, not record.is_stopped
@@ -228,8 +229,8 @@ def _mark_completed(state: ClusterState, service: ServiceId, restore: str, at_ms
     state.services[service] = replace(record, results=tuple(replace(result, slot=n) for n in range(record.replicas)))
 
 
-def _stop_project(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
-    """What has finished stays so, and does not run again. A run that is interrupted is not repeated either."""
+def stop_project(state: ClusterState, project: ProjectName, at_ms: WallMs) -> None:
+    """Stop all services. What has finished does not run again, and neither does a run that is interrupted."""
     for record in services_of(state, project):
         end_jobs(state, record)
         set_waits(state, record.id, ())
@@ -260,6 +261,8 @@ def _report(state: ClusterState, command: ReportRestore) -> None:
 def _advance(state: ClusterState, project: ProjectName, restore: ProjectRestore, at_ms: WallMs) -> None:
     if restore.pending:
         state.restores[project] = restore
+    elif restore.phase is RestorePhase.KEEPING and restore.is_checkpoint:
+        _end(state, project, replace(restore, phase=RestorePhase.DONE), restore.before, at_ms)
     elif restore.phase is RestorePhase.KEEPING:
         state.restores[project] = replace(restore, phase=RestorePhase.REPLACING, finished=(), kept_at_ms=at_ms)
     elif restore.phase is RestorePhase.REVERTING:
@@ -334,7 +337,7 @@ def _end(
         failure = f"{restore.failure}\nthe services stay stopped: {refusal.message}".strip()
         restore, goals, present, revisions = replace(restore, failure=failure), None, {}, []
     if goals is None:
-        _stop_project(state, project, at_ms)
+        stop_project(state, project, at_ms)
     # The code counts as changed when the data began to, so that a later restore pairs each snapshot with its own code.
     change = Change(request_id=RequestId(restore.id), at_ms=restore.kept_at_ms or at_ms, actor=restore.actor)
     revived = [revision for revision in revisions if revision.spec.id not in state.services]

@@ -6,6 +6,7 @@ from typing import Any, Final
 import msgspec
 from cryptography import x509
 
+from consensus.state.handlers.updates import abandon_updates
 from consensus.raft import epoch_number, next_epoch
 from consensus.scheduler.job_results import recorded_results
 from consensus.state.apply import apply
@@ -109,6 +110,7 @@ class _StateRestorer:
             dissolve_group(state, service, group.primary, self._at_ms)
         state.failover.clear()
         abandon_restores(state, self._at_ms)
+        abandon_updates(state, state.revision, self._at_ms)
         self._adopt_repository(source)
         for one in old:
             self._apply(

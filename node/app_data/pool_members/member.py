@@ -7,6 +7,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
+from consensus.state.update_queries import is_shut
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.schema_gates import SchemaGate
 from node.app_data.history.keeper import HistoryKeeper
@@ -29,6 +30,7 @@ from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
 from orca.model.ids import NodeId
 from orca.model.volume_view import describe_lost_span
 
+KEEP_ATTEMPTS: Final = 3
 RETRY_S: Final = 1.0
 RECHECK_S: Final = 60.0
 """A standby's data is also checked at each offer, and the live data at each round."""
@@ -384,9 +386,17 @@ class Member:
         raise NotAvailableError("no standby has confirmed the data")
 
     async def _keep(self) -> SnapshotId:
-        if self.sender is None:
+        sender = self.sender
+        if sender is None:
             raise NotAvailableError("the owner of the volumes is being elected")
-        return await self.history.keep_for_undo(self.sender)
+
+        # An update is undone by whichever standby takes over, so each of them needs this very snapshot.
+        needs_all = is_shut(self._shared.transfers.state, sender.shipping.group.project)
+        for _ in range(KEEP_ATTEMPTS):
+            snapshot = await self.history.keep_for_undo(sender)
+            if not needs_all or all(snapshot in lane.holdings for lane in sender.shipping.lanes.values()):
+                return snapshot
+        raise NotAvailableError("the snapshot has not reached every standby")
 
     async def _stop_tasks(self, *, may_serve: bool) -> None:
         """Stop sending, and also end the ownership unless the node `may_serve`."""

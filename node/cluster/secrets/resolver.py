@@ -80,9 +80,11 @@ class SecretValues:
         self._given.setdefault(allocation, set()).update(one.decode(errors="replace") for one in opened.values())
         return {name: opened[secret] for name, secret in ids.items()}
 
-    def of_revision(self, revision: RevisionRecord) -> dict[str, bytes]:
-        """Like `of`, on a member and without a replica."""
-        state, spec, found = self._state(), revision.spec, {}
+    def of_revision(self, revision: RevisionRecord, state: ClusterState | None = None) -> dict[str, bytes]:
+        """Like `of`, on a member and without a replica. `state` has the revision, if the present one does not."""
+        state = state or self._state()
+        spec = revision.spec
+        found = {}
         pins = pins_of(state, revision)
         for name in secrets_of(spec):
             record = find_version(state, pins[name]) if name in pins else None

@@ -6,6 +6,7 @@ from typing import Final
 import structlog
 import trio
 
+from consensus.state.update_queries import is_shut
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
 from node.core.wakeup import Wakeup
@@ -95,6 +96,8 @@ class EventListener:
         """Start the service's next run if one is due; return whether it was started."""
         waiting, now_ms = self._waiting[record.id], self._clock.wall()
         waiting.add(record, feed.newest, now_ms)
+        if is_shut(self._replica.state, record.spec.project):
+            return False
         decision = next_run(self._replica.state, self._statuses(), record, waiting, now_ms)
         try:
             await self._runs.apply(decision)

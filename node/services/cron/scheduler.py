@@ -7,6 +7,7 @@ from typing import Final
 import structlog
 import trio
 
+from consensus.state.update_queries import is_shut
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.run_overlap import active_runs
 from node.core.wakeup import Wakeup
@@ -59,6 +60,8 @@ class CronScheduler:
         wait_s = await self._remove_orphans()
         for record in scheduled(self._replica.state):
             await trio.lowlevel.checkpoint()  # evaluating a schedule takes 1-2 ms
+            if is_shut(self._replica.state, record.spec.project):
+                continue
             now_ms = self._clock.wall()
             try:
                 for run in timed_out_runs(self._replica.state, self._statuses(), record, now_ms, self._redated):

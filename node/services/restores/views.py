@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from orca.backup_times import format_time
 from consensus.state.cluster import ClusterState
 from consensus.state.releases import next_release
 from consensus.state.restore_records import ReplacedData
@@ -31,7 +32,11 @@ def restore_reply(state: ClusterState, project: ProjectName, now_ms: WallMs) -> 
         failure=restore.failure,
         is_stuck=restore.is_stuck,
     )
-    status = replace(status, text=restore_status_text(status))
+    if restore.is_checkpoint and not restore.is_stuck:
+        text = f"the update of {format_time(restore.began_at_ms)} by {restore.actor}; see `orca updates`"
+    else:
+        text = restore_status_text(status)
+    status = replace(status, text=text)
 
     last = restore.replaced[-1] if restore.replaced else None
     if last is None or not last.sources or now_ms >= last.until_ms:

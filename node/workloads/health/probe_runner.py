@@ -301,15 +301,15 @@ async def _check_http(check: HttpCheck, endpoints: Sequence[Endpoint], main_port
     stream = await connect_to_replica(endpoint.host, endpoint.host_port)
     try:
         await stream.send_all(pilot.send(request) + pilot.send(h11.EndOfMessage()))
-        status = await _read_status(stream, pilot)
+        status = (await read_response(stream, pilot)).status_code
     finally:
         stream.socket.close()
     outcome = _Rejected if may_reject_host(status) else CheckResult
     return outcome(ok=200 <= status <= 399, detail=f"HTTP {status} from :{port}{check.path}")
 
 
-async def _read_status(stream: trio.SocketStream, pilot: h11.Connection) -> int:
-    """Return the status of the final response without reading its body."""
+async def read_response(stream: trio.SocketStream, pilot: h11.Connection) -> h11.Response:
+    """Return the head of the final response without reading its body."""
     while True:
         event = pilot.next_event()
         if event is h11.NEED_DATA:
@@ -318,7 +318,7 @@ async def _read_status(stream: trio.SocketStream, pilot: h11.Connection) -> int:
                 raise trio.BrokenResourceError  # as nginx does for an unknown Host with `return 444`
             pilot.receive_data(received)
         elif isinstance(event, h11.Response):
-            return event.status_code
+            return event
         elif not isinstance(event, h11.InformationalResponse):
             raise h11.RemoteProtocolError("the connection closed without a response")
 

@@ -4,6 +4,10 @@ from typing import Final
 
 import msgspec
 
+from consensus.state.cluster import ClusterState
+from consensus.state.releases import services_of
+from consensus.state.update_queries import is_timed_by_update, rehearsed_project, running_update
+from orca.model.updates.setting import DOWNTIME_S_MAX
 from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.records import ServiceRecord
 from node.workloads.health.host_header import domains_of
@@ -59,6 +63,25 @@ def probes_of(spec: ServiceSpec, of_image: Healthcheck | None = None) -> ProbeSe
             length_s=check.start_period_s, interval_s=max(check.start_interval_s, _INTERVAL_S_MIN)
         ),
     )
+
+
+def during_update(probes: ProbeSet, state: ClusterState, spec: ServiceSpec) -> ProbeSet:
+    """Adapt the probes of a replica that an update starts, in production or in its rehearsal."""
+    update = running_update(state, rehearsed_project(state, spec.project))
+    if update is None:
+        return probes
+    if is_timed_by_update(state, spec.project):  # a liveness probe must not interrupt a migration
+        probes = msgspec.structs.replace(probes, boot_s=max(probes.boot_s, DOWNTIME_S_MAX))
+    if spec.project != update.preview:
+        return probes
+
+    # A rehearsal has no routes, but its app still accepts only the names of production.
+    domains: list[str] = []
+    present = [record.current for record in services_of(state, update.project)]
+    for original in (*update.pending_revisions, *present):
+        if original.spec.name == spec.name:
+            domains += domains_of(original.spec)
+    return msgspec.structs.replace(probes, domains=tuple(domains))
 
 
 def with_port_gate(probes: ProbeSet, spec: ServiceSpec, record: ServiceRecord | None, age_s: float = 0.0) -> ProbeSet:

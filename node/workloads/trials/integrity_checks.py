@@ -81,7 +81,7 @@ echo "$said" | grep -v '^ *$' | tail -n 2
 case $said in *MongoNetworkError* | *"Connection refused"* | *"network error"*) exit 5 ;; esac
 exit 4
 """
-_CHECKS: Final = {
+CHECKS: Final = {
     Database.POSTGRES: ("pg_amcheck", CONNECT + _POSTGRES),
     Database.MYSQL: ("CHECK TABLE", MYSQL_LOGIN + _MYSQL),
     Database.REDIS: ("redis-check", _REDIS),
@@ -102,7 +102,7 @@ class IntegrityChecks:
 
     async def check(self, volumes: Mapping[str, tuple[str, TarSummary]], running: set[Database]) -> None:
         """Check the databases that are `running`. `volumes` has each one's mount target. Raises OrcaError."""
-        for kind in (kind for kind in _CHECKS if kind in running):
+        for kind in (kind for kind in CHECKS if kind in running):
             found = [(volume, path) for volume, (_, summary) in volumes.items() for path in summary.paths(kind)]
             # A server has one data directory. With several, there is no telling which of them it has checked.
             for volume, path in found if kind is Database.REDIS or len(found) == 1 else ():
@@ -110,7 +110,7 @@ class IntegrityChecks:
                 self.examined.append(f"{volume}:{path}")
 
     async def _check(self, kind: Database, path: str, mounted_path: str) -> None:
-        (title, script), name = _CHECKS[kind], describe_database(path, kind)
+        (title, script), name = CHECKS[kind], describe_database(path, kind)
         connect_until = trio.current_time() + _CONNECT_S
         with trio.move_on_after(CHECK_S):
             while True:

@@ -210,6 +210,11 @@ def _coarse(change: ReplicaChanged) -> str:
 
 def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> None:
     """Print the result of a change, one line per successful service."""
+    if outcome.update is not None:
+        console.line(f"{outcome.update.project}: {clean(outcome.update.text)}", "green")
+        if outcome.wait is None:
+            console.note("not waiting; check progress with: orca updates", "dim")
+        return
     if outcome.wait is None:
         for change in outcome.changes:
             console.line(change_text(change))

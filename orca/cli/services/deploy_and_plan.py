@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from orca.commands.change_outcome import ChangeOutcome
     from orca.commands.progress import Report
     from orca.model.preview import CopyRequest
+    from orca.model.updates.progress import RehearsalRequest
 
 EXIT_CHANGES: Final = 10
 _FILES: Final = (
@@ -102,6 +103,28 @@ def _preview_request(values: dict[str, Any]) -> "CopyRequest | None":
     return None if request == CopyRequest() else request
 
 
+def _rehearsal_request(values: dict[str, Any]) -> "RehearsalRequest | None":
+    import re
+
+    from orca.errors import InvalidRequestError
+    from orca.model.updates.progress import RehearsalRequest
+    from orca.model.updates.setting import DOWNTIME_S_MAX, DOWNTIME_S_MIN, PAGE_PATTERN, PAGES_MAX
+
+    request = RehearsalRequest(check=tuple(values["pages"]), downtime_s=values["downtime_s"])
+    if not values["rehearse"]:
+        if request != RehearsalRequest():
+            raise InvalidRequestError("--check and --downtime need --rehearse")
+        return None
+
+    if values["adopt"]:
+        raise InvalidRequestError("--rehearse and --adopt are mutually exclusive")
+    if len(request.check) > PAGES_MAX or not all(re.match(PAGE_PATTERN, path) for path in request.check):
+        raise InvalidRequestError(f"--check takes up to {PAGES_MAX} percent-encoded paths, such as /login")
+    if request.downtime_s is not None and not DOWNTIME_S_MIN <= request.downtime_s <= DOWNTIME_S_MAX:
+        raise InvalidRequestError("--downtime must be from 10s to 2h")
+    return request
+
+
 async def _load(client: "NodeClient", session: Session, values: dict[str, Any], *, prune: bool) -> "LoadedInput":
     """Load the files named on the command line."""
     import msgspec
@@ -136,6 +159,9 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any], 
         is_flag=True,
         help="Stop the same project in Docker Compose and take over its volumes; restart it if the deploy fails.",
     ),
+    option("--rehearse", is_flag=True, help="Try the release on a copy of the data first, and undo it if it fails."),
+    option("--check", "pages", multiple=True, metavar="PATH", help="Page that a rehearsal compares (repeatable)."),
+    option("--downtime", "downtime_s", type=Duration(), help="How long clients may wait after a rehearsal."),
     option("--note", default="", metavar="TEXT", help="Note to store with the revision; shown by orca history."),
     option("--lock", "takes_lock", is_flag=True, help="Block other deploys until this one finishes."),
     option(
@@ -156,6 +182,7 @@ async def _load(client: "NodeClient", session: Session, values: dict[str, Any], 
     examples=[
         "orca deploy",
         "orca deploy -f compose.yaml -f production.yaml --prune",
+        "orca deploy --rehearse --check / --check /login",
         "orca deploy -p pr-7 --data-from shop --expires 3d",
     ],
 )
@@ -176,6 +203,7 @@ async def deploy_command(
     from orca.errors import InvalidRequestError, OrcaError
 
     takes_lock, preview = values.pop("takes_lock"), _preview_request(values)
+    rehearsal = _rehearsal_request(values)
     asks = not values.pop("is_sure") and can_ask(session.console)
     if takes_lock and (lock or is_detached):
         other = session.spelling("--lock-id") if lock else "--detach"
@@ -198,6 +226,7 @@ async def deploy_command(
             lock=lock,
             ticket=ticket,
             copy=preview,
+            rehearsal=rehearsal,
             confirm=partial(confirm_despite, session.console) if asks else None,
         )
         deploy = deploy_locked if takes_lock else deploy_services

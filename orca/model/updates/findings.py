@@ -1,4 +1,4 @@
-"""What the checks of an update have found in one service."""
+"""What the checks of an update have found in a project."""
 
 import msgspec
 
@@ -8,31 +8,32 @@ class _Finding(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
 
 
 class PageFinding(_Finding, frozen=True, kw_only=True):
-    """The response at `url`. A `status` of 0 means none, and `location` is a redirect's target without its query."""
+    """The last response for a page; a `status` of 0 means none. `location` is where its redirects have led."""
 
-    url: str
     status: int
     location: str = ""
 
 
 class DatabaseFinding(_Finding, frozen=True, kw_only=True):
-    """A database at `path` in the container. Whatever could not be determined is empty.
+    """A database, whose server runs in `service` if it has one. Whatever could not be determined is empty.
 
-    `identity` differs for a database that was created anew. `filled` is the number of its tables that have rows.
+    `identity` differs for a database that was created anew. `collations` has the version of each that is in use.
     """
 
-    kind: str
-    path: str
+    service: str = ""
+    is_readable: bool = False
     identity: str = ""
-    major: str = ""
-    collation: str = ""
-    filled: int | None = None
-    is_checked: bool = False
+    major: int = 0
+    collations: dict[str, str] = {}
+    filled_tables: tuple[str, ...] = ()
+    empty_tables: tuple[str, ...] = ()
+    is_verified: bool = False
+    """Whether it has passed its own integrity check. If it has failed that, `damage` says how."""
     damage: str = ""
 
 
 class Findings(_Finding, frozen=True, kw_only=True):
-    """The pages and databases of one service."""
+    """The pages by their address, and the databases by their name for users."""
 
-    pages: tuple[PageFinding, ...] = ()
-    databases: tuple[DatabaseFinding, ...] = ()
+    pages: dict[str, PageFinding] = {}
+    databases: dict[str, DatabaseFinding] = {}

@@ -1,7 +1,8 @@
 """A separate process that runs SQLite's integrity check on the file `database` in its working directory.
 
 It prints what it found, and exits with 0, `DAMAGED` or `UNCHECKED`. An application wrote the file, so a process of root
-first confines itself to the directory and gives up its rights. It uses only the standard library.
+first confines itself to the directory and gives up its rights. It uses only the standard library. With the
+argument `tables`, it prints for each table whether that is `filled` or `empty` instead.
 """
 
 import contextlib
@@ -52,8 +53,26 @@ def check() -> tuple[int, str]:
     return (0, "") if problems == ["ok"] else (DAMAGED, "; ".join(problems))
 
 
+def list_tables() -> tuple[int, str]:
+    """Return a line for each ordinary table, which says whether it has rows."""
+    if _names_super_journal():
+        return UNCHECKED, ""
+    lines = []
+    try:
+        with contextlib.closing(sqlite3.connect(FILE)) as database:
+            database.execute("pragma temp_store = memory")
+            tables = database.execute("select name from sqlite_master where type = 'table' and rootpage > 0").fetchall()
+            for (table,) in tables:
+                quoted = table.replace('"', '""')
+                row = database.execute(f'select 1 from "{quoted}" limit 1').fetchone()  # noqa: S608 - it is quoted
+                lines.append(f"{'filled' if row else 'empty'} {table}")
+    except sqlite3.Error:
+        return UNCHECKED, ""
+    return 0, "\n".join(lines)
+
+
 if __name__ == "__main__":
     _confine()
-    _code, _text = check()
+    _code, _text = list_tables() if sys.argv[1:] == ["tables"] else check()
     sys.stdout.buffer.write(_text.encode(errors="replace"))
     sys.exit(_code)

@@ -1,0 +1,110 @@
+"""Gather the findings about a project from the nodes that have its replicas and its data."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+from msgspec.structs import replace
+
+from consensus.driver import ReplicaDriver
+from consensus.scheduler.failover.obstacles import node_names
+from consensus.scheduler.reconciliation.allocation_health import is_ready
+from consensus.state.handlers.deploy_jobs import BEFORE, job_id
+from consensus.state.update_records import UpdateRecord
+from node.mesh.rpc import Rpc
+from node.services.updates.comparison import pages_of
+from node.services.updates.policy import wanted_replicas
+from node.workloads.inspection.messages import FetchPages, Inspection, Prepare, ReadDatabases, ReadLog, Request
+from orca.errors import NotAvailableError, OrcaError
+from orca.model.allocation import Allocation
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import NodeId, ProjectName, ServiceId, service_id
+from orca.model.spec import RuntimeKind, ServiceSpec
+from orca.model.storage import written_volumes
+from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
+
+LOG_TIMEOUT_S: Final = 3.0
+
+
+@dataclass(frozen=True)
+class Checks:
+    """Methods raise OrcaError. `specs` are always those of production, because a rehearsal's have no routes."""
+
+    replica: ReplicaDriver
+    rpc: Rpc[Request, Inspection]
+
+    async def inspect(self, update: UpdateRecord, project: ProjectName, specs: Sequence[ServiceSpec]) -> Findings:
+        """Return the pages and databases of `project`, which is the update's or its preview."""
+        databases = await self.read_databases(project, specs)
+        servers = {database.service for database in databases.values()}
+        # Clients must not wait for a port that does not speak HTTP.
+        silent = {address for address, page in update.baseline.pages.items() if not page.status}
+
+        findings: dict[str, PageFinding] = {}
+        for spec in specs:
+            pages = tuple(page for page in pages_of(spec, specs, update.check) if page.address not in silent)
+            replica = self._ready_replica(project, spec)
+            if pages and replica is not None and (spec.routes or spec.name not in servers):
+                response = await self._ask(replica.node, FetchPages(project=project, allocation=replica.id, pages=pages))
+                findings |= response.findings.pages
+        return Findings(pages=findings, databases=databases)
+
+    async def read_databases(
+        self, project: ProjectName, specs: Sequence[ServiceSpec], *, verifies: bool = False
+    ) -> dict[str, DatabaseFinding]:
+        """Return the databases of `project`. If it `verifies` them, they also get their integrity checks."""
+        group = self.replica.state.failover.get(project)
+        if group is None or not group.volumes:
+            return {}
+        request = ReadDatabases(project=project, verifies=verifies)
+        databases = (await self._ask(group.owner, request)).findings.databases
+
+        for spec in specs:
+            replica = self._ready_replica(project, spec)
+            if replica is not None and spec.runtime is RuntimeKind.DOCKER and written_volumes(spec):
+                response = await self._ask(replica.node, replace(request, allocation=replica.id))
+                databases |= response.findings.databases
+        return databases
+
+    async def prepare(self, update: UpdateRecord, *, is_for_preview: bool) -> None:
+        """Have the release's images fetched where the project runs, and unless it `is_for_preview`, on its standbys."""
+        situation = self.replica.situation()
+        nodes: set[NodeId] = set()
+        for service in update.before:
+            nodes.update(replica.node for replica in wanted_replicas(situation, service))
+        group = situation.state.failover.get(update.project)
+        if group is not None and not is_for_preview:
+            nodes.update(group.members)
+
+        for node in sorted(nodes):
+            await self._ask(node, Prepare(project=update.project, needs_room=is_for_preview))
+
+    async def last_lines(self, service: ServiceId) -> tuple[str, ...]:
+        """Return the end of the log that best explains why `service` has failed. Never raises."""
+        state = self.replica.state
+        record = state.services.get(service)
+        if record is None:
+            return ()
+        migration = state.services.get(job_id(record.spec, BEFORE))
+        if migration is not None and migration.rollout.state is not RolloutState.COMPLETED:
+            record = migration
+
+        for replica in state.allocations_of(record.id)[-1:]:
+            with trio.move_on_after(LOG_TIMEOUT_S), suppress(OrcaError):
+                response = await self._ask(replica.node, ReadLog(project=record.spec.project, allocation=replica.id))
+                return response.lines
+        return ()
+
+    def _ready_replica(self, project: ProjectName, spec: ServiceSpec) -> Allocation | None:
+        situation = self.replica.situation()
+        replicas = wanted_replicas(situation, service_id(project, spec.name))
+        replicas.sort(key=lambda replica: -replica.revision)  # a blue-green rollout keeps the earlier ones for a while
+        return next((replica for replica in replicas if is_ready(situation.statuses.get(replica.id))), None)
+
+    async def _ask(self, node: NodeId, request: Request) -> Inspection:
+        try:
+            return await self.rpc.call(node, replace(request, after=self.replica.applied_index))
+        except OrcaError as error:
+            raise NotAvailableError(f"on {node_names(self.replica.state, [node])}: {error.message}") from error

@@ -1,0 +1,148 @@
+"""Choose the pages of a project, and compare what the checks have found before and after a release. No I/O."""
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from node.services.updates.postgres_images import COLLATION_ADVICE, DIRECTORY_ADVICE
+from node.workloads.inspection.messages import Page
+from orca.model.ingress import HttpsMode
+from orca.model.postgres import describe_major_change
+from orca.model.published_ports import relays_of
+from orca.model.spec import RouteSpec, ServiceSpec
+from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
+
+_TRANSIENT_TABLE: Final = re.compile(
+    r"(?:^|[._])(?:\w*cache|session|queue|job|task|lock|token|nonce|te?mp|sqlite)s?(?:_\w*)?$", re.IGNORECASE
+)
+"""A healthy app empties such tables, often at an upgrade."""
+
+
+def pages_of(spec: ServiceSpec, project: Sequence[ServiceSpec], paths: Sequence[str]) -> list[Page]:
+    """Return the requests that check `spec`: those of `paths` that reach it, or else the top of each of its routes."""
+    pages = []
+    for route in _plain_routes(spec):
+        rivals = [other for service in project for other in _plain_routes(service) if other.domain == route.domain]
+        own_paths = [path for path in paths if _chosen_route(rivals, path) == route]
+        for path in own_paths or [route.path]:
+            pages.append(_routed_page(spec, route, path))
+
+    if not spec.routes:
+        for relay in relays_of(spec):
+            host = f"localhost:{relay.listen}"
+            pages += (Page(address=f"{host}{path}", port=relay.port, host=host, path=path) for path in paths)
+    return pages
+
+
+def _plain_routes(spec: ServiceSpec) -> list[RouteSpec]:
+    forwarded = (route for route in spec.routes if route.redirect is None and not route.headers)
+    return [route for route in forwarded if not route.methods or "GET" in route.methods]
+
+
+def _chosen_route(routes: Sequence[RouteSpec], path: str) -> RouteSpec | None:
+    directory = path.partition("?")[0] + "/"
+    matching = [route for route in routes if directory.startswith(route.path.rstrip("/") + "/")]
+    return max(matching, key=lambda route: len(route.path), default=None)
+
+
+def _routed_page(spec: ServiceSpec, route: RouteSpec, path: str) -> Page:
+    host = (route.domain or "localhost").replace("*", "www")
+    target = path
+    if route.strip_path:
+        rest = path.removeprefix(route.path.rstrip("/")).removeprefix("/")
+        target = f"{route.new_path.rstrip('/')}/{rest}"
+    return Page(
+        address=f"{host}{path}",
+        port=route.port or spec.main_port or 0,
+        host=host,
+        path=target,
+        scheme="https" if spec.ingress.https is HttpsMode.REDIRECT else "http",
+        prefix=None if route.strip_path else route.path,
+    )
+
+
+def page_regressions(before: Findings, after: Findings) -> Iterator[str]:
+    """Describe the pages that have become worse. A release may add a page, or repair one."""
+    for address, page in after.pages.items():
+        earlier = before.pages.get(address)
+        if earlier is None:
+            if page.status >= 500:
+                yield f"{address} has {_describe_page(page)}"
+            continue
+        was_broken = not earlier.status or earlier.status >= 500
+        is_added = earlier.status == 404 and 0 < page.status < 400
+        if page != earlier and not was_broken and not is_added:
+            yield f"{address} has {_describe_page(page)} instead of {_describe_page(earlier)}"
+
+
+def is_starting(before: Findings, after: Findings) -> bool:
+    """Return whether a server does not respond yet. Many run their migrations before they listen."""
+    silent = (address for address, page in after.pages.items() if not page.status)
+    return any(address in before.pages and before.pages[address].status for address in silent)
+
+
+def _describe_page(page: PageFinding) -> str:
+    if not page.status:
+        return "no response"
+    return f"status {page.status} at {page.location}" if page.location else f"status {page.status}"
+
+
+def missing_databases(before: Findings, after: Findings, services: Collection[str]) -> Iterator[str]:
+    """Describe the databases that are gone, or not ready yet. A release may remove a server with its service."""
+    for name, earlier in before.databases.items():
+        database = after.databases.get(name)
+        if database is None and (not earlier.service or earlier.service in services):
+            yield f"{name} is gone"
+        elif database is not None and earlier.is_readable and not database.is_readable:
+            yield f"{name} can no longer be read"
+
+
+def unfit_databases(before: Findings, after: Findings) -> Iterator[str]:
+    """Describe what is wrong with the databases, and will not pass by itself."""
+    for name, database in after.databases.items():
+        earlier = before.databases.get(name, DatabaseFinding())
+        if database.damage and not earlier.damage:
+            yield f"{name} fails its integrity check: {database.damage}"
+        if not (earlier.is_readable and database.is_readable):
+            continue
+
+        if database.major != earlier.major:
+            yield f"{name}: {describe_major_change(earlier.major, database.major)}"
+        elif database.identity != earlier.identity:
+            yield f"{name} has created a new database in another data directory. {DIRECTORY_ADVICE}"
+        for collation, version in earlier.collations.items():
+            new_version = database.collations.get(collation, version)
+            if new_version != version:
+                yield f"{name}: the collation {collation} changes from {version} to {new_version}. {COLLATION_ADVICE}"
+
+
+def lost_rows(before: Findings, after: Findings) -> Iterator[str]:
+    """Describe the databases in which a table has lost all rows, or most tables are gone. A few may be renamed."""
+    for name, database in after.databases.items():
+        earlier = before.databases.get(name)
+        if earlier is None or not database.is_readable:
+            continue
+        lasting = {table for table in earlier.filled_tables if not _TRANSIENT_TABLE.search(table)}
+        if emptied := sorted(lasting.intersection(database.empty_tables)):
+            yield f"{name} has lost all rows of {', '.join(emptied[:5])}"
+        elif 2 * len(database.filled_tables) < len(lasting):
+            yield f"{name} has rows in {len(database.filled_tables)} tables instead of {len(lasting)}"
+
+
+def describe_rehearsal(findings: Findings, duration_s: float) -> str:
+    """Say what a rehearsal that has passed could check, and what not."""
+    working = [address for address, page in findings.pages.items() if 0 < page.status < 500]
+    parts = [f"healthy in {duration_s:.0f} s"]
+    if findings.pages:
+        parts.append(f"{len(working)} of {len(findings.pages)} pages respond as before")
+    else:
+        parts.append("there is no page to check")
+
+    for name, database in sorted(findings.databases.items()):
+        if database.damage:
+            parts.append(f"{name} fails its integrity check, as before")
+        elif database.is_verified:
+            parts.append(f"{name} passes its integrity check")
+        else:
+            parts.append(f"{name} has its tables" if database.is_readable else f"the data of {name} was not checked")
+    return "; ".join(parts)

@@ -1,0 +1,211 @@
+"""On the leader, perform the steps that `policy` chooses, and report each phase to the log."""
+
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus.driver import ReplicaDriver
+from consensus.state.cluster import ClusterState
+from consensus.state.commands.updates import ReportUpdate
+from consensus.state.releases import services_of
+from consensus.state.update_queries import running_updates
+from consensus.state.update_records import UpdateRecord
+from node.core.proposer import Proposer
+from node.core.wakeup import Wakeup
+from node.services.updates import comparison, policy
+from node.services.updates.beginning import state_after
+from node.services.updates.checks import Checks
+from node.services.updates.policy import Action, Step
+from node.services.updates.postgres_images import failed_server_advice
+from node.services.updates.rehearsal import Rehearsal
+from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError
+from orca.model.failover import WriteHold
+from orca.model.ids import ProjectName
+from orca.model.spec import ServiceSpec
+from orca.model.updates.findings import Findings
+from orca.model.updates.progress import UpdatePhase
+
+_log = structlog.get_logger("orca.updates")
+POLL_S: Final = 0.2
+RETRY_S: Final = 1.0
+ERRORS_S_MAX: Final = 60.0
+"""How long a step may keep failing. A daemon can restart in that time."""
+STAYS_UP_S: Final = 5.0
+"""How long a new release must work. An app without a health check is ready before it has read its data."""
+
+
+class _ChecksFailed(Exception):  # noqa: N818 - it is an outcome, which never leaves this module
+    """The findings are worse than their baseline."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class UpdateDriver:
+    """`confirm_shut` returns once every ingress makes a project's clients wait, and `confirm` once a standby has all."""
+
+    replica: ReplicaDriver
+    proposer: Proposer
+    changed: Wakeup
+    checks: Checks
+    rehearsal: Rehearsal
+    confirm_shut: Callable[[ProjectName], Awaitable[None]]
+    confirm: Callable[[WriteHold], Awaitable[None]]
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            heard = self.changed.count
+            work = self._due_work()
+            if work is None:
+                await self.changed.wait(heard, RETRY_S if running_updates(self.replica.state) else math.inf)
+                continue
+
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._work, *work)
+                while self._due_work() == work:  # noqa: ASYNC110 - it depends on the time and on many statuses
+                    await trio.sleep(POLL_S)
+                nursery.cancel_scope.cancel()
+
+    def _due_work(self) -> tuple[UpdateRecord, Step] | None:
+        updates = running_updates(self.replica.state) if self.replica.is_leader else []
+        return (updates[0], policy.next_step(self.replica.situation(), updates[0])) if updates else None
+
+    async def _work(self, update: UpdateRecord, step: Step) -> None:
+        """Perform `step` until it is cancelled, which happens once it has had its effect."""
+        _log.info("update", project=update.project, phase=update.phase.value, step=step.action.name, reason=step.reason)
+        give_up_at = math.inf
+        while step.action is not Action.WAIT:
+            try:
+                # A new leader's state may still show a phase that is long over.
+                await self.replica.read_barrier()
+                if self._due_work() == (update, step):
+                    await self._perform(update, step)
+            except _ChecksFailed as failure:
+                is_release_at_fault = policy.blames_release(self.replica.situation(), update)
+                await self._report(update, failure=str(failure), is_release_at_fault=is_release_at_fault)
+            except OrcaError as error:
+                _log.info("a step of an update failed", project=update.project, reason=error.message)
+                give_up_at = min(give_up_at, trio.current_time() + ERRORS_S_MAX)
+                is_final = isinstance(error, InvalidRequestError | InvalidSpecError)
+                # While the gate shuts, the earlier release still runs, so its clients need not wait for a retry.
+                if is_final or step.action is Action.CONFIRM_GATE or trio.current_time() > give_up_at:
+                    details = (problem.message for problem in error.problems)
+                    await self._report(update, failure="; ".join((error.message, *details)))
+            await trio.sleep(RETRY_S)
+
+    async def _perform(self, update: UpdateRecord, step: Step) -> None:
+        match step.action:
+            case Action.FAIL:
+                await self._fail(update, step)
+            case Action.START_PREVIEW:
+                await self.checks.prepare(update, is_for_preview=True)
+                await self.rehearsal.deploy(update, self.replica.state)
+            case Action.RECORD_BASELINE:
+                await self._record_baseline(update)
+            case Action.UPDATE_PREVIEW:
+                await self.rehearsal.deploy(update, self._state_with_release(update))
+            case Action.CHECK_PREVIEW:
+                await self._check_preview(update)
+            case Action.FETCH_IMAGES:
+                await self.checks.prepare(update, is_for_preview=False)
+                await self._report(update)
+            case Action.CONFIRM_GATE:
+                await self._confirm_gate(update)
+            case Action.CHECK_PRODUCTION:
+                await self._check_production(update)
+
+    async def _fail(self, update: UpdateRecord, step: Step) -> None:
+        lines = [step.reason]
+        if step.service is not None:
+            lines += failed_server_advice(update, step.service)
+            lines += (f"  | {line}" for line in await self.checks.last_lines(step.service))
+        await self._report(update, failure="\n".join(lines), is_release_at_fault=step.is_release_at_fault)
+
+    async def _record_baseline(self, update: UpdateRecord) -> None:
+        """The copy must work like production, or a release that breaks the same pages would pass."""
+        specs = _running_specs(self.replica.state, update.project)
+        production = await self.checks.inspect(update, update.project, specs)
+        try:
+            findings = await self._wait_for_baseline(replace(update, baseline=production), update.preview, specs)
+        except _ChecksFailed as failure:
+            raise _ChecksFailed(policy.control_failure(str(failure))) from failure
+
+        databases = await self.checks.read_databases(update.preview, specs, verifies=True)
+        await self._report(update, baseline=Findings(pages=production.pages | findings.pages, databases=databases))
+
+    async def _check_preview(self, update: UpdateRecord) -> None:
+        specs = _running_specs(self._state_with_release(update), update.project)
+        findings = await self._wait_for_baseline(update, update.preview, specs)
+        duration_s = max(0.0, (self.proposer.clock.wall() - update.phase_at_ms) / 1000)
+
+        findings = replace(findings, databases=await self.checks.read_databases(update.preview, specs, verifies=True))
+        for problem in comparison.unfit_databases(update.baseline, findings):
+            raise _ChecksFailed(problem)
+        await self._report(
+            update,
+            rehearsal=comparison.describe_rehearsal(findings, duration_s),
+            rehearsal_s=duration_s,
+            failure=policy.downtime_problem(update, duration_s),
+        )
+
+    async def _confirm_gate(self, update: UpdateRecord) -> None:
+        """Production has changed since it was copied, so the release is compared with what it has now."""
+        await self.confirm_shut(update.project)
+        specs = _running_specs(self.replica.state, update.project)
+        databases = await self.checks.read_databases(update.project, specs)
+        await self._report(update, baseline=replace(update.baseline, databases=databases))
+
+    async def _check_production(self, update: UpdateRecord) -> None:
+        await self._wait_for_baseline(update, update.project, _running_specs(self.replica.state, update.project))
+
+        # Otherwise a takeover could leave the new release with the data from before its migration.
+        group = self.replica.state.failover.get(update.project)
+        if update.phase is UpdatePhase.APPLYING and group is not None and group.hold is not None:
+            await self.confirm(group.hold)
+        await self._report(update)
+
+    async def _wait_for_baseline(
+        self, update: UpdateRecord, project: ProjectName, specs: Sequence[ServiceSpec]
+    ) -> Findings:
+        """Return the findings in `project` once they are as good as the baseline. Raises _ChecksFailed."""
+        baseline = update.baseline
+        is_new_release = update.phase in {UpdatePhase.REHEARSING, UpdatePhase.APPLYING}
+        if is_new_release:
+            await trio.sleep(STAYS_UP_S)
+
+        give_up_at = math.inf
+        while True:
+            findings = await self.checks.inspect(update, project, specs)
+            problems = list(comparison.page_regressions(baseline, findings))
+            problems += comparison.missing_databases(baseline, findings, [spec.name for spec in specs])
+            if is_new_release:
+                problems += comparison.lost_rows(baseline, findings)
+            for problem in comparison.unfit_databases(baseline, findings):
+                raise _ChecksFailed(problem)
+            if not problems:
+                return findings
+
+            if not comparison.is_starting(baseline, findings):
+                give_up_at = min(give_up_at, trio.current_time() + policy.patience_s(update))
+            if trio.current_time() > give_up_at:
+                raise _ChecksFailed("; ".join(problems))
+            await trio.sleep(RETRY_S)
+
+    def _state_with_release(self, update: UpdateRecord) -> ClusterState:
+        assert update.release is not None, "a running update has its release"
+        return state_after(self.replica.state, replace(update.release, at_ms=self.proposer.clock.wall()))
+
+    async def _report(self, update: UpdateRecord, **outcome: Any) -> None:
+        now_ms = self.proposer.clock.wall()
+        report = ReportUpdate(at_ms=now_ms, project=update.project, update=update.id, phase=update.phase, **outcome)
+        with suppress(OrcaError):  # this leader or the next one repeats the step
+            await self.proposer.commit(report)
+
+
+def _running_specs(state: ClusterState, project: ProjectName) -> list[ServiceSpec]:
+    return [record.spec for record in services_of(state, project) if not record.is_stopped]

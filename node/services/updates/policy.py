@@ -1,0 +1,234 @@
+"""Decide on the next step of an update, from the desired and the observed state. No I/O."""
+
+import enum
+import math
+from typing import Final, NamedTuple
+
+from consensus.scheduler.context import SchedulingContext
+from consensus.scheduler.reconciliation.allocation_health import is_ready, is_terminal
+from consensus.scheduler.reconciliation.rollout_progress import CRASH_LOOP_RESTARTS
+from consensus.state.preview_queries import has_failed
+from consensus.state.records import ServiceRecord
+from consensus.state.releases import next_release, services_of
+from consensus.state.update_records import UpdateRecord
+from node.services.updates.obstacles import disturbance, lasting_obstacles
+from node.services.updates.postgres_images import postgres_refusals
+from orca.model.allocation import Allocation, DesiredStatus, Phase
+from orca.model.core_api_view import RolloutState
+from orca.model.ids import AllocationId, ProjectName, ServiceId, display_name
+from orca.model.job_derivation import is_run
+from orca.model.units import format_duration, is_in_future
+from orca.model.updates.progress import UpdatePhase
+
+REHEARSAL_S_MAX: Final = 3600.0
+PREPARATION_S_MAX: Final = 900.0
+RETURN_S_MIN: Final = 300.0
+_SLACK_S: Final = 60.0
+_SLOWDOWN_MAX: Final = 3
+"""How many times as long as its rehearsal a release may take in production, apart from `_SLACK_S`."""
+_APPLY_SHARE: Final = 0.75
+"""The rest of the downtime is left for an undo."""
+
+
+class Action(enum.Enum):
+    """What the leader does."""
+
+    WAIT = enum.auto()
+    FAIL = enum.auto()
+    START_PREVIEW = enum.auto()
+    RECORD_BASELINE = enum.auto()
+    UPDATE_PREVIEW = enum.auto()
+    CHECK_PREVIEW = enum.auto()
+    FETCH_IMAGES = enum.auto()
+    CONFIRM_GATE = enum.auto()
+    CHECK_PRODUCTION = enum.auto()
+
+
+class Step(NamedTuple):
+    """An action, which is cancelled as soon as the policy returns another step.
+
+    `reason` says what it waits for or what has failed, and `service` whose log may explain that. A check is about the
+    `replicas` with these numbers of restarts, so a crash makes it start again.
+    """
+
+    action: Action
+    reason: str = ""
+    service: ServiceId | None = None
+    is_release_at_fault: bool = False
+    replicas: tuple[tuple[AllocationId, int], ...] = ()
+
+
+def next_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
+    """Return what to do for the update that has the turn."""
+    step = _step_of_phase(situation, update)
+    limit_s = _time_limit_s(update)
+    elapsed_s = (situation.now_ms - update.phase_at_ms) / 1000
+    is_late = elapsed_s > limit_s or (math.isfinite(limit_s) and is_in_future(update.phase_at_ms, situation.now_ms))
+    if step.action is Action.FAIL or not is_late:
+        return step
+
+    reason = f"after {format_duration(round(limit_s))}, {step.reason or 'the checks have not passed'}"
+    return Step(Action.FAIL, reason, step.service, blames_release(situation, update))
+
+
+def blames_release(situation: SchedulingContext, update: UpdateRecord) -> bool:
+    """Return whether a failure now counts against the release: that runs, and no node has had trouble since."""
+    if update.phase not in {UpdatePhase.REHEARSING, UpdatePhase.APPLYING}:
+        return False
+    places = situation.places
+    troubles = (*places.away.values(), *places.runtime_outages.values(), *situation.observed.stable_since.values())
+    return max((situation.leads_since_ms, *troubles)) <= update.phase_at_ms
+
+
+def patience_s(update: UpdateRecord) -> float:
+    """Return how long pages and tables may differ once all replicas are ready, as they do while a database starts."""
+    return max(30.0, update.downtime_s / 5)
+
+
+def downtime_problem(update: UpdateRecord, rehearsal_s: float) -> str:
+    """Return why a release that took this long must not be applied unasked; empty if it may."""
+    needed_s = 2 * rehearsal_s
+    if not update.has_data or needed_s <= update.downtime_s:
+        return ""
+    minutes = math.ceil(1.25 * needed_s / 60)  # the next rehearsal may be a little slower
+    return (
+        f"the release works, but took {rehearsal_s:.0f} s, and with time for an undo that exceeds the downtime of "
+        f"{format_duration(update.downtime_s)}; allow {minutes}m with `--downtime` or `updates.downtime`"
+    )
+
+
+def _time_limit_s(update: UpdateRecord) -> float:
+    """Return how long the present phase may take."""
+    if update.phase is UpdatePhase.UNDOING:
+        return math.inf  # the data may be damaged until it is back, so nothing else could be done
+    if update.phase is UpdatePhase.RETURNING:
+        return max(RETURN_S_MIN, update.downtime_s)
+    if update.phase is UpdatePhase.PREPARING:
+        return PREPARATION_S_MAX
+    if update.shut_at_ms is None:
+        return REHEARSAL_S_MAX
+
+    left_s = _APPLY_SHARE * update.downtime_s - (update.phase_at_ms - update.shut_at_ms) / 1000
+    return max(0.0, min(left_s, _SLACK_S + _SLOWDOWN_MAX * update.rehearsal_s))
+
+
+def _step_of_phase(situation: SchedulingContext, update: UpdateRecord) -> Step:
+    match update.phase:
+        case UpdatePhase.CONTROL:
+            return _control_step(situation, update)
+        case UpdatePhase.REHEARSING:
+            return _rehearsal_step(situation, update)
+        case UpdatePhase.PREPARING:
+            return _preparation_step(situation, update)
+        case UpdatePhase.SHUTTING:
+            return Step(Action.CONFIRM_GATE, "not every ingress has confirmed that clients wait")
+        case UpdatePhase.APPLYING | UpdatePhase.RETURNING:
+            return _once_healthy(situation, update, update.project, Action.CHECK_PRODUCTION)
+        case _:
+            return Step(Action.WAIT, "the data has not been kept")
+
+
+def _control_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
+    state = situation.state
+    for refusal in postgres_refusals(state, (revision.spec for revision in update.pending_revisions)):
+        return Step(Action.FAIL, refusal, is_release_at_fault=True)
+    if update.preview not in state.project_copies:
+        return Step(Action.START_PREVIEW, "the copy has not been made")
+    if problem := _preview_problem(situation, update):
+        return Step(Action.FAIL, problem)
+
+    step = _once_healthy(situation, update, update.preview, Action.RECORD_BASELINE)
+    return step._replace(reason=control_failure(step.reason)) if step.action is Action.FAIL else step
+
+
+def control_failure(problem: str) -> str:
+    """Explain a `problem` of the present release in the preview."""
+    return f"it cannot be rehearsed, because the present release fails on a copy without outgoing traffic: {problem}"
+
+
+def _rehearsal_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
+    if problem := _preview_problem(situation, update):
+        return Step(Action.FAIL, problem)
+    has_release = next_release(situation.state, update.preview) > 2  # the first is the control
+    if has_release:
+        return _once_healthy(situation, update, update.preview, Action.CHECK_PREVIEW)
+
+    for record in services_of(situation.state, update.preview):
+        if _is_running(situation, record):
+            return Step(Action.WAIT, f"{display_name(record.id)} has not stopped")
+    return Step(Action.UPDATE_PREVIEW, "the copy has not got the release")
+
+
+def _preview_problem(situation: SchedulingContext, update: UpdateRecord) -> str:
+    state = situation.state
+    preview = state.project_copies.get(update.preview)
+    if preview is None or not services_of(state, update.preview):
+        return "its copy was removed"
+    if has_failed(state, update.preview):
+        restore = state.restores.get(update.preview)
+        return f"the data could not be copied: {'' if restore is None else restore.failure}"
+
+    group = state.failover.get(update.project)
+    if preview.pool_node is not None and (group is None or group.owner != preview.pool_node):
+        return "the project has left the server that has its copy"
+    return ""
+
+
+def _preparation_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
+    state = situation.state
+    # Another project may have joined one of its networks during the rehearsal, for example.
+    if obstacles := lasting_obstacles(state, situation.observed.nodes, update.project):
+        return Step(Action.FAIL, "; ".join(obstacles))
+    if reason := disturbance(situation, update.project, "" if update.release is None else update.release.lock):
+        return Step(Action.WAIT, reason)
+
+    for record in state.service_table.of_projects(update.project):
+        if update.has_data and is_run(record.spec) and _is_running(situation, record):
+            return Step(Action.WAIT, f"{display_name(record.id)} is still running")
+    return Step(Action.FETCH_IMAGES, "the images have not been fetched")
+
+
+def _is_running(situation: SchedulingContext, record: ServiceRecord) -> bool:
+    return any(not is_terminal(situation.statuses.get(replica.id)) for replica in situation.allocations[record.id])
+
+
+def wanted_replicas(situation: SchedulingContext, service: ServiceId) -> list[Allocation]:
+    """Return the replicas of `service` that are meant to run."""
+    return [replica for replica in situation.allocations[service] if replica.desired is DesiredStatus.RUNNING]
+
+
+def _once_healthy(situation: SchedulingContext, update: UpdateRecord, project: ProjectName, check: Action) -> Step:
+    """Return `check` if all services of `project` are healthy, and otherwise wait or fail."""
+    services = [record for record in services_of(situation.state, project) if not record.is_stopped]
+    services.sort(key=lambda record: record.spec.deploy.before is None)  # a failed migration fails the others too
+    if update.phase is not UpdatePhase.RETURNING:  # the earlier release has no alternative, so it gets all its time
+        for record in services:
+            if failure := _failure_of(situation, update, record):
+                return Step(Action.FAIL, failure, record.id, blames_release(situation, update))
+
+    restarts = []
+    for record in services:
+        waiting = Step(Action.WAIT, f"{display_name(record.id)} is not healthy", record.id)
+        if record.rollout.state is not RolloutState.COMPLETED:
+            return waiting
+        for replica in wanted_replicas(situation, record.id):
+            status = situation.statuses.get(replica.id)
+            if status is None or not (is_ready(status) or status.phase is Phase.COMPLETED):
+                return waiting
+            restarts.append((replica.id, status.restarts))
+    return Step(check, replicas=tuple(restarts))
+
+
+def _failure_of(situation: SchedulingContext, update: UpdateRecord, record: ServiceRecord) -> str:
+    earlier = update.before.get(record.id)
+    is_changed = earlier is None or earlier.revision != record.current.revision
+    if record.rollout.state is RolloutState.FAILED or (is_changed and record.rollout.is_way_back):
+        return record.rollout.message or f"{display_name(record.id)} has failed"
+
+    # Without a health check, a replica that lasts a second has completed its rollout, and nothing else would fail it.
+    for replica in wanted_replicas(situation, record.id):
+        status = situation.statuses.get(replica.id)
+        is_new = replica.created_at_ms >= update.began_at_ms
+        if is_new and status is not None and status.phase is Phase.BACKOFF and status.restarts >= CRASH_LOOP_RESTARTS:
+            return f"{display_name(record.id)} keeps crashing: {status.reason}"
+    return ""

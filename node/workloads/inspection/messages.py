@@ -1,0 +1,61 @@
+"""The leader's requests of `Purpose.INSPECTION`. The response to each is an `Inspection`."""
+
+from typing import TypeAlias
+
+import msgspec
+
+from orca.model.ids import AllocationId, LogIndex, ProjectName
+from orca.model.updates.findings import Findings
+
+
+class Page(msgspec.Struct, frozen=True, kw_only=True):
+    """A GET request, as the ingress would send it to `port` of a replica. `address` names the page for users."""
+
+    address: str
+    port: int
+    host: str
+    path: str
+    scheme: str = "http"
+    prefix: str | None = "/"
+    """A redirect to a path with this prefix reaches the same replica unchanged. None if the route rewrites paths."""
+
+
+class _Request(msgspec.Struct, frozen=True, kw_only=True):
+    project: ProjectName
+    after: LogIndex = LogIndex(0)
+
+
+class FetchPages(_Request, frozen=True, kw_only=True, tag="pages"):
+    """Asks how a replica responds to `pages`."""
+
+    allocation: AllocationId
+    pages: tuple[Page, ...]
+
+
+class ReadDatabases(_Request, frozen=True, kw_only=True, tag="databases"):
+    """Asks for the servers in a replica, or else for the SQLite files in the pool. It also `verifies` their data."""
+
+    allocation: AllocationId | None = None
+    verifies: bool = False
+
+
+class ReadLog(_Request, frozen=True, kw_only=True, tag="log"):
+    """Asks for the last lines of a replica."""
+
+    allocation: AllocationId
+
+
+class Prepare(_Request, frozen=True, kw_only=True, tag="prepare"):
+    """Fetches the images of the release. If it `needs_room`, a copy of the local replicas must fit into memory."""
+
+    needs_room: bool = False
+
+
+class Inspection(msgspec.Struct, frozen=True, kw_only=True):
+    """The response to any request."""
+
+    findings: Findings = Findings()
+    lines: tuple[str, ...] = ()
+
+
+Request: TypeAlias = FetchPages | ReadDatabases | ReadLog | Prepare
