@@ -3,8 +3,6 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, get_args
 
-from consensus.state.commands.updates import UpdateCommand
-from consensus.state.handlers.updates import apply_update, settle_updates
 from consensus.state.cluster import (
     REQUEST_CHANGES_KEPT,
     REQUESTS_KEPT,
@@ -51,6 +49,7 @@ from consensus.state.commands.public_address import PublicAddressCommand
 from consensus.state.commands.restores import RestoreCommand
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
 from consensus.state.commands.sso import SsoCommand
+from consensus.state.commands.updates import UpdateCommand
 from consensus.state.drill import confine
 from consensus.state.handlers.acme_orders import apply_order
 from consensus.state.handlers.alerts import apply_alert
@@ -91,6 +90,7 @@ from consensus.state.handlers.shared_domains import apply_domain, check_claims
 from consensus.state.handlers.spec_credentials import add_credential_key, encrypt_revisions
 from consensus.state.handlers.sso import apply_sso
 from consensus.state.handlers.tokens import apply_token
+from consensus.state.handlers.updates import apply_update, settle_updates
 from consensus.state.handlers.volume_cleanup import apply_cleanup
 from consensus.state.handlers.volume_moves import apply_move
 from consensus.state.handlers.volume_standbys import apply_standby

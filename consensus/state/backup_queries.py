@@ -2,11 +2,11 @@
 
 import msgspec
 
-from consensus.state.update_queries import is_shut
 from consensus.state.cluster import ClusterState
 from consensus.state.replicated_data.lookup import failover_group_of, group_of_volumes
 from consensus.state.repository_records import Verification
 from consensus.state.restore_records import ProjectRestore
+from consensus.state.update_queries import is_shut
 from consensus.state.volume_records import VolumeRecord
 from orca.model.ids import NodeId, ProjectName, ServiceId, split_service_id
 from orca.model.restore import RESTORE_STEPS, RestorePhase, VolumeSource

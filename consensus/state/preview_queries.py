@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from orca.model.updates.progress import UpdatePhase
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.previews import PreviewEntry
@@ -16,6 +15,7 @@ from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId, display_name
 from orca.model.preview import Allowance
 from orca.model.registry_credentials import LOGIN_PREFIX
 from orca.model.spec import ServiceSpec
+from orca.model.updates.progress import UpdatePhase
 
 
 def is_withheld(state: ClusterState, project: str, allowance: Allowance) -> bool:

@@ -1,9 +1,10 @@
 """Queries about updates."""
 
-from orca.model.updates.progress import UpdatePhase
 from consensus.state.cluster import ClusterState
+from consensus.state.restore_records import ProjectRestore
 from consensus.state.update_records import UpdateRecord
 from orca.model.ids import ProjectName
+from orca.model.updates.progress import UpdatePhase
 
 
 def running_update(state: ClusterState, project: ProjectName) -> UpdateRecord | None:
@@ -15,6 +16,12 @@ def running_update(state: ClusterState, project: ProjectName) -> UpdateRecord | 
 def running_updates(state: ClusterState) -> list[UpdateRecord]:
     """Return the updates that have not ended. The first one has the turn, and the others wait."""
     return [update for update in state.updates.values() if not update.phase.has_ended]
+
+
+def checkpoint_of(state: ClusterState, update: UpdateRecord) -> ProjectRestore | None:
+    """Return the restore that keeps the data for `update`, if that has begun and is the project's latest."""
+    restore = state.restores.get(update.project)
+    return restore if restore is not None and restore.is_checkpoint and restore.id == update.id else None
 
 
 def is_shut(state: ClusterState, project: ProjectName) -> bool:

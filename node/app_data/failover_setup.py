@@ -1,9 +1,8 @@
 """Assemble the components that run this node's pool, with its history and its replication."""
 
 from collections.abc import Awaitable, Callable
-
 from pathlib import Path
-from orca.errors import NotAvailableError
+
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.history.rpc import FindSnapshot, history_rpc
 from node.app_data.pool.context import PoolContext
@@ -18,6 +17,7 @@ from node.cluster.setup import ClusterServices
 from node.core.wakeup import Wakeup
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
+from orca.errors import NotAvailableError
 from orca.model.event import VolumeSize
 from orca.model.failover import WriteHold
 

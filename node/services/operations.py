@@ -9,10 +9,6 @@ from pathlib import Path
 import msgspec
 import trio
 
-from node.services.updates.beginning import automatic_update_conflict, begin_command, check_rehearsal
-from node.services.updates.postgres_images import postgres_warnings
-from node.services.updates.progress import update_view
-from orca.model.updates.progress import RehearsalRequest
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.failover.port_gaps import gaps_on_nodes
 from consensus.scheduler.forecast import Forecast, copy_inputs
@@ -87,6 +83,9 @@ from node.services.spec_adaptation import (
     with_held_calls,
     with_relayed_ports,
 )
+from node.services.updates.beginning import automatic_update_conflict, begin_command, check_rehearsal
+from node.services.updates.postgres_images import postgres_warnings
+from node.services.updates.progress import update_view
 from node.store.blobs import BlobStore
 from node.workloads.images.deploy_pinning import CLUSTER, Deployer
 from node.workloads.images.setup import ImageService
@@ -131,6 +130,7 @@ from orca.model.removal import RemovalRequest
 from orca.model.roles_and_ca_states import Author
 from orca.model.route_view import MaintenanceRequest
 from orca.model.spec import ServiceSpec, blobs_of
+from orca.model.updates.progress import RehearsalRequest
 
 REPLICAS_MAX = 10_000
 CheckPorts = Callable[[Sequence[ServiceSpec]], Awaitable[dict[NodeId, list[ClosedPort]]]]

@@ -27,6 +27,7 @@ from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
 from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
+from node.services.endpoints.update_progress import UpdateProgressEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.git.push_receiver import PushReceiver, ServeAs
@@ -42,6 +43,9 @@ from node.services.queries import ServiceQueries
 from node.services.quotas import Quotas
 from node.services.restores.operations import RestoreOperations
 from node.services.restores.prerequisites import Prerequisites
+from node.services.updates.checks import Checks
+from node.services.updates.driver import UpdateDriver
+from node.services.updates.rehearsal import Rehearsal
 from node.workloads.setup import Workloads
 from orca.model.core_api_view import NodeView
 from orca.model.ids import ProjectName
@@ -71,7 +75,6 @@ class Services:
         sources: SourceFinder,
     ) -> None:
         self._apply_routes = apply_routes
-        self._confirm_shut = confirm_shut
         self._context, self._cluster = context, cluster
         self._registries, self._egress = workloads.registries, workloads.egress
         self._losses = LossPredictor(context, cluster, workloads.images.peers)
@@ -103,22 +106,8 @@ class Services:
             node_claims=claims_of(context.config, self._egress),
         )
         self._restores = self._build_restores(workloads, sources)
-        self._pushes = PushReceiver(
-            context.data_path / "git",
-            context.ids,
-            serve_as,
-            self.operations.begin_deploy,
-            pack_bytes_max=context.config.api.push_bytes_max,
-        )
-        self.webhook_listener = WebhookListener(
-            replica,
-            clock,
-            context.ids,
-            self._pushes,
-            value=cluster.secrets.values.of_own,
-            record=context.record,
-            egress=self._egress,
-        )
+        self._updates = self._build_updates(workloads, confirm_shut)
+        self._build_git(serve_as)
         self._previews = PreviewController(cluster.proposer, context.ids, replica.situation, lambda: replica.is_leader)
         self.scale_from_zero = ServiceWaker(replica, clock)
         self._autoscaler = Autoscaler(
@@ -139,6 +128,39 @@ class Services:
                 fetch_blobs=cluster.blob_sharing.ensure,
                 missing_paths=workloads.storage.missing_paths,
             ),
+        )
+
+    def _build_updates(
+        self, workloads: Workloads, confirm_shut: Callable[[ProjectName], Awaitable[None]]
+    ) -> UpdateDriver:
+        cluster = self._cluster
+        return UpdateDriver(
+            replica=cluster.replica,
+            proposer=cluster.proposer,
+            changed=cluster.changes.decided,
+            checks=Checks(cluster.replica, workloads.inspector.rpc),
+            rehearsal=Rehearsal(self.operations, cluster.secrets),
+            confirm_shut=confirm_shut,
+            confirm=workloads.failover.confirm,
+        )
+
+    def _build_git(self, serve_as: ServeAs) -> None:
+        context = self._context
+        self._pushes = PushReceiver(
+            context.data_path / "git",
+            context.ids,
+            serve_as,
+            self.operations.begin_deploy,
+            pack_bytes_max=context.config.api.push_bytes_max,
+        )
+        self.webhook_listener = WebhookListener(
+            self._cluster.replica,
+            context.clock,
+            context.ids,
+            self._pushes,
+            value=self._cluster.secrets.values.of_own,
+            record=context.record,
+            egress=self._egress,
         )
 
     def _build_job_triggers(self, monitoring: Monitoring, retention: NewRetention) -> None:
@@ -170,6 +192,7 @@ class Services:
                 ReadinessEndpoints(self.queries, observed, membership, reader, self._apply_routes),
                 NodeLossEndpoints(self._losses.predict),
                 RestoreEndpoints(self._restores, repository_reader),
+                UpdateProgressEndpoints(lambda: proposer.state),
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),
@@ -180,6 +203,7 @@ class Services:
             early_tasks={"cron": self._cron.run},
             tasks={
                 "event-triggered jobs": self._event_jobs.run,
+                "updates": self._updates.run,
                 "copies": self._previews.run,
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,

@@ -6,7 +6,6 @@ from typing import assert_never
 
 import msgspec
 
-from node.workloads.health.probe_selection import during_update
 from consensus.scheduler.reconciliation.rollout_pacing import needs_probation
 from consensus.scheduler.run_overlap import usual_run_of
 from consensus.state.cluster import ClusterState
@@ -32,7 +31,7 @@ from node.workloads.finished_job_disk_writer import JobJournal
 from node.workloads.health.machine import HealthTransition
 from node.workloads.health.probation import Probation
 from node.workloads.health.probe_runner import HealthDriver, exec_through
-from node.workloads.health.probe_selection import ProbeSet, probes_of, with_port_gate
+from node.workloads.health.probe_selection import ProbeSet, during_update, probes_of, with_port_gate
 from node.workloads.log_archive.recorder import LogRecorder
 from node.workloads.member_readiness import ReadinessGate
 from node.workloads.reconciler.driver import ReconcilerDriver

@@ -5,7 +5,6 @@ from functools import cached_property, partial
 
 import trio
 
-from node.workloads.inspection.inspector import Inspector
 from node.api.routing import routes_of
 from node.app_data.backups.restore_locks import RestoreLocks
 from node.app_data.endpoints.compose_projects import ComposeProjectEndpoints
@@ -35,6 +34,7 @@ from node.workloads.endpoints.port_forward import ConnectPort, PortForwardEndpoi
 from node.workloads.endpoints.registries import RegistryEndpoints
 from node.workloads.host_disks import watch_host_disks
 from node.workloads.images.setup import ImageService
+from node.workloads.inspection.inspector import Inspector
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.log_archive.local_search import LocalSearch
 from node.workloads.log_archive.recorder import LogRecorder

@@ -2,7 +2,6 @@
 
 import msgspec
 
-from orca.model.updates.progress import UpdateView
 from orca.client import NodeClient
 from orca.commands.progress import Accepted, Report
 from orca.commands.rollout_tracker import Goal
@@ -10,6 +9,7 @@ from orca.commands.rollout_waiter import WaitOutcome, wait_for
 from orca.model.core_api_view import ServiceChange
 from orca.model.failover_view import FailoverView
 from orca.model.preview import CopyView
+from orca.model.updates.progress import UpdateView
 
 
 class ChangeOutcome(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,9 +8,6 @@ from typing import Final
 import msgspec
 import trio
 
-from orca.commands.rollout_waiter import WaitOutcome
-from orca.commands.update_waiter import wait_for_update
-from orca.model.updates.progress import RehearsalRequest
 from orca.client import NodeClient
 from orca.commands.build_context import build_chunks
 from orca.commands.build_requests import in_build_order, request_of
@@ -20,7 +17,9 @@ from orca.commands.preview_waiter import wait_for_previews
 from orca.commands.progress import BlobUploaded, BuildLine, BuildStarted, Report, SpecWarning
 from orca.commands.protection_waiter import wait_for_protection
 from orca.commands.rollout_tracker import goals_of
+from orca.commands.rollout_waiter import WaitOutcome
 from orca.commands.undone_release import Confirm, deploy_risks
+from orca.commands.update_waiter import wait_for_update
 from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError, Problem, UnsupportedMediaTypeError
 from orca.model.build import BuildOptions, BuildSpec
 from orca.model.core_api_view import ChangeReply, DeployRequest, ImageBuild
@@ -29,6 +28,7 @@ from orca.model.image_reference import parse_reference
 from orca.model.preview import CopyRequest
 from orca.model.registry_credentials import RegistryCredentials
 from orca.model.spec import MountSpec, ServiceSpec
+from orca.model.updates.progress import RehearsalRequest
 
 BUILD_LINES_KEPT: Final = 15
 

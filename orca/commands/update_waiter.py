@@ -11,11 +11,10 @@ from orca.commands.progress import Notice, Report
 from orca.commands.restore_waiter import NODE_AWAY_S
 from orca.errors import (
     ConflictError,
-    DeadlineExceededError,
+    DeployFailedError,
     NodeUnreachableError,
     NotAvailableError,
     NotFoundError,
-    RolloutFailedError,
 )
 from orca.model.updates.progress import UpdatePhase, UpdateView
 
@@ -36,9 +35,9 @@ async def wait_for_update(
             update = latest
 
     if update.ended_at_ms is None:
-        raise DeadlineExceededError(f"the update of {update.project} has not ended yet", hint=_GOES_ON)
+        raise DeployFailedError(f"the update of {update.project} has not ended yet", hint=_GOES_ON)
     if update.phase is not UpdatePhase.DONE:
-        raise RolloutFailedError(f"{update.project}: {update.text}")
+        raise DeployFailedError(f"{update.project}: {update.text}")
     return update
 
 

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from consensus.state.update_queries import is_shut
 from consensus.failover.ownership import (
     Evidence,
     advance,
@@ -41,6 +40,7 @@ from consensus.state.failover_records import FailoverGroup, FailoverPhase, Volum
 from consensus.state.restore_records import ProjectRestore
 from consensus.state.returning_volumes import earlier_specs, may_return_to_pool, returning_volume
 from consensus.state.transfer_queries import barred_nodes
+from consensus.state.update_queries import is_shut
 from consensus.state.volume_groups import allocations_using
 from consensus.state.witnesses import relies_on_witness
 from orca.clock_rng_ids import IdSource

@@ -4,7 +4,6 @@ from typing import Final
 
 import msgspec
 
-from consensus.state.update_queries import is_timed_by_update
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.placement.feasible import Blocker
 from consensus.scheduler.reconciliation.allocation_health import has_finished, healthy_after_ms
@@ -16,6 +15,7 @@ from consensus.state.cluster import ServiceRecord
 from consensus.state.commands import RolloutUpdate
 from consensus.state.handlers.deploy_jobs import BEFORE, is_job_awaited, job_id
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.update_queries import is_timed_by_update
 from orca.model.allocation import AllocationStatus, DesiredStatus, Health, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import display_name

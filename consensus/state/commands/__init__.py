@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
-from consensus.state.commands.updates import UpdateCommand
 from consensus.state.commands import base
 from consensus.state.commands.acme_orders import (
     ClaimOrder,
@@ -132,6 +131,7 @@ from consensus.state.commands.services_and_plans import (
 from consensus.state.commands.shared_domains import DomainCommand, ShareDomain, UnshareDomain
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptRevisions
 from consensus.state.commands.sso import SsoCommand
+from consensus.state.commands.updates import UpdateCommand
 from consensus.state.commands.volume_transfers import CleanupCommand, MoveCommand, StandbyCommand
 from consensus.state.commands.volumes import (
     AcceptEmptyVolumes,

@@ -27,13 +27,17 @@ class BeginUpdate(Change, frozen=True, kw_only=True, tag="begin_update"):
 
 
 class ReportUpdate(SystemCommand, frozen=True, kw_only=True, tag="report_update"):
-    """The work of `phase` is done, or has ended in a `failure`. The other fields are those of `UpdateRecord`."""
+    """The work of `phase` is done, or has ended in a `failure`. The other fields are those of `UpdateRecord`.
+
+    While the data is being kept, it either `stops` more services, or reports that all have stopped.
+    """
 
     since: ClassVar[int] = 6
 
     project: ProjectName
     update: str
     phase: UpdatePhase
+    stops: tuple[ServiceId, ...] = ()
     baseline: Findings | None = None
     rehearsal: str = ""
     rehearsal_s: float = 0.0

@@ -11,9 +11,8 @@ from msgspec.structs import replace
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.base import Change
-from consensus.state.handlers.restores import present_goal, restore_conflict, stop_project
+from consensus.state.handlers.restores import restore_conflict, stop_project
 from consensus.state.handlers.results_and_validation import CommandRejected
-from consensus.state.releases import services_of
 from consensus.state.restore_records import ProjectRestore, ReplacedData, ServiceGoal
 from consensus.state.volume_groups import outermost
 from orca.model.ids import ProjectName, ServiceId
@@ -21,8 +20,10 @@ from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 from orca.model.units import WallMs
 
 
-def begin_checkpoint(state: ClusterState, project: ProjectName, change: Change) -> None:
-    """Stop the project, and have its owner keep all volumes of its pool. Raises CommandRejected."""
+def begin_checkpoint(
+    state: ClusterState, project: ProjectName, goals: Mapping[ServiceId, ServiceGoal], change: Change
+) -> None:
+    """Have the owner keep all volumes of the pool, and then give the services `goals`. Raises CommandRejected."""
     group = state.failover.get(project)
     if group is None or not group.volumes or running_restore(state, project) is not None:
         raise CommandRejected("conflict", f"the data of {project} has left its pool, or is being restored")
@@ -33,7 +34,6 @@ def begin_checkpoint(state: ClusterState, project: ProjectName, change: Change) 
         VolumeSource(volume=volume.id, origin=volume.id, kind=SourceKind.SNAPSHOT, at_ms=change.at_ms, group=group.id)
         for volume in outermost(group.volumes)
     )
-    before = {record.id: present_goal(state, record) for record in services_of(state, project)}
     earlier = state.restores.get(project)
     stop_project(state, project, change.at_ms)
     state.restores[project] = ProjectRestore(
@@ -42,7 +42,7 @@ def begin_checkpoint(state: ClusterState, project: ProjectName, change: Change) 
         began_at_ms=change.at_ms,
         actor=change.actor,
         sources=sources,
-        before=before,
+        before=dict(goals),
         replaced=() if earlier is None else earlier.replaced,
         is_checkpoint=True,
     )

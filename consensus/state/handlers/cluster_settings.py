@@ -5,7 +5,6 @@ from typing import Final, assert_never
 import msgspec
 from msgspec import UNSET
 
-from consensus.state.handlers.updates import abandon_updates
 from consensus.state.approvals import adopt_approvals
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import BeginEpoch, ChangeSettings, ClusterCommand, RaiseSchema
@@ -18,6 +17,7 @@ from consensus.state.handlers.results_and_validation import (
     touch,
     touch_plans,
 )
+from consensus.state.handlers.updates import abandon_updates
 from consensus.state.handlers.volumes import adopt_volumes
 from consensus.state.host_ties import adopt_homes
 from consensus.state.schema import explain_lag

@@ -1,11 +1,9 @@
 """Keep other commands from changing a project while it is being restored or updated."""
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
-from consensus.state.commands.restores import RestoreProject
-from consensus.state.commands.updates import BeginUpdate
-from consensus.state.commands.volume_transfers import RemoveVolume
-from consensus.state.update_queries import running_update
 from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import (
@@ -18,12 +16,18 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
+from consensus.state.commands.restores import RestoreProject
 from consensus.state.commands.services_and_plans import RemoveServices, RollbackProject
+from consensus.state.commands.updates import BeginUpdate
+from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.former_services import former_services_of
 from consensus.state.handlers.results_and_validation import CommandRejected
 from consensus.state.releases import services_of
+from consensus.state.update_queries import running_update, running_updates
+from orca.model.held_calls import network_members
 from orca.model.ids import ProjectName
 from orca.model.job_derivation import is_run
+from orca.model.spec import ServiceSpec
 
 
 def check_not_restoring(state: ClusterState, command: Command) -> None:
@@ -50,7 +54,21 @@ def check_not_updating(state: ClusterState, command: Command) -> None:
     for project in projects:
         update = running_update(state, project)
         if update is not None and update.phase.affects_production:
-            raise CommandRejected("conflict", f"{project} is being updated; try again once `orca updates` shows the end")
+            raise CommandRejected(
+                "conflict", f"{project} is being updated; try again once `orca updates` shows the end"
+            )
+    if isinstance(command, PutServices):
+        _check_no_new_callers(state, [entry.spec for entry in command.entries])
+
+
+def _check_no_new_callers(state: ClusterState, specs: Sequence[ServiceSpec]) -> None:
+    """Calls on a shared network pass no gate, so their writes could be undone."""
+    for update in running_updates(state):
+        if update.is_shut:
+            revisions = [*update.pending_revisions, *(record.current for record in services_of(state, update.project))]
+            networks = network_members(revision.spec for revision in revisions)
+            for network in sorted(networks.keys() & network_members(specs).keys()):
+                raise CommandRejected("conflict", f"a project on network {network} is being updated; try again later")
 
 
 def settle_restores(state: ClusterState, command: Command) -> None:

@@ -132,7 +132,7 @@ def _begin(state: ClusterState, at: StateRevision, command: RestoreProject) -> N
     if earlier is not None and is_on_mixture:
         before, replaced = earlier.before, _replaced_by(earlier, earlier.before)
     else:
-        before = {record.id: present_goal(state, record) for record in services_of(state, project)}
+        before = {record.id: _present_goal(state, record) for record in services_of(state, project)}
         replaced = () if earlier is None else earlier.replaced
     replaced = tuple(data for data in replaced if command.earliest_ms < data.until_ms)
     if len(replaced) >= REPLACED_MAX:
@@ -181,7 +181,7 @@ def _check_request(state: ClusterState, command: RestoreProject) -> None:
             raise CommandRejected("conflict", f"volume {source.volume} has left the pool that has its snapshots")
 
 
-def present_goal(state: ClusterState, record: ServiceRecord) -> ServiceGoal:
+def _present_goal(state: ClusterState, record: ServiceRecord) -> ServiceGoal:
     """Return the goal that keeps a service as it is.
 
     A revision that has failed, or still waits for a migration, must not start in place of the one that serves.

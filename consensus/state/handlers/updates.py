@@ -7,11 +7,11 @@ The data is kept and put back by a restore of the project, its *checkpoint*. The
 completes the checkpoint, so that nothing runs between the two.
 """
 
+from collections.abc import Collection
 from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState, Outcome
 from consensus.state.commands import PutServices
 from consensus.state.commands.base import Change
@@ -25,6 +25,7 @@ from consensus.state.handlers.project_limits import check_limits
 from consensus.state.handlers.restore_goals import revisions_for_goals
 from consensus.state.handlers.restores import FAILURE_MAX, apply_restore, stop_project
 from consensus.state.handlers.results_and_validation import NOTHING, CommandRejected, HandlerResult, touch_plans
+from consensus.state.handlers.revisions import set_stopped
 from consensus.state.handlers.rollbacks import restore_revision
 from consensus.state.handlers.service_removal import remove_service
 from consensus.state.handlers.services import apply_service
@@ -34,7 +35,7 @@ from consensus.state.preview_queries import is_in_use
 from consensus.state.releases import services_of
 from consensus.state.restore_records import ServiceGoal
 from consensus.state.traffic_claims import granted_projects
-from consensus.state.update_queries import is_rehearsal, running_update, running_updates
+from consensus.state.update_queries import checkpoint_of, is_rehearsal, running_update, running_updates
 from consensus.state.update_records import UpdateRecord
 from orca.model.ids import LogIndex, ProjectName, RequestId, ServiceId, StateRevision
 from orca.model.restore import RestorePhase
@@ -95,6 +96,11 @@ def _begin(state: ClusterState, at: StateRevision, command: BeginUpdate) -> None
         raise CommandRejected("invalid_request", "an update changes exactly one project, which is deployed already")
     if named_source(command.preview) != project or is_in_use(state, command.preview):
         raise CommandRejected("conflict", "the rehearsal needs an unused name among the project's previews")
+
+    # A caller may use a request ID again once it is forgotten. The earlier checkpoint must not pass for this one's.
+    restore = state.restores.get(project)
+    if restore is not None and restore.id == command.request_id:
+        raise CommandRejected("conflict", "an earlier update had this request ID; use a new one")
 
     ticket = release.ticket or at
     earlier = running_update(state, project)
@@ -163,7 +169,9 @@ class _Transition:
             case UpdatePhase.PREPARING:
                 self._deploy()
             case UpdatePhase.SHUTTING:
-                self._keep_data()
+                self._enter(UpdatePhase.KEEPING)
+            case UpdatePhase.KEEPING if checkpoint_of(self._state, self._update) is None:
+                self._keep_data(report.stops)
             case UpdatePhase.APPLYING:
                 self._open()
             case UpdatePhase.RETURNING:
@@ -223,18 +231,25 @@ class _Transition:
         group = self._state.failover.get(self._project)
         return "" if group is None else f"{group.id}/{group.epoch}"
 
-    def _keep_data(self) -> None:
+    def _keep_data(self, stops: Collection[ServiceId]) -> None:
+        state = self._state
+        touch_plans(state, self._at)
+        for record in state.service_table.of_projects(self._project):
+            if record.id in stops and not record.is_stopped:
+                set_stopped(state, record.id, self._at_ms, is_stopped=True)
+        if stops:
+            return
+
         try:
-            begin_checkpoint(self._state, self._project, self._change)
+            begin_checkpoint(state, self._project, self._update.before, self._change)
         except CommandRejected as refusal:
             self.fail(refusal.message)
-            return
-        self._enter(UpdatePhase.KEEPING)
 
     def _follow_checkpoint(self) -> None:
-        restore = self._state.restores.get(self._project)
-        if restore is None or restore.id != self._update.id:
-            self.abandon("a restore has taken its place")
+        restore = checkpoint_of(self._state, self._update)
+        if restore is None:
+            if self._update.phase is UpdatePhase.UNDOING:
+                self.abandon("a restore has taken its place")
         elif not restore.phase.has_ended:
             return
         elif self._update.phase is UpdatePhase.UNDOING:
@@ -250,8 +265,12 @@ class _Transition:
             self.fail(f"the data could not be kept: {restore.failure}")
 
     def _cancel_checkpoint(self) -> None:
-        restore = running_restore(self._state, self._project)
-        if restore is not None and restore.id == self._update.id:
+        restore = checkpoint_of(self._state, self._update)
+        if restore is None and self._update.phase is UpdatePhase.KEEPING:
+            for record in services_of(self._state, self._project):
+                if record.is_stopped and self._update.before[record.id].is_running:
+                    set_stopped(self._state, record.id, self._at_ms, is_stopped=False)
+        elif restore is not None and not restore.phase.has_ended:
             cancel = CancelRestore(
                 request_id=self._change.request_id,
                 at_ms=self._at_ms,

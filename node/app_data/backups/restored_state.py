@@ -6,7 +6,6 @@ from typing import Any, Final
 import msgspec
 from cryptography import x509
 
-from consensus.state.handlers.updates import abandon_updates
 from consensus.raft import epoch_number, next_epoch
 from consensus.scheduler.job_results import recorded_results
 from consensus.state.apply import apply
@@ -34,6 +33,7 @@ from consensus.state.drill import is_remote, isolated, way_out
 from consensus.state.handlers.postgres import dissolve_group
 from consensus.state.handlers.restores import abandon_restores
 from consensus.state.handlers.revisions import deadline_of
+from consensus.state.handlers.updates import abandon_updates
 from consensus.state.handlers.volumes import adopt_volumes
 from consensus.state.repository_records import RepositoryRecord
 from consensus.state.snapshot import decode_snapshot

@@ -7,9 +7,9 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from consensus.state.update_queries import is_shut
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.update_queries import is_shut
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
 from node.app_data.pool.context import PoolContext

@@ -9,6 +9,7 @@ import structlog
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.spec_credentials import KEY_PREFIX
 from consensus.state.secret_pins import allocation_pins
+from consensus.state.update_queries import rehearsed_project
 from node.cluster.secrets.resolver import SecretFetcher, SecretValues
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -90,7 +91,11 @@ def _may_use_login(state: ClusterState, peer: NodeId, secret: SecretId) -> bool:
         for one in state.allocation_table.of_node(peer).values()
         if one.desired is DesiredStatus.RUNNING
     )
-    needed = ((parse_reference(image_of(spec)).registry, spec.project) for spec in own if image_of(spec))
+    needed = (
+        (parse_reference(image_of(spec)).registry, rehearsed_project(state, spec.project))
+        for spec in own
+        if image_of(spec)
+    )
     return login[1] is None or any(login == one for one in needed)
 
 

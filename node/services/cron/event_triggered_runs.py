@@ -6,9 +6,9 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.update_queries import is_shut
 from consensus.driver import ReplicaDriver
 from consensus.state.cluster import ServiceRecord
+from consensus.state.update_queries import is_shut
 from node.core.wakeup import Wakeup
 from node.monitoring.event_feed import EventFeed
 from node.services.cron.event_trigger_queue import EventQueue, next_run

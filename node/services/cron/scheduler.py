@@ -7,9 +7,9 @@ from typing import Final
 import structlog
 import trio
 
-from consensus.state.update_queries import is_shut
 from consensus.driver import ReplicaDriver
 from consensus.scheduler.run_overlap import active_runs
+from consensus.state.update_queries import is_shut
 from node.core.wakeup import Wakeup
 from node.services.cron.run_proposals import RunProposer
 from node.services.cron.schedule_policy import Statuses, decide, orphans, scheduled, timed_out_runs, wakes_at_ms

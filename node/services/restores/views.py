@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from orca.backup_times import format_time
 from consensus.state.cluster import ClusterState
 from consensus.state.releases import next_release
 from consensus.state.restore_records import ReplacedData
 from node.app_data.pool.history_record import History
+from orca.backup_times import format_time
 from orca.model.failover import SnapshotId
 from orca.model.ids import ProjectName
 from orca.model.restore import RestorePoint, RestoreReply, RestoreStatus, VolumeSource

@@ -47,7 +47,9 @@ class Checks:
             pages = tuple(page for page in pages_of(spec, specs, update.check) if page.address not in silent)
             replica = self._ready_replica(project, spec)
             if pages and replica is not None and (spec.routes or spec.name not in servers):
-                response = await self._ask(replica.node, FetchPages(project=project, allocation=replica.id, pages=pages))
+                response = await self._ask(
+                    replica.node, FetchPages(project=project, allocation=replica.id, pages=pages)
+                )
                 findings |= response.findings.pages
         return Findings(pages=findings, databases=databases)
 

@@ -24,7 +24,7 @@ from node.services.updates.checks import Checks
 from node.services.updates.policy import Action, Step
 from node.services.updates.postgres_images import failed_server_advice
 from node.services.updates.rehearsal import Rehearsal
-from orca.errors import InvalidRequestError, InvalidSpecError, OrcaError
+from orca.errors import InvalidRequestError, OrcaError, QuotaExceededError
 from orca.model.failover import WriteHold
 from orca.model.ids import ProjectName
 from orca.model.spec import ServiceSpec
@@ -91,7 +91,7 @@ class UpdateDriver:
             except OrcaError as error:
                 _log.info("a step of an update failed", project=update.project, reason=error.message)
                 give_up_at = min(give_up_at, trio.current_time() + ERRORS_S_MAX)
-                is_final = isinstance(error, InvalidRequestError | InvalidSpecError)
+                is_final = isinstance(error, InvalidRequestError | QuotaExceededError)
                 # While the gate shuts, the earlier release still runs, so its clients need not wait for a retry.
                 if is_final or step.action is Action.CONFIRM_GATE or trio.current_time() > give_up_at:
                     details = (problem.message for problem in error.problems)
@@ -116,6 +116,8 @@ class UpdateDriver:
                 await self._report(update)
             case Action.CONFIRM_GATE:
                 await self._confirm_gate(update)
+            case Action.STOP_SERVICES | Action.KEEP_DATA:
+                await self._report(update, stops=step.stops)
             case Action.CHECK_PRODUCTION:
                 await self._check_production(update)
 

@@ -14,7 +14,7 @@ from consensus.state.handlers.deploy_locks import lock_conflict
 from consensus.state.releases import services_of
 from consensus.state.update_queries import running_updates
 from consensus.state.volume_queries import slots_of
-from consensus.state.witnesses import is_witness
+from consensus.state.witnesses import witnesses
 from node.services.updates.ways_in import gate_obstacles
 from orca.model.connectivity import aliases_in, host_names, replica_names
 from orca.model.core_api_view import RolloutState
@@ -126,7 +126,7 @@ def disturbance(situation: SchedulingContext, project: ProjectName, lock: str = 
 
 def _pool_disturbance(situation: SchedulingContext, project: ProjectName) -> str:
     state = situation.state
-    unreachable = [node for node in state.nodes if node not in situation.places.sites and not is_witness(state, node)]
+    unreachable = sorted(state.nodes.keys() - {*situation.places.sites, *witnesses(state)})
     if unreachable:
         return f"every server must make clients wait, but Orca cannot reach {node_names(state, unreachable)}"
 

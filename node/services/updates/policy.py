@@ -10,6 +10,7 @@ from consensus.scheduler.reconciliation.rollout_progress import CRASH_LOOP_RESTA
 from consensus.state.preview_queries import has_failed
 from consensus.state.records import ServiceRecord
 from consensus.state.releases import next_release, services_of
+from consensus.state.update_queries import checkpoint_of
 from consensus.state.update_records import UpdateRecord
 from node.services.updates.obstacles import disturbance, lasting_obstacles
 from node.services.updates.postgres_images import postgres_refusals
@@ -41,6 +42,8 @@ class Action(enum.Enum):
     CHECK_PREVIEW = enum.auto()
     FETCH_IMAGES = enum.auto()
     CONFIRM_GATE = enum.auto()
+    STOP_SERVICES = enum.auto()
+    KEEP_DATA = enum.auto()
     CHECK_PRODUCTION = enum.auto()
 
 
@@ -56,6 +59,7 @@ class Step(NamedTuple):
     service: ServiceId | None = None
     is_release_at_fault: bool = False
     replicas: tuple[tuple[AllocationId, int], ...] = ()
+    stops: tuple[ServiceId, ...] = ()
 
 
 def next_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
@@ -118,10 +122,10 @@ def _step_of_phase(situation: SchedulingContext, update: UpdateRecord) -> Step:
             return _control_step(situation, update)
         case UpdatePhase.REHEARSING:
             return _rehearsal_step(situation, update)
-        case UpdatePhase.PREPARING:
+        case UpdatePhase.PREPARING | UpdatePhase.SHUTTING:
             return _preparation_step(situation, update)
-        case UpdatePhase.SHUTTING:
-            return Step(Action.CONFIRM_GATE, "not every ingress has confirmed that clients wait")
+        case UpdatePhase.KEEPING if checkpoint_of(situation.state, update) is None:
+            return _stopping_step(situation, update)
         case UpdatePhase.APPLYING | UpdatePhase.RETURNING:
             return _once_healthy(situation, update, update.project, Action.CHECK_PRODUCTION)
         case _:
@@ -179,6 +183,8 @@ def _preparation_step(situation: SchedulingContext, update: UpdateRecord) -> Ste
     # Another project may have joined one of its networks during the rehearsal, for example.
     if obstacles := lasting_obstacles(state, situation.observed.nodes, update.project):
         return Step(Action.FAIL, "; ".join(obstacles))
+    if update.phase is UpdatePhase.SHUTTING:
+        return Step(Action.CONFIRM_GATE, "not every ingress has confirmed that clients wait")
     if reason := disturbance(situation, update.project, "" if update.release is None else update.release.lock):
         return Step(Action.WAIT, reason)
 
@@ -186,6 +192,24 @@ def _preparation_step(situation: SchedulingContext, update: UpdateRecord) -> Ste
         if update.has_data and is_run(record.spec) and _is_running(situation, record):
             return Step(Action.WAIT, f"{display_name(record.id)} is still running")
     return Step(Action.FETCH_IMAGES, "the images have not been fetched")
+
+
+def _stopping_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
+    """Stop each service after those that use it, so that a worker can finish the task that it has taken."""
+    records = situation.state.service_table.of_projects(update.project)
+    running = [record for record in records if _is_running(situation, record)]
+    if not running:
+        return Step(Action.KEEP_DATA, "the data has not been kept")
+
+    needed = {dependency.service for record in running for dependency in record.spec.depends_on}
+    unneeded = [record for record in running if record.spec.name not in needed] or running
+    # Many files do not declare who uses a database.
+    servers = {database.service for database in update.baseline.databases.values()}
+    due = [record for record in unneeded if record.spec.name not in servers] or unneeded
+
+    stops = tuple(record.id for record in due if not record.is_stopped)
+    action = Action.STOP_SERVICES if stops else Action.WAIT
+    return Step(action, f"{display_name(due[0].id)} has not stopped", stops=stops)
 
 
 def _is_running(situation: SchedulingContext, record: ServiceRecord) -> bool:

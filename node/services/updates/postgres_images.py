@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from consensus.state.update_records import UpdateRecord
 from consensus.state.cluster import ClusterState
 from consensus.state.postgres_deploy_checks import major_in_tag
+from consensus.state.update_records import UpdateRecord
 from orca.model.ids import ServiceId, display_name, service_id, split_service_id
 from orca.model.image_pin import image_of, pin_of
 from orca.model.postgres import describe_major_change
@@ -22,7 +22,9 @@ COLLATION_ADVICE: Final = (
     "clients, deploy without a rehearsal, and run `REINDEX DATABASE` and `ALTER DATABASE ... REFRESH COLLATION VERSION` "
     "in each database"
 )
-DIRECTORY_ADVICE: Final = "Keep the present image, or set `PGDATA` and mount the volume so that the server finds its data"
+DIRECTORY_ADVICE: Final = (
+    "Keep the present image, or set `PGDATA` and mount the volume so that the server finds its data"
+)
 _SYSTEM_IN_TAG: Final = re.compile(r":[^/]*\b(alpine|buster|bullseye|bookworm|trixie|forky)")
 
 

@@ -4,18 +4,18 @@ from typing import Final
 
 import msgspec
 
+from consensus.scheduler.reconciliation.update_order import effective_order
 from consensus.state.cluster import ClusterState
+from consensus.state.records import ServiceRecord
 from consensus.state.releases import services_of
 from consensus.state.update_queries import is_timed_by_update, rehearsed_project, running_update
-from orca.model.updates.setting import DOWNTIME_S_MAX
-from consensus.scheduler.reconciliation.update_order import effective_order
-from consensus.state.records import ServiceRecord
 from node.workloads.health.host_header import domains_of
 from node.workloads.health.machine import PortGate, StartPeriod
 from orca.model.core_api_view import RolloutState
 from orca.model.healthcheck import DOCKER_DEFAULTS, Healthcheck
 from orca.model.rollout_settings import UpdateOrder
 from orca.model.spec import ExecCheck, HttpCheck, ProbeSpec, Protocol, RuntimeKind, ServiceSpec, TcpCheck
+from orca.model.updates.setting import DOWNTIME_S_MAX
 
 _INTERVAL_S_MIN: Final = 0.1
 SIGN_WAIT_S: Final = 30.0

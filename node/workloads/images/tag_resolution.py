@@ -10,6 +10,7 @@ import trio
 
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
+from consensus.state.update_queries import rehearsed_project
 from node.cluster.replication.wait_for_schema import POLL_S
 from node.core.egress import ALLOW_HINT, Egress
 from node.core.egress_connector import Guard
@@ -218,6 +219,7 @@ class ImageLookup:
         A repository that a revision already has its image from is exempt. Otherwise a service that was deployed before
         the policy existed, by a token that is limited or revoked, could not start on another node.
         """
+        project = rehearsed_project(self._egress.state(), project)
         stored = await self._logins.credentials(parse_reference(image).registry, project)
         if _registry_pins(self._egress.state(), project, image):
             return stored

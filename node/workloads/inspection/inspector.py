@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final, assert_never
 
 import msgspec
+import psutil
 import trio
 from msgspec.structs import replace
 
@@ -147,8 +148,7 @@ class Inspector:
                 _, runtime = self._find(project, allocation)
                 used_bytes += (await runtime.stats(allocation)).memory_bytes
 
-        facts = self._context.observed.nodes[node]
-        free_bytes = facts.memory_bytes * (100 - facts.memory_used_percent) // 100
+        free_bytes = psutil.virtual_memory().available
         if used_bytes > free_bytes:
             raise NotAvailableError(
                 f"a copy needs about {format_bytes(used_bytes)} of memory, but only {format_bytes(free_bytes)} is free"
