@@ -10,8 +10,8 @@ import time
 import traceback
 
 from tests.support import failure_logs
-from tests.system.chaos.run import Run, chaos_cluster, episodes_for, has_failover, has_replication
-from tests.system.chaos.schedule import RESTORES
+from tests.system.chaos.run import Run, chaos_cluster, episodes_for, has_failover, has_replication, has_updates
+from tests.system.chaos.schedule import RESTORES, UPDATES
 from tests.system.chaos.workload import PRESS, REPLICATED
 
 say = functools.partial(print, flush=True)
@@ -28,6 +28,7 @@ def parse_arguments():
         ("--postgres", REPLICATED, "the replicated database"),
         ("--failover", PRESS, "the project that fails over"),
         ("--restores", RESTORES, "its restores and previews"),
+        ("--updates", UPDATES, "its rehearsed deploys"),
     ):
         text = f"aim every episode at {description}"
         aims.add_argument(option, dest="only", action="store_const", const=subject, default="", help=text)
@@ -42,6 +43,8 @@ def parse_arguments():
         parser.error(f"--postgres needs a commit that replicates Postgres, which {arguments.commit} does not")
     if arguments.only == PRESS and not has_failover(arguments.commit):
         parser.error(f"--failover needs a commit whose volumes fail over, which those of {arguments.commit} do not")
+    if arguments.only == UPDATES and not has_updates(arguments.commit):
+        parser.error(f"--updates needs a commit that rehearses deploys, which {arguments.commit} does not")
     return arguments
 
 

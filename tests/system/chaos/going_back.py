@@ -68,7 +68,7 @@ class GoingBack:
             return
         self._set_secret(password)
         self._uploads.release = self._uploads.release._replace(password=password)
-        self._wait_for_release()
+        self.wait_for_release()
 
     def prune_images(self, _):
         """Delete each WordPress image that no container uses, as `docker image prune --all` would."""
@@ -151,7 +151,7 @@ class GoingBack:
                 self._history.violate(f"false success: {restore}")
             if is_done:
                 self._replaced_release, self._uploads.release = self._uploads.release, release
-            self._wait_for_release()
+            self.wait_for_release()
             if is_done:
                 check(restore, began_at)
             return True
@@ -178,7 +178,7 @@ class GoingBack:
         self._uploads.release = self._uploads.release._replace(**changes)
         self._succeed("deploy", self._uploads.check_out(self._operator.host), "--prune", *PATIENT)
         self._deployed_at = time.time()
-        self._wait_for_release()
+        self.wait_for_release()
 
     def _set_secret(self, password):
         self._succeed("secrets", "set", f"{PRESS}/{SECRET}", stdin=password)
@@ -191,7 +191,7 @@ class GoingBack:
     def _wait_for_uploads(self):
         self._wait(lambda: self._uploads.is_accepted_through(self._cluster.hosts), f"{PRESS} accepts uploads")
 
-    def _wait_for_release(self):
+    def wait_for_release(self):
         """Wait, without a command, until the site runs its release and serves."""
         release, site = self._uploads.release, self._uploads.site
 

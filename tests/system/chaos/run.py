@@ -29,9 +29,10 @@ from tests.system.chaos.checks import (
 from tests.system.chaos.faults import Faults, processes_named
 from tests.system.chaos.going_back import GoingBack
 from tests.system.chaos.history import History
-from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, GOING_BACK, RESTORES, episodes
+from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, GOING_BACK, RESTORES, UPDATES, UPDATING, episodes
 from tests.system.chaos.streams import Streams
 from tests.system.chaos.traffic import REPORT_PORT, Traffic
+from tests.system.chaos.updates import Updates
 from tests.system.chaos.uploads import Uploads
 from tests.system.chaos.workload import CLIENT, DATABASES, PRESS, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
 
@@ -70,6 +71,11 @@ def has_checked_restores(commit):
     return _has_package(commit, "consensus/state/former_services.py")
 
 
+def has_updates(commit):
+    """Return whether `commit`, or else the working tree, can rehearse a deploy."""
+    return _has_package(commit, "node/services/updates")
+
+
 def episodes_for(seed, commit, only):
     """Return the episodes of a seed, without those that `commit` cannot play."""
     return episodes(
@@ -77,6 +83,7 @@ def episodes_for(seed, commit, only):
         has_replication=has_replication(commit),
         has_failover=has_failover(commit),
         has_restores=has_checked_restores(commit),
+        has_updates=has_updates(commit),
         only=only,
     )
 
@@ -104,11 +111,12 @@ class Run:
         self._job_runs = JobRuns(history)
         self._uploads = Uploads(cluster, history) if has_failover(commit) else None
         holds_streams = _has_package(commit, "node/proxy/held_output.py")
-        self._streams = Streams(cluster, history) if only == PRESS and holds_streams else None
+        self._streams = Streams(cluster, history) if only in {PRESS, UPDATES} and holds_streams else None
         self._traffic = Traffic(cluster, self._judge)
         self._faults = Faults(cluster, history, self._announce_rollback)
         self._operator = Operator(cluster, self._workload, self._rows, self._job_runs, history)
         self._going_back = GoingBack(cluster, self._uploads, self._operator, history, self._wait)
+        self._updates = Updates(cluster, self._uploads, self._operator, self._going_back, history, self._wait)
         self._unsettled = ""
         self._stopping = threading.Event()
         self._threads = []
@@ -211,8 +219,12 @@ class Run:
                 self._perform(step)
 
     def _perform(self, step):
-        performer = self._going_back if step.kind in GOING_BACK else self._operator
-        performer.perform(step)
+        if step.kind in UPDATING:
+            self._updates.perform(step)
+        elif step.kind in GOING_BACK:
+            self._going_back.perform(step)
+        else:
+            self._operator.perform(step)
 
     def _announce_rollback(self, host, since, until):
         """A database without standbys loses what its disk does. The replicated one is not excused."""
@@ -441,6 +453,7 @@ class Run:
         except Exception as error:
             commit = f" --commit {self._commit}" if self._commit else ""
             replay = f"python -m tests.system.chaos --seed {self._seed} --episodes {self.played}{commit}"
-            replay += {REPLICATED: " --postgres", PRESS: " --failover", RESTORES: " --restores"}.get(self._only, "")
+            aims = {REPLICATED: " --postgres", PRESS: " --failover", RESTORES: " --restores", UPDATES: " --updates"}
+            replay += aims.get(self._only, "")
             error.add_note("\n".join((f"history of seed {self._seed}:", *self._history.lines, f"replay: {replay}")))
             raise

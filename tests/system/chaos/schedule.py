@@ -71,6 +71,12 @@ MISTAKES = ("rename_site", "update_site", "rotate_password")
 GOING_BACK = (*MISTAKES, "mark", "prune_images", "delete_project", "go_back", "undo", "redeploy", "preview")
 """The actions around a restore or a preview of the project that fails over."""
 RESTORES = "restores"
+UPDATING = ("update", "reach_phase", "expect_outcome")
+"""The steps around a rehearsed deploy of the same project."""
+UPDATES = "updates"
+UPDATE_PHASES = ("control", "rehearsing", "preparing", "shutting", "keeping", "applying", "undoing", "returning")
+UPDATE_OUTCOMES = {"good": "done", "broken": "refused", "damaging": "undone"}
+"""How each kind of release ends without a fault."""
 EXPECTATIONS = (
     "fails_over", "keeps_routing", "spreads_again", "accepts_writes", "replaces_primary", "rejoins", "accepts_uploads",
     "resumes",
@@ -106,14 +112,18 @@ class Episode:
     hold_s: int
 
 
-def episodes(seed, *, has_replication=True, has_failover=True, has_restores=True, only=""):
+def episodes(seed, *, has_replication=True, has_failover=True, has_restores=True, has_updates=True, only=""):
     """Yield episodes without end. Of every four, one has a sick host and one a restore or a preview.
 
-    `only` aims all at something instead. It is `REPLICATED`, `PRESS` or `RESTORES`.
+    Every twelfth has an update. `only` aims all at one of `REPLICATED`, `PRESS`, `RESTORES` and `UPDATES` instead.
     """
     others = _other_episodes(seed, has_replication=has_replication, has_failover=has_failover, only=only)
     for number in itertools.count():
-        if only == RESTORES or (has_restores and not only and number % 4 == 3):
+        if only == UPDATES or (has_updates and not only and number % 12 == 10):
+            rng = random.Random(f"{seed}/update/{number}")
+            patterns, weights = zip(*_UPDATE_PATTERNS.items(), strict=True)
+            yield Episode(tuple(rng.choices(patterns, weights)[0](rng)), rng.choice(HOLDS_S))
+        elif only == RESTORES or (has_restores and not only and number % 4 == 3):
             rng = random.Random(f"{seed}/restore/{number}")
             patterns, weights = zip(*_RESTORE_PATTERNS.items(), strict=True)
             yield Episode(tuple(rng.choices(patterns, weights)[0](rng)), rng.choice(HOLDS_S))
@@ -364,6 +374,28 @@ def _preview(rng):
     return [*fault, Step("preview", PRESS, rng.choice(("expires", "is removed")))]
 
 
+def _update(rng):
+    return Step("update", PRESS, rng.choice(("good", "good", "broken", "damaging", "damaging")))
+
+
+def _update_without_faults(rng):
+    update = _update(rng)
+    return [update, Step("expect_outcome", PRESS, UPDATE_OUTCOMES[update.variant])]
+
+
+def _fault_during_update(rng):
+    """The fault waits for a phase, because a delay would hardly ever hit the short ones."""
+    update = _update(rng)
+    last = {"good": "applying", "broken": "rehearsing", "damaging": "returning"}[update.variant]
+    phase = rng.choice(UPDATE_PHASES[: UPDATE_PHASES.index(last) + 1])
+    return [update, Step("reach_phase", PRESS, phase), _fault(rng, PRESS)]
+
+
+def _update_during_fault(rng):
+    return [_fault(rng, PRESS), _update(rng)]
+
+
+_UPDATE_PATTERNS = {_update_without_faults: 2, _fault_during_update: 7, _update_during_fault: 1}
 _PRUNE_IMAGES = Step("prune_images", PRESS)
 _UNDO = Step("undo", PRESS)
 _RESTORE_PATTERNS = {

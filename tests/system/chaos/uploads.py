@@ -48,9 +48,9 @@ class Uploads:
             for image in ("mariadb:10", "wordpress:6.1"):
                 host.docker("pull", image)
 
-    def check_out(self, host):
-        """Write the files of `release` on `host`, and return the path of the Compose file."""
-        release, directory = self.release, f"checkout/{PRESS}"
+    def check_out(self, host, release=None):
+        """Write the files of `release`, by default the present one, on `host`. Return the Compose path."""
+        release, directory = release or self.release, f"checkout/{PRESS}"
         shutil.rmtree(host.path(directory), ignore_errors=True)
         files = Blog(self._cluster, host, directory)
         set_failover(files)

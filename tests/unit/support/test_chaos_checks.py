@@ -8,7 +8,15 @@ import pytest
 from tests.system.chaos.checks import UNRESPONSIVE_S, Health, Responses, Rows
 from tests.system.chaos.history import History, ViolationError
 from tests.system.chaos.lineage import Lineage, Upload
-from tests.system.chaos.schedule import ACTIONS, EXPECTATIONS, FAULTS, GOING_BACK, REPLICATED_ACTIONS, episodes
+from tests.system.chaos.schedule import (
+    ACTIONS,
+    EXPECTATIONS,
+    FAULTS,
+    GOING_BACK,
+    REPLICATED_ACTIONS,
+    UPDATING,
+    episodes,
+)
 from tests.system.chaos.traffic import Outcome
 from tests.system.chaos.workload import Release, Workload
 
@@ -21,7 +29,13 @@ def outcome(at=0, **fields):
 def test_steps_follow_from_the_seed_and_include_every_action_and_fault():
     first, again, other = (list(itertools.islice(episodes(seed), 2000)) for seed in (1, 1, 2))
     assert first == again != other
-    assert {step.kind for one in first for step in one.steps} >= {*ACTIONS, *EXPECTATIONS, *FAULTS, *GOING_BACK}
+    assert {step.kind for one in first for step in one.steps} >= {
+        *ACTIONS,
+        *EXPECTATIONS,
+        *FAULTS,
+        *GOING_BACK,
+        *UPDATING,
+    }
     aimed = {step.kind for one in first for step in one.steps if step.subject == "ledger"}
     assert aimed >= {*REPLICATED_ACTIONS, *FAULTS, "prune_member"}
 
