@@ -46,6 +46,7 @@ from node.network.setup import Network
 from node.proxy.ingress_startup import make_proxy, open_ingress
 from node.proxy.server import ProxyServer
 from node.services.setup import Services
+from node.services.updates.announcements import announcements
 from node.store.blobs import BlobStore
 from node.store.data_directory import DataDirectory
 from node.store.event_log import EventLog
@@ -115,7 +116,14 @@ class Agent:
             monitoring.feature(),
             services.feature(),
             alerts_feature(
-                context, cluster, workloads, monitoring, services.queries, services.operations, network.tunnels
+                context,
+                cluster,
+                workloads,
+                monitoring,
+                services.queries,
+                services.operations,
+                network.tunnels,
+                announcements=lambda: announcements(cluster.replica.state),
             ),
         ]
         self._api = self._build_api(gate, monitoring)

@@ -1,6 +1,6 @@
 """Give the notifier access to events, members, channel addresses and diagnoses."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,6 +16,7 @@ from node.api.query_param_types import AlertCausesQuery
 from node.cluster.membership import Membership
 from node.cluster.replication.quorum_api_operations import Quorum
 from node.cluster.secrets import SecretValues
+from node.core.announcement import Announcement
 from node.core.event_identity import Record
 from node.core.redaction import without_secrets
 from node.core.state_freshness import StateReader
@@ -23,7 +24,7 @@ from node.monitoring.event_feed import EventFeed
 from orca.errors import OrcaError
 from orca.model.alert import AlertView
 from orca.model.event import EventKind, NodeEvent, Severity
-from orca.model.ids import ProjectName, SecretId, split_service_id
+from orca.model.ids import ProjectName, SecretId, ServiceName, service_id, split_service_id
 from orca.model.member_view import MemberView
 from orca.model.quorum_view import QuorumReply
 
@@ -45,6 +46,7 @@ class NodeAdapter:
     recorder: Record
     has_leader: Callable[[], bool]
     sends_accounts: bool
+    announcements: Callable[[], Iterable[Announcement]]
 
     def open_feed(self) -> EventFeed:
         """Return a feed that is not running yet."""
@@ -63,6 +65,11 @@ class NodeAdapter:
         # A node outside the Raft group, such as the second of two, still names its last leader.
         group = self.quorum.describe(self.reader.observation())
         return group if is_lost or not group.has_quorum else None
+
+    def redact(self, project: ProjectName, text: str) -> str:
+        """Return `text` without the secrets of `project`. Raises OrcaError."""
+        any_service = service_id(project, ServiceName("any"))  # all may read the same secrets
+        return without_secrets(text, self.secrets.readable_by(any_service))
 
     def cluster_name(self) -> str:
         """Return the name that notifications use for the cluster."""

@@ -149,7 +149,7 @@ class AlertQueries:
         alert = find_alert((await self.evaluate(caller, page)).alerts, named)
 
         found: tuple[Remedy, ...] = ()
-        if (root := service_to_fix(alert)) is not None:
+        if (root := service_to_fix(alert)) is not None and not self.diagnoser.is_being_updated(root):
             with suppress(NotFoundError):  # the cause may be that it was removed
                 reply = self.services.service(root)
                 found = remedies_of(alert, reply.service, reply.spec, self._rollback_targets(reply.spec, page.events))

@@ -1,5 +1,6 @@
 """Build the alerts feature: evaluation, diagnosis, notifications, remediation and `orca ask`."""
 
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from node.alerts.alert_details import AlertDetails
@@ -33,6 +34,7 @@ from node.alerts.summaries.driver import EndpointWriter
 from node.alerts.summaries.local_writer import LocalWriter
 from node.api.routing import routes_of
 from node.cluster.setup import ClusterServices
+from node.core.announcement import Announcement
 from node.feature import Feature, NodeContext
 from node.mesh.stream_purpose import Purpose
 from node.monitoring.event_feed import EventFeed
@@ -42,7 +44,7 @@ from node.workloads.setup import Workloads
 from orca.config import AiSection
 
 
-def alerts_feature(
+def alerts_feature(  # noqa: PLR0913 - injected dependencies
     context: NodeContext,
     cluster: ClusterServices,
     workloads: Workloads,
@@ -50,6 +52,8 @@ def alerts_feature(
     services: ServiceReads,
     changes: ServiceChanges,
     tunnels: Tunnels,
+    *,
+    announcements: Callable[[], Iterable[Announcement]],
 ) -> Feature:
     """Return the routes, tasks and counters."""
     identity, clock, config = context.identity, context.clock, context.config.ai
@@ -82,6 +86,7 @@ def alerts_feature(
         context.record,
         has_leader=lambda: cluster.replica.leader is not None,
         sends_accounts=config.prose.notify,
+        announcements=announcements,
     )
     notifier = Notifier(
         identity.node, clock, context.rng(), cluster.replica, admin, adapter, changed=cluster.changes.decided

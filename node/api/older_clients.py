@@ -104,8 +104,8 @@ ADDED_VALUES: Final[dict[Release, dict[type[enum.Enum], str]]] = {
         RemedyAction: "start",
     },
     (0, 5): {
-        AlertRule: "changes-discarded single-copy requests-rejected server-exited work-stalled",
-        EventKind: "group.discarded",
+        AlertRule: "changes-discarded single-copy requests-rejected server-exited update-failed work-stalled",
+        EventKind: "group.discarded update.ended update.failed update.recovered",
     },
 }
 SUBSTITUTES: Final[dict[type[enum.Enum], enum.Enum]] = {

@@ -45,6 +45,7 @@ from node.services.restores.operations import RestoreOperations
 from node.services.restores.prerequisites import Prerequisites
 from node.services.updates.checks import Checks
 from node.services.updates.driver import UpdateDriver
+from node.services.updates.events import record_update_events
 from node.services.updates.rehearsal import Rehearsal
 from node.workloads.setup import Workloads
 from orca.model.core_api_view import NodeView
@@ -207,6 +208,7 @@ class Services:
                 "copies": self._previews.run,
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,
+                "update events": partial(record_update_events, self._context, cluster),
                 "blob replication": partial(self._blob_replication.run, cluster.changes.decided),
             },
         )

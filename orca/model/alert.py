@@ -72,6 +72,7 @@ class AlertRule(OpenEnum):
     FAILOVER_SLOW = "failover-slow"
     RELAY_FULL = "relay-full"
     RESTORE_STALLED = "restore-stalled"
+    UPDATE_FAILED = "update-failed"
     RUN_OVERDUE = "run-overdue"
     RUN_TIMED_OUT = "run-timed-out"
     SERVICE_BLOCKED = "service-blocked"

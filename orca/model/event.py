@@ -107,6 +107,9 @@ class EventKind(OpenEnum):
     RESTORE_FAILED = "restore.failed"
     RESTORE_STALLED = "restore.stalled"
     RESTORE_RESUMED = "restore.resumed"
+    UPDATE_ENDED = "update.ended"
+    UPDATE_FAILED = "update.failed"
+    UPDATE_RECOVERED = "update.recovered"
 
 
 CLUSTER_KINDS = frozenset(

@@ -7,7 +7,9 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
+from consensus.state.update_queries import is_shut
 from node.alerts.diagnosis.collector import Collector
+from node.alerts.diagnosis.during_updates import is_part_of_update, undo_advice
 from node.alerts.diagnosis.history import DiagnosisHistory
 from node.alerts.diagnosis.host_faults import HostFault, host_faults
 from node.alerts.diagnosis.host_incidents import merge_by_host, with_fault
@@ -90,6 +92,7 @@ class Diagnoser:
         """Return one diagnosed alert for each firing incident, by impact, and then the resolved ones as they are."""
         projects = situation.projects
         visible = [one for one in situation.alerts if not projects or not one.projects.isdisjoint(projects)]
+        visible = [alert for alert in visible if not is_part_of_update(self._collector.cluster.state(), alert)]
         if all(one.state is AlertState.RESOLVED for one in visible):
             return tuple(visible)
         merged = merge_by_service(visible)
@@ -105,7 +108,7 @@ class Diagnoser:
         firing = by_impact(with_impact(alert, traffic, found.observed, stranded, situation.events) for alert in firing)
 
         firing = [_completed(alert, by_alert.get(alert.id), found) for alert in firing]
-        firing = [self._with_recovery(alert) for alert in firing]
+        firing = [self._with_recovery(alert, situation.now_ms) for alert in firing]
         if uses_model:
             firing = [self._summarizer.with_summary(alert) for alert in firing]
         if not projects:
@@ -141,6 +144,10 @@ class Diagnoser:
         """Return whether a rollback of only `service` is safe, and leaves its project on one release."""
         return self._collector.cluster.rollback_scope(service) in {None, display_name(service)}
 
+    def is_being_updated(self, service: ServiceId) -> bool:
+        """Return whether an update has shut the project of `service`, so that nothing else may change it."""
+        return is_shut(self._collector.cluster.state(), split_service_id(service)[0])
+
     async def _read_traffic(self, alerts: Sequence[AlertView], now_ms: int) -> Mapping[ServiceId, Traffic]:
         if self._traffic is None:
             return {}
@@ -148,9 +155,11 @@ class Diagnoser:
         nodes = [host.node for host in self._collector.cluster.hosts(now_ms) if host.gone_since_ms is None]
         return await self._traffic.read(tuple(services), nodes, now_ms)
 
-    def _with_recovery(self, alert: AlertView) -> AlertView:
+    def _with_recovery(self, alert: AlertView, now_ms: int) -> AlertView:
         """Add the commands that end the outage of the alert's services to its summary."""
         advice = list(dict.fromkeys(filter(None, map(self._recovery, alert.services))))
+        if undo := undo_advice(self._collector.cluster.state(), alert, now_ms):
+            advice.append(undo)
         if not advice or alert.summary is None:
             return alert
         advice.sort(key=lambda text: "orca volume promote" not in text)  # the steps that lose the least come first

@@ -23,6 +23,8 @@ repeats those alerts. A partition cannot know whether the others continue, so ea
 **Updates.** `update_policy.py` holds back the symptoms of an incident, and finds newly known causes. What a model adds
 later comes from `diagnosis_follow_up.py`.
 
+**Announcements** (`announcements.py`), such as the end of an update, take the same way when no alert is due.
+
 **Transport.** Apprise runs in a child process per message (`sender.py`) and gets the address on stdin. It takes up to
 36 MB and a third of a second to load, which is more than the rest of the node and would block the event loop. Pending
 notifications for a channel are batched into one message (`templates.py`), at most one per `INTERVAL_S`. Failures are

@@ -6,6 +6,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import PutChannel, RemoveChannel
 from consensus.state.own_secrets import public_id
 from consensus.state.records import ChannelRecord
+from node.alerts.notifications.delivery_policy import notified_alerts
 from node.alerts.notifications.sender import send_message
 from node.alerts.notifications.templates import test_message
 from node.core.proposer import Proposer
@@ -113,6 +114,7 @@ class ChannelService:
 
     def _view(self, channel: ChannelRecord) -> ChannelView:
         notices = [one for one in self._state.notices.values() if one.channel == channel.name]
+        alerts = notified_alerts(self._state.notices)
         return ChannelView(
             name=channel.name,
             secret=public_id(channel.secret),
@@ -120,6 +122,6 @@ class ChannelService:
             project=channel.project,
             created_at_ms=channel.created_at_ms,
             created_by=channel.created_by,
-            firing=sum(one.told is not None and one.told.is_firing for one in notices),
+            firing=sum(one.told is not None and one.told.is_firing for one in notices if one.alert in alerts),
             waiting=sum(one.claim is not None for one in notices),
         )

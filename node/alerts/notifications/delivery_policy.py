@@ -15,6 +15,8 @@ from orca.model.units import Instant, WallMs
 
 GONE_S: Final = 120.0
 """The time that an alert must be absent from all event logs before it is reported as resolved."""
+ANNOUNCEMENT_PREFIX: Final = "announcement:"
+"""Begins the ID under which an announcement is recorded in place of an alert."""
 _RANKS: Final = {Severity.INFO: 0, Severity.WARNING: 1, Severity.ERROR: 2}
 
 
@@ -50,7 +52,7 @@ def due_notifications(
         mine = [
             notice
             for alert in dict.fromkeys((*views, *told))
-            if not _is_claimed_by_other(told.get(alert), now_ms, node)
+            if not is_claimed_by_other(told.get(alert), now_ms, node)
             and (notice := _notification(alert, views.get(alert), told.get(alert), channel, gone)) is not None
         ]
         if mine:
@@ -78,10 +80,11 @@ def with_unrecorded(
 
 def notified_alerts(notices: Mapping[str, NotificationRecord]) -> frozenset[str]:
     """Return the alerts that were notified and whose resolution has not been sent."""
-    return frozenset(one.alert for one in notices.values())
+    return frozenset(one.alert for one in notices.values() if not one.alert.startswith(ANNOUNCEMENT_PREFIX))
 
 
-def _is_claimed_by_other(record: NotificationRecord | None, now_ms: WallMs, node: NodeId) -> bool:
+def is_claimed_by_other(record: NotificationRecord | None, now_ms: WallMs, node: NodeId) -> bool:
+    """Return whether another node than `node` may be sending the notification."""
     claim = None if record is None else record.claim
     return claim is not None and claim.node != node and is_fresh(claim, now_ms)
 

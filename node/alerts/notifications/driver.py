@@ -1,7 +1,7 @@
 """Evaluate alerts and notify channels while this node is the leader or survives a loss of quorum."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
 import msgspec
@@ -13,8 +13,10 @@ from consensus.state.commands import ClaimNotifications, Command, NotificationEn
 from consensus.state.records import ChannelRecord, NotificationState, notification_key
 from node.alerts.acknowledgements import resolutions, with_operator_actions
 from node.alerts.diagnosis.host_incidents import is_quorum_loss
+from node.alerts.notifications.announcements import RecentAnnouncements
 from node.alerts.notifications.backoff import ChannelBackoff
 from node.alerts.notifications.delivery_policy import (
+    ANNOUNCEMENT_PREFIX,
     MissingAlerts,
     Notification,
     due_notifications,
@@ -24,10 +26,11 @@ from node.alerts.notifications.delivery_policy import (
 from node.alerts.notifications.diagnosis_follow_up import FollowUps
 from node.alerts.notifications.lost_reporters import LostReporters
 from node.alerts.notifications.quorum_loss_reporter_election import QUORUM_ALERT, Handover, reporters
-from node.alerts.notifications.templates import Message, format_message
+from node.alerts.notifications.templates import Message, format_announcement, format_message
 from node.alerts.notifications.update_policy import ChannelKnowledge, is_gathering
 from node.alerts.operator_actions import AlertService
 from node.alerts.rule_engine import evaluate_with_deadline
+from node.core.announcement import Announcement
 from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from orca.clock_rng_ids import Clock, Rng
@@ -117,6 +120,14 @@ class NotifierHost(Protocol):
         """Return a channel address. Raises NotAvailableError."""
         ...
 
+    def announcements(self) -> Iterable[Announcement]:
+        """Return the news in the present state, whether or not it has been sent."""
+        ...
+
+    def redact(self, project: ProjectName, text: str) -> str:
+        """Return `text` without the secrets of `project`. Raises OrcaError."""
+        ...
+
     def cluster_name(self) -> str:
         """Return the name that notifications use for the cluster."""
         ...
@@ -170,6 +181,7 @@ class Notifier:
         """Notifications sent without a leader, by alert, until they are in the log."""
         self._knowledge: dict[ChannelName, ChannelKnowledge] = {}
         self._lost_reporters = LostReporters()
+        self._announcements = RecentAnnouncements()
 
     @property
     def _is_on(self) -> bool:
@@ -267,11 +279,12 @@ class Notifier:
             await feed.news.wait(heard, wait_s)
 
     async def _watch_changes(self, wake: Wakeup) -> None:
-        """Trigger an evaluation when channels, silences or alert marks change, ignoring other commands."""
+        """Trigger an evaluation when channels, silences, alert marks or announcements change."""
         known: tuple[object, ...] = ()
         while True:
             heard, state = self._changed.count, self._replica.state
-            tables = (state.channels, state.silences, state.alert_marks)
+            self._announcements.observe(self._host.announcements(), self._clock.wall())
+            tables = (state.channels, state.silences, state.alert_marks, self._announcements.by_id)
             losses = (state.notices.get(notification_key(name, QUORUM_ALERT)) for name in state.channels)
             present = (*(one for table in tables for one in table.values()), *losses)
             if present != known or not self._replica.is_leader:
@@ -324,11 +337,14 @@ class Notifier:
     def _send_due(self, views: _Views, gone: set[str], wake: Wakeup, nursery: trio.Nursery) -> bool:
         """Start sending the due notifications; return whether there are any."""
         is_due = False
+        self._announcements.observe(self._host.announcements(), self._clock.wall())
         for name, channel in self._replica.state.channels.items():
             alerts = views.get(channel.project, ())
             notices, updates = self._due(channel, alerts, gone)
             if not (notices or updates or name in self._follow_ups.channels):
-                continue
+                notices = self._announcements.due(self._replica.state, channel, self._node, self._clock.wall())
+                if not notices:
+                    continue
             is_due, pace = True, self._backoffs.setdefault(name, ChannelBackoff(self._rng))
             if name not in self._busy and pace.wait_s(self._clock.now()) <= 0:
                 self._busy.add(name)
@@ -361,8 +377,8 @@ class Notifier:
             if unsent or more:
                 if unsent:
                     await self._claim(channel.name, unsent)
-                message = format_message(unsent, self._host.cluster_name(), more)
-                if not await self._send(channel, message, pace):
+                message = self._format(unsent, more)
+                if message is not None and not await self._send(channel, message, pace):
                     return
                 self._sent |= {(channel.name, one.alert): one.state for one in unsent}
                 self._note_delivered(channel.name, unsent, more)
@@ -375,6 +391,17 @@ class Notifier:
         finally:
             self._busy.discard(channel.name)
             wake.notify()
+
+    def _format(self, notices: Sequence[Notification], more: Sequence[AlertView]) -> Message | None:
+        """Return the message for alerts or for an announcement; None if that has expired. Raises OrcaError."""
+        cluster = self._host.cluster_name()
+        if not notices or not notices[0].alert.startswith(ANNOUNCEMENT_PREFIX):
+            return format_message(notices, cluster, more)
+
+        news = self._announcements.by_id.get(notices[0].alert)
+        if news is None or not notices[0].state.is_firing:
+            return None
+        return format_announcement(notices[0], cluster, news.title, self._host.redact(news.project, news.text))
 
     async def _send(self, channel: ChannelRecord, message: Message, pace: ChannelBackoff) -> bool:
         """Send `message`; return whether it was delivered."""

@@ -43,6 +43,11 @@ def format_message(notices: Sequence[Notification], cluster: str, more: Sequence
     return Message(title=f"[orca {cluster}] {title}", body=body, kind=_kind(notices), identity=identity)
 
 
+def format_announcement(notice: Notification, cluster: str, title: str, text: str) -> Message:
+    """Return the message of an announcement."""
+    return Message(title=f"[orca {cluster}] {title}", body=text, kind=_kind([notice]), identity=notice.identity)
+
+
 def test_message(cluster: str, channel: str, node: str) -> Message:
     """Return the message that tests a channel."""
     return Message(

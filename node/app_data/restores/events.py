@@ -35,6 +35,8 @@ class RestoreEvents:
             was_running = self._running.get(project) == restore.id
             if restore.phase.has_ended and not was_running:
                 continue
+            if any(restore.id.startswith(update.id) or project == update.preview for update in state.updates.values()):
+                continue  # the update reports its own outcome
             service = min((record.id for record in services_of(state, project)), default=None)
             if service is None:
                 continue

@@ -63,4 +63,19 @@ RULES: Final = (
         headline="The project of {name} is stopped for a restore that does not advance.",
         causes=(("the node with its data is down, full or damaged", "the restore has stalled", "orca volume ls"),),
     ),
+    RuleSpec(
+        rule=AlertRule.UPDATE_FAILED,
+        subject=SubjectKind.SERVICE,
+        severity=Severity.ERROR,
+        raised_by=frozenset({EventKind.UPDATE_FAILED}),
+        clears=frozenset({EventKind.UPDATE_RECOVERED, EventKind.SERVICE_REMOVED}),
+        window_s=7 * DAY,
+        unit="service",
+        fires="when an update cannot bring back the earlier release, or keeps clients out for 2m beyond its downtime",
+        headline="An update has left the project of {name} out of service.",
+        causes=(
+            ("the earlier release does not start", "the update has failed", "orca status {name}"),
+            ("the node with its data is down, full or damaged", "the update has failed", "orca volume ls"),
+        ),
+    ),
 )

@@ -1,7 +1,8 @@
 """Describe the progress of an update. No I/O."""
 
 from consensus.state.update_records import UpdateRecord
-from orca.model.updates.progress import UPDATE_STEPS, UpdateView
+from orca.model.event import Severity
+from orca.model.updates.progress import UPDATE_STEPS, UpdatePhase, UpdateView
 
 
 def update_view(update: UpdateRecord) -> UpdateView:
@@ -29,3 +30,8 @@ def update_view(update: UpdateRecord) -> UpdateView:
         failure=update.failure,
         waited_s=waited_s,
     )
+
+
+def severity_of(update: UpdateRecord) -> Severity:
+    """Return how serious the outcome of an update is."""
+    return {UpdatePhase.DONE: Severity.INFO, UpdatePhase.FAILED: Severity.ERROR}.get(update.phase, Severity.WARNING)

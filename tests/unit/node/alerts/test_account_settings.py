@@ -39,5 +39,7 @@ async def test_notification_has_the_account_only_on_request_and_if_it_can_be_red
         return SimpleNamespace(alert=replace(alert_with_log(["ERROR x"]), prose=ACCOUNT if query.prose else None))
 
     details, secrets = SimpleNamespace(causes=causes), SimpleNamespace(readable_by=readable_by)
-    adapter = NodeAdapter(None, None, None, None, None, details, secrets, None, None, sends_accounts=notify)
+    adapter = NodeAdapter(
+        None, None, None, None, None, details, secrets, None, None, sends_accounts=notify, announcements=tuple
+    )
     assert (await adapter.examine("crash-loop:default/web")).prose == sent

@@ -23,6 +23,7 @@ from node.alerts.notifications.templates import Message
 from node.alerts.notifier_data_access import NodeAdapter
 from node.alerts.rule_engine import evaluate
 from node.core.wakeup import Wakeup
+from node.services.updates.announcements import announcements
 from orca.errors import NotAvailableError, NotDeliveredError
 from orca.model.alert import AlertSummary, AlertView, SummaryAuthor
 from orca.model.event import EventKind, NodeEvent, Severity
@@ -30,6 +31,8 @@ from orca.model.ids import ChannelName, NodeId, RequestId, SecretId, ServiceId
 from orca.model.member_view import MemberState, MemberView
 from orca.model.quorum_view import QuorumMember, QuorumReply, QuorumRole
 from orca.model.units import Instant, WallMs
+from orca.model.updates.progress import UpdatePhase
+from tests.support.consensus.update_records import put_update
 from tests.support.node.api.fake_node import FakeControl
 from tests.support.node.scheduling import Admitted
 from tests.unit.node.alerts.test_rule_engine import History
@@ -122,6 +125,12 @@ class World:
     def address(self, secret: SecretId) -> str:
         return f"address of {secret}"
 
+    def announcements(self):
+        return announcements(self.state)
+
+    def redact(self, project, text):
+        return text.replace("hunter2", "***")
+
     def cluster_name(self) -> str:
         return "home"
 
@@ -151,6 +160,12 @@ class World:
     # what a test does
 
     started = 0.0
+
+    def upgrade(self) -> None:
+        self.state.schema = 6
+        self.state.nodes.update(
+            {key: msgspec.structs.replace(node, schema=6) for key, node in self.state.nodes.items()}
+        )
 
     def fail(self, *services: str) -> None:
         """A rollout of each fails, just now. Of all rules this one ends by no time."""
@@ -409,3 +424,34 @@ def test_second_of_two_nodes_notices_that_its_last_leader_is_lost():
     group = without_quorum({NODE: MemberState.FAILED})
     assert lost_quorum(group) == group
     assert lost_quorum(msgspec.structs.replace(group, has_quorum=True)) is None
+
+
+async def test_end_of_an_update_is_announced_once_and_later_forgotten_in_silence(autojump_clock) -> None:
+    world = World()
+    world.upgrade()
+    ended_at_ms = max(world.wall(), world.state.channels[OPS].created_at_ms)
+    put_update(world.state, "shop", UpdatePhase.UNDONE, failure="hunter2 is wrong", phase_at_ms=ended_at_ms)
+    for _leader in range(2):
+        async with trio.open_nursery() as nursery:
+            with notifying(world, nursery):
+                await world.look()
+    assert [message.body for message in world.sent] == ["shop: the update failed and was undone: *** is wrong"]
+
+    async with trio.open_nursery() as nursery:
+        with notifying(world, nursery):
+            autojump_clock.jump(3 * 86_400)
+            await world.look()
+    assert not world.state.notices
+    assert world.titles == ["update of shop: undone"]
+
+
+async def test_announcement_outlasts_a_failing_channel_and_the_next_update(nursery, autojump_clock) -> None:
+    world = World()
+    world.upgrade()
+    world.fails = 2
+    put_update(world.state, "shop", UpdatePhase.DONE, phase_at_ms=world.wall() + 1000)
+    with notifying(world, nursery):
+        await world.until(lambda: world.fails == 1)
+        put_update(world.state, "shop", UpdatePhase.CONTROL, id="u-2")
+        await world.look(40)
+    assert world.titles == ["update of shop: done"]

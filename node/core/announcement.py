@@ -1,0 +1,18 @@
+"""News for the notification channels that is no alert. No I/O."""
+
+import msgspec
+
+from orca.model.event import Severity
+from orca.model.ids import ProjectName
+from orca.model.units import WallMs
+
+
+class Announcement(msgspec.Struct, frozen=True, kw_only=True):
+    """News of a project. A `topic` is sent again only with a later `at_ms`."""
+
+    topic: str
+    project: ProjectName
+    at_ms: WallMs
+    title: str
+    text: str
+    severity: Severity = Severity.INFO
