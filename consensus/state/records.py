@@ -660,6 +660,8 @@ class WebhookRecord(Record, frozen=True, kw_only=True):
     commit: str = ""
     is_disabled: bool = False
     owner: str = ""
+    rehearse: bool = False
+    """Whether each of its deploys is an update. Since schema 6."""
 
 
 class BackupClaim(Record, frozen=True, kw_only=True):

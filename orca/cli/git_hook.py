@@ -29,6 +29,7 @@ from orca.errors import InvalidRequestError, OrcaError, PayloadTooLargeError
 from orca.model.deploy_ticket import TICKET_VARIABLE
 from orca.model.ids import ProjectName, display_name
 from orca.model.spec import MountKind
+from orca.model.updates.progress import REHEARSAL_MARK, RehearsalRequest
 from orca.specs.file_loader import check_inside
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ _NOTE_MAX: Final = 200
 _HEADS: Final = "refs/heads/"
 _SUBMODULE: Final = b"160000"
 _DIRECTORY: Final = b"040000"
-_OPTIONS: Final = "prune, note=TEXT, lock-id=ID"
+_OPTIONS: Final = "prune, rehearse, note=TEXT, lock-id=ID"
 
 
 def chosen_commit(updates: Iterable[str]) -> str:
@@ -72,6 +73,8 @@ def parse_push_options(environ: Mapping[str, str]) -> DeployOptions:
         name, _, value = given.partition("=")
         if given == "prune":
             options = msgspec.structs.replace(options, prune=True)
+        elif given == "rehearse":
+            options = msgspec.structs.replace(options, rehearsal=RehearsalRequest())
         elif name == "note" and value:
             options = msgspec.structs.replace(options, note=value)
         elif name in ("lock-id", "under") and value:
@@ -182,6 +185,8 @@ def deploy_push(session: Session, updates: Iterable[str]) -> int:
         session.console.note(f"warning: {path} is a submodule and is not pushed; its directory is empty")
     subject = _git("log", "-1", "--format=%h %s", commit)[:_NOTE_MAX]
     tree = unpack(commit, Path(environ["ORCA_FOLDER"]).resolve())
+    if options.rehearsal is not None:
+        tree.with_name(REHEARSAL_MARK).touch()
     os.chdir(tree)  # so that messages use repository-relative paths
     session.console.note(f"deploying {subject}")
     if not options.note:

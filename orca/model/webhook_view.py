@@ -41,6 +41,7 @@ class WebhookView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     prune: bool = False
     commit: str = ""
     is_disabled: bool = False
+    rehearse: bool = False
 
 
 class WebhooksReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,11 +51,12 @@ class WebhooksReply(msgspec.Struct, frozen=True, kw_only=True):
     webhooks: tuple[WebhookView, ...] = ()
 
 
-class WebhookRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class WebhookRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """Creates a webhook that the Git host calls on the ingress `domain`.
 
     `secret` verifies its signatures. The client generates it, which makes the request idempotent, and it is never
-    returned. For a private repository, `credentials` names a secret with `user:password` or a token.
+    returned. For a private repository, `credentials` names a secret with `user:password` or a token. With `rehearse`,
+    each deploy is first tried on a copy of the data.
     """
 
     project: ProjectName
@@ -65,3 +67,4 @@ class WebhookRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     credentials: str | None = None
     prune: bool = False
     request_id: RequestId | None = None
+    rehearse: bool = False

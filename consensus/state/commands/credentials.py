@@ -157,6 +157,8 @@ class MoveSecret(Change, frozen=True, kw_only=True, tag="move_secret"):
 class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
     """Deploy a branch when its Git host sends a webhook; see `WebhookRecord` for the fields."""
 
+    fields_since: ClassVar[dict[str, int]] = {"rehearse": 6}
+
     webhook: WebhookId
     project: ProjectName
     repository: str
@@ -166,6 +168,7 @@ class CreateWebhook(Change, frozen=True, kw_only=True, tag="create_webhook"):
     credentials: SecretId | None = None
     projects: tuple[ProjectName, ...] = ()
     prune: bool = False
+    rehearse: bool = False
 
 
 class SettleWebhook(Change, frozen=True, kw_only=True, tag="settle_webhook"):

@@ -96,6 +96,7 @@ def _create(state: ClusterState, command: CreateWebhook) -> None:
         credentials=command.credentials,
         projects=command.projects,
         prune=command.prune,
+        rehearse=command.rehearse,
         created_at_ms=command.at_ms,
         created_by=command.actor,
         owner=owner_for(state, command.actor),

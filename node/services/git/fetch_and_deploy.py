@@ -13,7 +13,7 @@ from node.api.caller import Caller
 from node.core.egress import ALLOW_HINT
 from node.core.egress_connector import DeniedError, Guard
 from node.services.git.git_runner import PROGRAM
-from node.services.git.push_receiver import PUSH_S, PushReceiver
+from node.services.git.push_receiver import PUSH_S, REHEARSED_PUSH_S, PushReceiver
 from node.services.git.socks_proxy import socks_proxy
 from orca.child_processes import last_line, run_program
 from orca.errors import DeployFailedError, ForbiddenError, InvalidRequestError, NotDeliveredError
@@ -91,19 +91,23 @@ class RemoteBranch:
             "GIT_CONFIG_VALUE_0": f"Authorization: Basic {b64encode(pair.encode()).decode()}",
         }
 
-    async def deploy(self, commit: str, project: ProjectName, caller: Caller, *, prune: bool) -> None:
+    async def deploy(self, commit: str, project: ProjectName, caller: Caller, *, prune: bool, rehearse: bool) -> None:
         """Deploy the fetched `commit` as if it were pushed. Raises DeployFailedError with the reason."""
+        chosen = [name for name, is_set in (("prune", prune), ("rehearse", rehearse)) if is_set]
+        options = {f"GIT_PUSH_OPTION_{number}": name for number, name in enumerate(chosen)}
+        options["GIT_PUSH_OPTION_COUNT"] = str(len(chosen))
+        limit_s = REHEARSED_PUSH_S if rehearse else PUSH_S
+
         repository = str(await self._receiver.repository(self._name))
         done: subprocess.CompletedProcess[bytes] | None = None
         async with self._receiver.workspace(project, caller, self.ticket) as (_, more):
-            options = {"GIT_PUSH_OPTION_COUNT": "1", "GIT_PUSH_OPTION_0": "prune"} if prune else {}
             environ = self._receiver.git.environ(self._name, {**more, **options, "GIT_DIR": repository})
             update = f"{commit} {commit} refs/heads/main\n".encode()
             command = [sys.executable, "-P", "-m", PROGRAM]
             with suppress(TimeoutError):
-                done = await run_program(command, stdin=update, stderr=subprocess.STDOUT, env=environ, limit_s=PUSH_S)
+                done = await run_program(command, stdin=update, stderr=subprocess.STDOUT, env=environ, limit_s=limit_s)
         if done is None:
-            raise DeployFailedError(f"timed out after {format_duration(PUSH_S)}")
+            raise DeployFailedError(f"timed out after {format_duration(limit_s)}")
         if done.returncode:
             raise DeployFailedError(failure_reason(done.stdout.decode(errors="replace")))
 

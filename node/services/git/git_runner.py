@@ -34,7 +34,7 @@ class Git:
         self._settings = {
             "core.hooksPath": str(self._hooks),
             "gc.autoDetach": "false",  # leave no process running after the push
-            "gc.pruneExpire": "2.hours.ago",  # spare the objects of a concurrent push
+            "gc.pruneExpire": "7.hours.ago",  # spare the objects of a concurrent push
             "receive.advertisePushOptions": "true",
             "receive.maxInputSize": str(pack_bytes_max),
             "receive.shallowUpdate": "true",  # CI systems push from shallow clones

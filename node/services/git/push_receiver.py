@@ -21,12 +21,15 @@ from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.deploy_ticket import TICKET_VARIABLE
 from orca.model.ids import PROJECT_NAME, ProjectName
 from orca.model.units import format_duration
+from orca.model.updates.progress import REHEARSAL_MARK
 
 PUSHES_MAX: Final = 4
 PROJECT_PUSHES_MAX: Final = PUSHES_MAX - 1
 """One project cannot keep all others from pushing."""
 PUSH_S: Final = 3600.0
 """Timeout from the last byte of a push to the end of its deploy."""
+REHEARSED_PUSH_S: Final = 6 * 3600.0
+"""The same with a rehearsal and the longest downtime. The update itself does not depend on the push."""
 END_S: Final = 5.0
 CHUNK_BYTES: Final = 2**16
 STDERR_BYTES: Final = 2**12
@@ -190,13 +193,17 @@ async def _feed(process: trio.Process, body: AsyncIterator[bytes]) -> None:
 async def _output(process: trio.Process, said: Path) -> AsyncGenerator[bytes, None]:
     """Yield git's output, then the reason for a failure that git does not report itself."""
     assert process.stdout is not None, "opened with a pipe"
-    deadline = trio.current_time() + PUSH_S
+    began_at = trio.current_time()
+    limit_s = PUSH_S
     while True:
-        with trio.move_on_at(deadline) as scope:
+        with trio.move_on_at(began_at + limit_s) as scope:
             piece = await process.stdout.receive_some(CHUNK_BYTES)
         if scope.cancelled_caught:
+            if limit_s < REHEARSED_PUSH_S and await trio.Path(said.with_name(REHEARSAL_MARK)).exists():
+                limit_s = REHEARSED_PUSH_S
+                continue
             yield fatal_error_packet(
-                f"the push timed out after {format_duration(PUSH_S)}; check the result with `orca status`"
+                f"the push timed out after {format_duration(limit_s)}; check the result with `orca status`"
             )
             return
         if not piece:

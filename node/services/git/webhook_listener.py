@@ -72,6 +72,8 @@ class WebhookListener:
         self._record = record
         self._egress = egress
         self._deploys = trio.CapacityLimiter(DEPLOYS_MAX)
+        # The cluster runs one update at a time, and a long one must not hold up the other webhooks.
+        self._updates = trio.CapacityLimiter(1)
         self._running: set[WebhookId] = set()
         self._again: set[WebhookId] = set()
         self._wake, self._woken = trio.open_memory_channel[WebhookId](1_000)
@@ -125,7 +127,8 @@ class WebhookListener:
         try:
             while True:
                 self._again.discard(webhook)
-                async with self._deploys:
+                hook = self._replica.state.webhooks.get(webhook)
+                async with self._updates if hook is not None and hook.rehearse else self._deploys:
                     hook = self._replica.state.webhooks.get(webhook)
                     if hook is not None and not hook.is_disabled:
                         await self._deploy(hook)
@@ -149,7 +152,7 @@ class WebhookListener:
                 self._record(EventKind.WEBHOOK_DEPLOYED, message, subject=hook.id)
 
     async def _deploy_change(self, hook: WebhookRecord) -> str:
-        """Deploy the branch head and return its commit, or an empty string if it is deployed or superseded."""
+        """Deploy the branch head and return its commit, or an empty string if there is nothing more to report."""
         credentials = "" if hook.credentials is None else await self._text_of(hook.credentials)
         source = RemoteBranch(self._receiver, f"webhook.{hook.id}", hook.repository, hook.branch, credentials)
         guard = self._egress.for_repository(hook.project, hook.repository) if hook.projects else None
@@ -159,9 +162,18 @@ class WebhookListener:
         check_enabled(self._replica.state.webhooks.get(hook.id, hook))  # the fetch may have taken minutes
         actor = f"webhook:{hook.id}"
         caller = Caller(actor=actor, origin=hook.repository, role=ApiRole.DEPLOYER, projects=hook.projects)
+        earlier = {update.id for update in self._replica.state.updates.values()}
         try:
-            await source.deploy(commit, hook.project, caller, prune=hook.prune)
-        except DeployFailedError:
+            await source.deploy(commit, hook.project, caller, prune=hook.prune, rehearse=hook.rehearse)
+        except DeployFailedError as error:
+            if any(
+                update.actor == actor and update.id not in earlier for update in self._replica.state.updates.values()
+            ):
+                # Only a warning: the update sends its own notice.
+                message = f"{hook.id}: the update to {commit[:12]} did not succeed: {error.message}"
+                self._record(EventKind.WEBHOOK_FAILED, message, Severity.WARNING, subject=hook.id)
+                return ""
+
             marks = self._replica.state.deploy_marks.values()
             if not any(mark.actor == actor and mark.ticket > source.ticket for mark in marks):
                 raise

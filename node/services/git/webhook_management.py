@@ -9,10 +9,12 @@ from consensus.state.commands import CreateWebhook, RemoveWebhook
 from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.own_secrets import is_own_name, own_secret_message, stored_id
 from consensus.state.records import WebhookRecord
+from consensus.state.schema import explain_lag
+from consensus.state.schema_gates import SchemaGate
 from node.core.proposer import Proposer
 from node.core.state_freshness import StateReader
 from node.services.git.fetch_and_deploy import check_source
-from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError
+from orca.errors import ConflictError, ForbiddenError, InvalidRequestError, NotFoundError, UpgradePendingError
 from orca.model.ids import ProjectName, RequestId, SecretId, WebhookId
 from orca.model.roles_and_ca_states import Author
 from orca.model.secrets import find_secret
@@ -60,6 +62,8 @@ class WebhookService:
             )
         check_source(request.repository, request.branch)
         self.check_domain(request.domain, sees)
+        if request.rehearse and (lag := explain_lag(self._proposer.state, SchemaGate.UPDATES)):
+            raise UpgradePendingError(f"a webhook can rehearse only once every node is upgraded; {lag}")
 
     def check_domain(self, domain: str, sees: CanAccess) -> None:
         """Raise InvalidRequestError unless one of the caller's projects serves `domain`."""
@@ -113,6 +117,7 @@ class WebhookService:
             credentials=credentials,
             projects=projects,
             prune=request.prune,
+            rehearse=request.rehearse,
         )
         await self._proposer.commit(command)
         made = WebhookRecord(
@@ -126,6 +131,7 @@ class WebhookService:
             created_by=command.actor,
             credentials=credentials,
             prune=command.prune,
+            rehearse=command.rehearse,
         )
         return self._reply(self._proposer.state.webhooks.get(webhook, made))
 
@@ -177,6 +183,7 @@ def _view(webhook: WebhookRecord) -> WebhookView:
         created_by=webhook.created_by,
         credentials=webhook.credentials,
         prune=webhook.prune,
+        rehearse=webhook.rehearse,
         commit=webhook.commit,
         is_disabled=webhook.is_disabled,
     )

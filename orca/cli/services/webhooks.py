@@ -35,9 +35,10 @@ async def _ls(session: Session) -> None:
     option("--name", metavar="NAME", help="Webhook name (default: the repository name)."),
     option("--credentials", metavar="SECRET", help="Secret with a token or user:password for fetching."),
     option("--prune", is_flag=True, help="Remove services of the project that are not in the files."),
+    option("--rehearse", is_flag=True, help="Deploy each commit like `orca deploy --rehearse`."),
     examples=["orca webhook create https://git.example.com/shop --domain shop.example.com"],
 )
-async def _create(session: Session, repository: str, prune: bool, **values: str | None) -> None:
+async def _create(session: Session, repository: str, prune: bool, rehearse: bool, **values: str | None) -> None:
     """Create a webhook for a Git repository.
 
     Prints the URL and secret to enter in the repository settings on GitHub, Gitea, Forgejo or GitLab. Requests must be
@@ -67,6 +68,7 @@ async def _create(session: Session, repository: str, prune: bool, **values: str 
         branch=values["branch"] or "main",
         credentials=values["credentials"],
         prune=prune,
+        rehearse=rehearse,
     )
     async with session.client() as client:
         reply = await client.about_webhooks.create(WebhookId(name), request)
@@ -142,7 +144,7 @@ def _show(reply: "WebhooksReply", console: "Console") -> None:
             one.repository,
             one.commit[:12] or "never",
             one.address,
-            "disabled" if one.is_disabled else "active",
+            "disabled" if one.is_disabled else "active, rehearses" if one.rehearse else "active",
         ]
         for one in reply.webhooks
     ]

@@ -9,6 +9,8 @@ from orca.model.open_enum import OpenEnum
 from orca.model.units import WallMs
 from orca.model.updates.setting import DOWNTIME_S_MAX, DOWNTIME_S_MIN, PAGE_PATTERN, PAGES_MAX
 
+REHEARSAL_MARK: Final = "rehearsed"
+"""The git hook creates this file in its scratch directory, so that the node gives it the time for an update."""
 _Page = Annotated[str, msgspec.Meta(pattern=PAGE_PATTERN)]
 
 

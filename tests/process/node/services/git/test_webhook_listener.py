@@ -1,5 +1,6 @@
 """A failed webhook deploy is an event, and the node keeps running."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -7,9 +8,11 @@ import structlog.testing
 import trio
 
 from consensus.state.records import WebhookRecord
+from node.services.git import fetch_and_deploy
 from node.services.git.fetch_and_deploy import check_source
 from node.services.git.push_receiver import PushReceiver
 from node.services.git.webhook_listener import WebhookListener
+from orca.cli.git_hook import parse_push_options
 from orca.errors import InvalidRequestError
 from orca.model.event import EventKind, Severity
 from orca.model.ids import ProjectName, SecretId, WebhookId
@@ -63,3 +66,21 @@ async def test_bad_credentials_or_a_failing_disk_fail_one_deploy(
             kind, message = await told.receive()
         assert kind is EventKind.WEBHOOK_FAILED
         assert said in message
+
+
+@pytest.mark.parametrize(("prune", "rehearse"), [(False, False), (False, True), (True, True)])
+async def test_hook_gets_the_options_of_the_webhook(tmp_path, monkeypatch, prune, rehearse):
+    seen = []
+
+    async def run_hook(command, *, env, **_):
+        seen.append(parse_push_options(env))
+        return subprocess.CompletedProcess(command, 0)
+
+    async def serve_as(_caller, _path, *, task_status):
+        task_status.started()
+
+    monkeypatch.setattr(fetch_and_deploy, "run_program", run_hook)
+    receiver = PushReceiver(tmp_path, None, serve_as, None, pack_bytes_max=1)
+    branch = fetch_and_deploy.RemoteBranch(receiver, "shop", HOOK.repository, "main", "")
+    await branch.deploy("abc", "shop", None, prune=prune, rehearse=rehearse)
+    assert [(options.prune, options.rehearsal is not None) for options in seen] == [(prune, rehearse)]
