@@ -43,6 +43,7 @@ from consensus.state.commands import (
 )
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import FailoverCommand
+from consensus.state.commands.following import FollowingCommand
 from consensus.state.commands.postgres import PostgresCommand
 from consensus.state.commands.previews import ExpirePreview
 from consensus.state.commands.public_address import PublicAddressCommand
@@ -59,6 +60,7 @@ from consensus.state.handlers.certificate_authorities import apply_authority
 from consensus.state.handlers.cluster_settings import apply_cluster_command
 from consensus.state.handlers.deploy_locks import apply_lock
 from consensus.state.handlers.failover import apply_failover
+from consensus.state.handlers.following import apply_following, settle_followed
 from consensus.state.handlers.git_webhooks import apply_webhook
 from consensus.state.handlers.image_pins import pin_image
 from consensus.state.handlers.leases import apply_lease
@@ -116,6 +118,7 @@ def _handlers() -> dict[type, _Handler]:
         (CommitPlan, apply_plan),
         (Autoscale, apply_autoscale),
         (PinImage, pin_image),
+        (FollowingCommand, apply_following),
         (AddCredentialKey, add_credential_key),
         (EncryptRevisions, encrypt_revisions),
         (ClaimSubnet, claim_subnet),
@@ -210,6 +213,8 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
         expire_former_services(state, command.earliest_ms)
     settle_secret_versions(state, at, command)
     settle_restores(state, command)
+    if state.followed:
+        settle_followed(state)
     return done
 
 

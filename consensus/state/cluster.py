@@ -10,6 +10,7 @@ import msgspec
 from consensus.postgres.group import PostgresGroup
 from consensus.state.allocation_table import AllocationTable
 from consensus.state.failover_records import FailoverGroup
+from consensus.state.following_records import FollowedProject
 from consensus.state.preview_records import PreviewRecord
 from consensus.state.public_address_records import FloatingIpRecord, ZoneRecord
 from consensus.state.records import (
@@ -123,6 +124,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     expired_copies: dict[ProjectName, WallMs] = {}
     independent_projects: dict[ProjectName, WallMs] = {}
     updates: dict[ProjectName, UpdateRecord] = {}
+    followed: dict[ProjectName, FollowedProject] = {}
     nodes: dict[NodeId, NodeRecord] = {}
     revoked: dict[NodeId, RevokedNode] = {}
     retired_subnets: dict[str, NodeId] = {}
@@ -246,6 +248,7 @@ class ClusterState(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         assert self.schema > 4 or not self.data_settings, "data settings need schema 5"
         assert self.schema > 5 or not self.independent_projects, "independent projects need schema 6"
         assert self.schema > 5 or not self.updates, "updates need schema 6"
+        assert self.schema > 5 or not self.followed, "followed projects need schema 6"
         assert all(one.name == name for name, one in self.dns_zones.items()), "a zone is stored under the wrong key"
         assert all(one.address == ip for ip, one in self.floating_ips.items()), "a floating IP has the wrong key"
         assert len(self.audit) <= AUDIT_KEPT + TRIM_BATCH, "audit log exceeds its limit"

@@ -111,7 +111,8 @@ LIMITS: Final = (
         "Services",
         "Deploy, plan, push, scale, stop, restart, promote, roll back and remove them, and lock their project",
         fields={
-            DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds rehearsal",
+            DeployRequest: "specs prune keep note lock keep_images has_secret_values builds ticket host_binds "
+            "rehearsal",
             RehearsalRequest: "check downtime_s",
             ServiceSpec: "name project source ports routes restart stop_timeout_s drain_timeout_s ingress labels "
             "disconnect deploy depends_on log schedule singleton backup postgres network files updates",

@@ -17,6 +17,7 @@ from node.services.cron.event_triggered_runs import EventListener
 from node.services.cron.scheduler import CronScheduler
 from node.services.deploy_locks import Locks
 from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.followed_images import FollowedImageEndpoints
 from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.node_loss import NodeLossEndpoints
@@ -46,6 +47,8 @@ from node.services.restores.prerequisites import Prerequisites
 from node.services.updates.checks import Checks
 from node.services.updates.driver import UpdateDriver
 from node.services.updates.events import record_update_events
+from node.services.updates.following.checker import TagChecker
+from node.services.updates.following.driver import Follower
 from node.services.updates.rehearsal import Rehearsal
 from node.workloads.setup import Workloads
 from orca.model.core_api_view import NodeView
@@ -77,6 +80,7 @@ class Services:
     ) -> None:
         self._apply_routes = apply_routes
         self._context, self._cluster = context, cluster
+        self._images = workloads.images.lookup
         self._registries, self._egress = workloads.registries, workloads.egress
         self._losses = LossPredictor(context, cluster, workloads.images.peers)
         clock, replica, observed = context.clock, cluster.replica, context.observed
@@ -182,6 +186,11 @@ class Services:
         hidden = HiddenSettings(self.queries, reader)
         deploys = DeployEndpoints(self.operations, self._registries, hidden, repository_reader)
         cloner = ProjectCloner(proposer, cluster.secrets.credentials, cluster.secrets.control.value)
+        checker = TagChecker(proposer, self._images, lambda: observed.nodes)
+        operations, situation = self.operations, cluster.replica.situation
+        follower = Follower(
+            proposer, checker, operations.begin_deploy, operations.deploy, cloner.credentials, situation
+        )
         return Feature(
             routes=routes_of(
                 services,
@@ -194,6 +203,7 @@ class Services:
                 NodeLossEndpoints(self._losses.predict),
                 RestoreEndpoints(self._restores, repository_reader),
                 UpdateProgressEndpoints(lambda: proposer.state),
+                FollowedImageEndpoints(follower, proposer, reader),
                 LockEndpoints(self._locks),
                 QuotaEndpoints(Quotas(proposer, reader)),
                 GitPushEndpoints(self._pushes),
@@ -206,6 +216,7 @@ class Services:
                 "event-triggered jobs": self._event_jobs.run,
                 "updates": self._updates.run,
                 "copies": self._previews.run,
+                "followed tags": partial(follower.run, cluster.changes.decided, lambda: cluster.replica.is_leader),
                 "autoscaling": self._autoscaler.run,
                 "scale from zero": self.scale_from_zero.run,
                 "update events": partial(record_update_events, self._context, cluster),

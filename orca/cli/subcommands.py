@@ -32,6 +32,7 @@ _ROWS_BY_GROUP = {
     "Change": (
         ("deploy", "services.deploy_and_plan", "Deploy services from files and wait until they are healthy."),
         ("plan", "services.deploy_and_plan", "Show what a deploy would change."),
+        ("updates", "services.updates", "List, apply or skip the new images of followed tags."),
         ("webhook", "services.webhooks", "Manage webhooks that deploy a Git branch on push."),
         ("generate", "services.generate", "Generate a service file from a short description."),
         ("run", "replicas.run_one_off", "Run a one-off command in a new replica."),
@@ -123,6 +124,8 @@ READ_ONLY_FORMS = frozenset(
         "domain ls",
         "quota",
         "quota ls",
+        "updates",
+        "updates ls",
         "registry",
         "registry ls",
         "sso",

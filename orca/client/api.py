@@ -78,6 +78,7 @@ from orca.model.token_and_ca_view import (
 )
 from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 from orca.model.units import WallMs
+from orca.model.updates.following import ApplyImagesRequest, UpdatesReply
 from orca.release import USER_AGENT
 
 T = TypeVar("T")
@@ -266,6 +267,23 @@ class NodeClient(NodeReads, CallGroup):
     async def remove_secret(self, secret: SecretId) -> SecretsChangeReply:
         """Remove a secret that no service uses."""
         return await self._write("DELETE", target_of("/v1/secrets", (("id", secret),)), SecretsChangeReply)
+
+    async def followed_images(self, project: str | None = None) -> UpdatesReply:
+        """Return the images that one project follows, or that all do."""
+        return await self._get(target_of("/v1/updates", (("project", project),)), UpdatesReply)
+
+    async def check_images(self, project: str) -> UpdatesReply:
+        """Ask the registries for new images now. That can include a pull."""
+        target = f"/v1/projects/{quote(project, safe='')}/updates/check"
+        return await self._write("POST", target, UpdatesReply, ChangeRequest(), timeout_s=600.0)
+
+    async def apply_images(self, project: str, request: ApplyImagesRequest) -> ChangeReply:
+        """Begin an update to the pending images."""
+        return await self._write("POST", f"/v1/projects/{quote(project, safe='')}/updates/apply", ChangeReply, request)
+
+    async def skip_images(self, project: str, request: ChangeRequest) -> UpdatesReply:
+        """Refuse the pending images."""
+        return await self._write("POST", f"/v1/projects/{quote(project, safe='')}/updates/skip", UpdatesReply, request)
 
     async def acquire_lock(self, request: LockRequest) -> LocksReply:
         """Acquire a deploy lock. A missing `request_id` is filled in."""

@@ -141,8 +141,6 @@ def _service(spec: ServiceSpec) -> Table:
     table |= _module(source) if isinstance(source, WasmModule) else _container(source)
     reshaped = ("source", "routes", "files", "networks", "network", "deploy", "depends_on", "failover")
     table |= _fields(spec, skip=reshaped) | ({} if spec.failover is None else _failover(spec.failover))
-    if spec.updates is not None and not _fields(spec.updates, skip=("mode",)):
-        table["updates"] = spec.updates.mode.value
     if spec.scale is not None:
         table["replicas"] = spec.replicas
     if spec.ports and spec.readiness is None:

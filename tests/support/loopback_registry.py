@@ -14,7 +14,8 @@ import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -134,6 +135,18 @@ def _serving(directory: Path, more: str) -> Iterator[int]:
         process.wait(10)
 
 
+class _PlainHandler(BaseHTTPRequestHandler):
+    def handle(self) -> None:
+        if self.connection.recv(1, socket.MSG_PEEK) == b"\x16":  # clients try TLS first
+            self.connection.recv(65536)
+            self.wfile.write(b"HTTP/1.0 400 Bad Request\r\n\r\n")
+        else:
+            super().handle()
+
+    def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the name in the base class
+        pass
+
+
 @contextmanager
 def unusable_registry() -> Iterator[str]:
     """A mock in which `limited` is rate-limited and every other repository has an image only for s390x."""
@@ -147,14 +160,7 @@ def unusable_registry() -> Iterator[str]:
     index = {"schemaVersion": 2, "mediaType": index_type, "manifests": [entry]}
     limit = {"errors": [{"code": "TOOMANYREQUESTS", "message": "You have reached your pull rate limit."}]}
 
-    class Handler(BaseHTTPRequestHandler):
-        def handle(self) -> None:
-            if self.connection.recv(1, socket.MSG_PEEK) == b"\x16":  # clients try TLS first
-                self.connection.recv(65536)
-                self.wfile.write(b"HTTP/1.0 400 Bad Request\r\n\r\n")
-            else:
-                super().handle()
-
+    class Handler(_PlainHandler):
         def do_GET(self) -> None:
             is_limited = "/limited/" in self.path
             body = json.dumps(limit if is_limited else index).encode()
@@ -168,10 +174,49 @@ def unusable_registry() -> Iterator[str]:
 
         do_HEAD = do_GET  # noqa: N815 - the containerd store resolves tags with HEAD
 
-        def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the name in the base class
-            pass
+    with _listening(Handler) as address:
+        yield address
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+
+@dataclass
+class WatchedRegistry:
+    """A front for reading from a registry. It lists the `requests`, and rejects them while it `is_limited`."""
+
+    address: str = ""
+    requests: list[tuple[str, str]] = field(default_factory=list)
+    is_limited: bool = False
+
+
+@contextmanager
+def watched_registry(registry: str) -> Iterator[WatchedRegistry]:
+    """Run a front for `registry`."""
+    watched = WatchedRegistry()
+
+    class Handler(_PlainHandler):
+        def do_GET(self) -> None:
+            watched.requests.append((self.command, self.path))
+            if watched.is_limited:
+                self.send_error(429)
+                return
+            with contextlib.closing(HTTPConnection(registry, timeout=30)) as connection:
+                accepted = ", ".join(self.headers.get_all("accept", []))
+                connection.request(self.command, self.path, headers={"accept": accepted})
+                response = connection.getresponse()
+                self.send_response_only(response.status)
+                for name, value in response.getheaders():
+                    self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(response.read())
+
+        do_HEAD = do_GET  # noqa: N815 - the name that the base class looks for
+
+    with _listening(Handler) as watched.address:
+        yield watched
+
+
+@contextmanager
+def _listening(handler: type[BaseHTTPRequestHandler]) -> Iterator[str]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.05,))
         thread.start()
         try:

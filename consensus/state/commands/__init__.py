@@ -72,6 +72,7 @@ from consensus.state.commands.credentials import (
 from consensus.state.commands.deploy_locks import AcquireLock, LockCommand, ReleaseLock
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import FailoverCommand
+from consensus.state.commands.following import FollowingCommand
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.leases import (
     AcquireLease,
@@ -150,6 +151,7 @@ Command: TypeAlias = (
     | CommitPlan
     | Autoscale
     | PinImage
+    | FollowingCommand
     | AddCredentialKey
     | EncryptRevisions
     | ClaimSubnet

@@ -7,6 +7,7 @@ import msgspec
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.commands.base import Change
 from consensus.state.former_services import former_revisions
+from consensus.state.handlers.following import refuse_rolled_back
 from consensus.state.handlers.scaling import as_scaled
 from consensus.state.records import RevisionKind, RevisionRecord, RolloutRecord
 from consensus.state.schema_gates import SchemaGate
@@ -76,6 +77,8 @@ def add_revision(
             rollout=new_rollout(new.spec, new.revision, new.at_ms),
         )
         return ServiceChange(service=service, action=ChangeAction.CREATE, revision=new.revision)
+    if new.is_rollback:
+        refuse_rolled_back(state, record.spec, new.spec)
     replicas = list(state.allocation_table.of_service(service).values())
     # Allocations with an unchanged template move to the new revision without restarting.
     for one in replicas:

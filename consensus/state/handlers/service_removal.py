@@ -9,6 +9,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.former_services import former_services_of, is_restorable
 from consensus.state.handlers.automatic_rollback import settle_rollout
 from consensus.state.handlers.deploy_jobs import jobs_of
+from consensus.state.handlers.following import forget_unfollowed
 from consensus.state.handlers.releases import forget_empty_project
 from consensus.state.handlers.volumes import release_volumes
 from consensus.state.records import RemovedSpec, ServiceRecord
@@ -39,6 +40,7 @@ def remove_service(state: ClusterState, service: ServiceId, at_ms: WallMs, *, re
     _keep_data_settings(state, record)
     release_volumes(state, record.spec)
     forget_empty_project(state, record.spec.project)
+    forget_unfollowed(state, record.spec.project)
     settle_rollout(state, record, at_ms, is_removed=True)
     for job in jobs_of(state, record.spec):
         remove_service(state, job.id, at_ms)

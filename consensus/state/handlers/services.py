@@ -33,6 +33,7 @@ from consensus.state.handlers.deploy_jobs import (
 )
 from consensus.state.handlers.deploy_locks import check_unlocked
 from consensus.state.handlers.deploy_order import order_conflict, set_marks, subjects_of
+from consensus.state.handlers.following import follow_deployed
 from consensus.state.handlers.preview_guard import checked_previews, put_previews
 from consensus.state.handlers.quotas import check_quotas
 from consensus.state.handlers.releases import begin_releases
@@ -179,6 +180,7 @@ def _put_services(state: ClusterState, at: StateRevision, command: PutServices) 
     changes += roll_out_secret_users(state, at, {secret: carried[secret] for secret in changed}, command)
     begin_releases(state, command, before, changes)
     put_previews(state, previews, command)
+    follow_deployed(state, at, command, before)
     if changed or command.copy is not None or any(change.action is not ChangeAction.NOTHING for change in changes):
         touch_plans(state, at)
     return HandlerResult(changes=tuple(changes), secrets=tuple(changed))

@@ -206,7 +206,8 @@ class Resolution:
             return self._replace_lost(
                 spec, previous.pin, await self._search.in_registry(self._query(spec)) if may_pull else None
             )
-        verdict = pin_policy.compare(previous, found)
+        is_only_platform = not self._is_mixed and self._lookup.engine is not None
+        verdict = pin_policy.compare(previous, found, is_only_platform=is_only_platform)
         if verdict is Verdict.SAME:
             is_better = found.evidence is Evidence.BUILD or not previous.pin.fingerprint
             if not is_better:
@@ -215,7 +216,7 @@ class Resolution:
             # The architectures belong to the digest, which may name a manifest list.
             return pin if found.pin.digest == pin.digest else pin.with_architectures(previous.pin.architectures)
         if verdict is Verdict.NEWER:
-            return found.pin
+            return self._unless_refused(spec, previous.pin, found.pin)
         if verdict is Verdict.REBUILT:
             return previous.pin if await self._is_available(spec, previous.pin) else found.pin
         if previous.pin.is_local and not await self._is_available(spec, previous.pin):
@@ -226,6 +227,19 @@ class Resolution:
             f"{short_digest(found.pin.digest)}, which is not newer. To run that image, deploy it under a new tag",
         )
         return previous.pin
+
+    def _unless_refused(self, spec: ServiceSpec, previous: ImagePin, newer: ImagePin) -> ImagePin:
+        """Return `newer`, or `previous` if the project's updates have refused that image."""
+        followed = self._replica.state.followed.get(spec.project)
+        refusal = "" if followed is None or spec.updates is None else followed.refusal(newer)
+        if not refusal or not previous.digest or newer.is_local:
+            return newer
+        self._warn(
+            spec,
+            f"keeping the image {short_digest(previous.digest)}, because the newer one is refused: {refusal}. To "
+            f"insist, run `orca updates apply {spec.project} --retry`, or deploy {image_of(spec)}@{newer.digest}",
+        )
+        return previous
 
     def _replace_lost(self, spec: ServiceSpec, lost: ImagePin, found: Candidate | None) -> ImagePin:
         remedy = f"using {short_digest(found.pin.digest)}" if found else f"build or load {image_of(spec)}, then deploy"

@@ -75,15 +75,13 @@ class ImageSearch:
         """Find out whether other nodes need the caller's login to pull an image that is resolved already."""
         reference = parse_reference(query.image)
         if reference.registry in self._offered and self._may_pull:
-            exact = msgspec.structs.replace(query, image=f"{reference.repository}@{digest}")
             with trio.move_on_at(self._deadline), suppress(OrcaError):
-                await self._query_registry(exact, Depth.ACCESS)
+                await self._query_registry(query.at(digest), Depth.ACCESS)
 
     async def architectures(self, query: ImageQuery, digest: str) -> tuple[str, ...]:
         """Return the architectures for which the registry has `digest`; none if it cannot tell."""
-        exact = msgspec.structs.replace(query, image=f"{parse_reference(query.image).repository}@{digest}")
         with trio.move_on_at(self._deadline), suppress(OrcaError):
-            return (await self._query_registry(exact, Depth.ARCHITECTURES)).pin.architectures
+            return (await self._query_registry(query.at(digest), Depth.ARCHITECTURES)).pin.architectures
         return ()
 
     async def in_registry(self, query: ImageQuery) -> Candidate | None:

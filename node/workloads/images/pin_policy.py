@@ -101,10 +101,10 @@ def inherited_pin(state: ClusterState, spec: ServiceSpec, *, keep_images: bool) 
     return next((pin_of(one.spec) for one in records if image_of(one.spec) == image_of(spec)), None)
 
 
-def compare(previous: Previous, candidate: Candidate) -> Verdict:
-    """Compare `candidate` with the previous pin of its name."""
+def compare(previous: Previous, candidate: Candidate, *, is_only_platform: bool = False) -> Verdict:
+    """Compare `candidate` with the previous pin of its name. `is_only_platform` means that no node has another."""
     old, new, evidence = previous.pin, candidate.pin, candidate.evidence
-    if old.digest == new.digest:
+    if old.digest == new.digest or (is_only_platform and is_same_image(old, new)):
         return Verdict.SAME
     # Another manifest list may differ only in the image for another platform.
     if old.origin is None or new.origin is None or (evidence is Evidence.REGISTRY and not old.is_local):

@@ -15,7 +15,7 @@ import trio
 
 from node.core.egress_connector import DeniedError, Guard
 from node.runtime.image_identity import declared_volumes, fingerprint
-from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
+from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError, RateLimitedError
 from orca.model.architectures import linux_architectures
 from orca.model.image_pin import ImagePin
 from orca.model.image_reference import DEFAULT_REGISTRY, ImageReference
@@ -215,7 +215,8 @@ class _Session:
             if response.status_code == 404:
                 raise ImageNotFoundError(f"not found in registry {self._registry}")
             if response.status_code == 429:
-                raise NotAvailableError(f"the rate limit of registry {self._registry} was reached (status 429)")
+                message = f"the rate limit of registry {self._registry} was reached (status 429)"
+                raise NotAvailableError(message) from RateLimitedError(message)
             if response.status_code != 200:
                 raise NotAvailableError(f"registry {self._registry} responded with status {response.status_code}")
             content = bytearray()

@@ -4,8 +4,6 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from msgspec.structs import replace
-
 from consensus.driver import ReplicaDriver
 from consensus.state.commands import PinImage
 from node.cluster.secrets import Secrets
@@ -28,7 +26,6 @@ from orca.errors import ForbiddenError
 from orca.model.core_api_view import ChangeAction, ChangeReply, DeployRequest
 from orca.model.ids import NodeId, ServiceId
 from orca.model.image_pin import image_of, pin_of, short_digest
-from orca.model.image_reference import parse_reference
 from orca.model.job_derivation import is_run
 from orca.model.node import NodeFacts
 from orca.model.spec import PullPolicy, RuntimeKind, ServiceSpec
@@ -70,18 +67,18 @@ class ImageService:
         self._alive = alive
         self.logins = RegistryLogins(replica, secrets, egress)
         self.builder = None if docker is None else ImageBuilder(docker, self.logins, replica, egress)
-        self._lookup = ImageLookup(node, docker, self.builder, self.logins, egress)
-        self.peers = ImagePeers(node, replica, mesh, self._lookup, lambda: _with_docker(others(), alive()))
+        self.lookup = ImageLookup(node, docker, self.builder, self.logins, egress)
+        self.peers = ImagePeers(node, replica, mesh, self.lookup, lambda: _with_docker(others(), alive()))
         self._replication = ImageReplication(replica, self.peers, alive)
         if docker is not None:
-            docker.images.use_cluster(self.peers.fetch, self._lookup.authorize_pull)
+            docker.images.use_cluster(self.peers.fetch, self.lookup.authorize_pull)
 
     def tasks(self, changed: Wakeup, unused_kept_s: float) -> Tasks:
         """Return the background tasks. `changed` is signalled when the state or the membership changes."""
         if self._docker is None:
             return {}
         return {
-            "image pinning": partial(pin_running_images, self._node, self._replica, self._lookup, self._clock, changed),
+            "image pinning": partial(pin_running_images, self._node, self._replica, self.lookup, self._clock, changed),
             "image replication": partial(self._replication.run, changed),
             "image collection": partial(collect_images, self._replica, self._docker.inventory, unused_kept_s),
         }
@@ -92,7 +89,7 @@ class ImageService:
         """Return `request` with pinned specs, and warnings for the user. Raises like `Resolution.run`."""
         is_mixed = len({facts.architecture for facts in self._alive().values() if not facts.is_witness}) > 1
         resolution = Resolution(
-            self._replica, self._lookup, self.peers, request, deployer, is_plan=is_plan, is_mixed=is_mixed
+            self._replica, self.lookup, self.peers, request, deployer, is_plan=is_plan, is_mixed=is_mixed
         )
         resolved = await resolution.run()
         if not is_plan:
@@ -121,8 +118,8 @@ class ImageService:
         if pin.is_local or query.pull is PullPolicy.NEVER:
             return f"the image {name}, which no live node has"
         if pin.digest:  # the tag may have moved
-            query = replace(query, image=f"{parse_reference(image).repository}@{pin.digest}")
-        search = ImageSearch(self._lookup, self.peers, {}, may_pull=False)
+            query = query.at(pin.digest)
+        search = ImageSearch(self.lookup, self.peers, {}, may_pull=False)
         try:
             if await search.in_registry(query) is not None:
                 return ""

@@ -21,7 +21,7 @@ from node.workloads.images.registry_logins import RegistryLogins
 from node.workloads.images.registry_manifest_client import check_access, fetch_pin, is_denial
 from node.workloads.images.registry_preflight import pull_problem
 from orca.client.docker_credentials import docker_credentials
-from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError
+from orca.errors import ForbiddenError, ImageNotFoundError, NotAvailableError, OrcaError, RateLimitedError
 from orca.model.architectures import linux_architectures
 from orca.model.ids import AllocationId, NodeId, ProjectName
 from orca.model.image_pin import CONTENT_PREFIX, ImagePin, image_of, pin_of
@@ -45,6 +45,8 @@ class Depth(enum.Enum):
     ACCESS = "access"
     """Only check that a digest can be pulled."""
     METADATA = "metadata"
+    ROUTINE = "routine"
+    """Metadata that can wait, so the engine does not try again after a rate limit."""
     ARCHITECTURES = "architectures"
     """Metadata, read again even if the image is known, because its pin lacks the architectures."""
     PULL = "pull"
@@ -58,6 +60,10 @@ class ImageQuery(msgspec.Struct, frozen=True, kw_only=True):
     pull: PullPolicy
     project: ProjectName
     is_confined: bool = False
+
+    def at(self, digest: str) -> "ImageQuery":
+        """Return the query for `digest` in the same repository."""
+        return msgspec.structs.replace(self, image=f"{parse_reference(self.image).repository}@{digest}")
 
 
 class RegistryResult(NamedTuple):
@@ -168,9 +174,7 @@ class ImageLookup:
         if digest == found.id:
             # The containerd store reports a digest for every image, even one that was never pushed.
             try:
-                await self.registry(
-                    msgspec.structs.replace(query, image=f"{reference.repository}@{digest}"), depth=Depth.ACCESS
-                )
+                await self.registry(query.at(digest), depth=Depth.ACCESS)
             except OrcaError:
                 digest = ""
         origin = ImageOrigin(fingerprint=found.fingerprint, node=self._node)
@@ -184,11 +188,16 @@ class ImageLookup:
         return pin.with_architectures(architectures if is_supported else ())
 
     async def registry(
-        self, query: ImageQuery, offered: RegistryCredentials | None = None, *, depth: Depth = Depth.METADATA
+        self,
+        query: ImageQuery,
+        offered: RegistryCredentials | None = None,
+        *,
+        depth: Depth = Depth.METADATA,
+        platform: str = "",
     ) -> RegistryResult:
         """Query the registry with the stored logins, anonymously, with `offered`, then with the node's `docker login`.
 
-        Raises ForbiddenError, ImageNotFoundError or NotAvailableError.
+        `platform` defaults to this node's. Raises ForbiddenError, ImageNotFoundError or NotAvailableError.
         """
         registry = parse_reference(query.image).registry
         stored = await self._logins.credentials(registry, query.project)
@@ -204,7 +213,7 @@ class ImageLookup:
         async with aclosing(attempts()) as logins:
             async for credentials in logins:
                 try:
-                    pin = await self._query_registry(query, credentials, depth=depth)
+                    pin = await self._query_registry(query, credentials, platform, depth=depth)
                 except (ForbiddenError, ImageNotFoundError) as error:
                     if is_denial(error):
                         raise
@@ -236,17 +245,22 @@ class ImageLookup:
         if (last := self._resolved.get(key)) is not None:
             known[last.digest] = last
         pin = await fetch_pin(reference, credentials, platform, guard, known)
-        if len(self._resolved) >= PINS_KEPT:
-            self._resolved.clear()
-        self._resolved[key] = pin
+        self.remember(query, pin)
         return pin
 
+    def remember(self, query: ImageQuery, pin: ImagePin) -> None:
+        """Note what a name has referred to, so that the next query needs only a HEAD if it still does."""
+        if len(self._resolved) >= PINS_KEPT:
+            self._resolved.clear()
+        self._resolved[query.project, parse_reference(query.image).name] = pin
+
     async def _query_registry(
-        self, query: ImageQuery, credentials: RegistryCredentials | None, *, depth: Depth
+        self, query: ImageQuery, credentials: RegistryCredentials | None, platform: str, *, depth: Depth
     ) -> ImagePin:
         engine, image, reference = self.engine, query.image, parse_reference(query.image)
         guard = self._egress.for_registry(query.project, reference.registry) if query.is_confined else None
-        platform = await engine.movable_images.platform() if engine else DEFAULT_PLATFORM
+        if not platform:
+            platform = await engine.movable_images.platform() if engine else DEFAULT_PLATFORM
         try:
             if depth is Depth.ACCESS:
                 await check_access(reference, credentials, guard)
@@ -256,8 +270,8 @@ class ImageLookup:
             else:
                 pin = await self._fetch_pin(query, credentials, platform, guard)
             return self._with_architectures(pin, pin.architectures)
-        except NotAvailableError:
-            if engine is None:
+        except NotAvailableError as error:
+            if engine is None or (depth is Depth.ROUTINE and isinstance(error.__cause__, RateLimitedError)):
                 raise
         if query.is_confined and (problem := await self._egress.image_problem(query.project, image)):
             raise ForbiddenError(problem, hint=ALLOW_HINT)

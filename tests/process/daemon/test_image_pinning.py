@@ -12,7 +12,7 @@ from tests.support.daemon import running_node
 from tests.support.http_client import fetch
 from tests.support.image_app import App, list_images
 from tests.support.images import WEB_IMAGE, docker, ensure_image
-from tests.support.loopback_registry import needs_registry, running_registries, self_signed_registry
+from tests.support.loopback_registry import needs_registry, running_registries, self_signed_registry, watched_registry
 from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.docker
@@ -289,3 +289,58 @@ def test_registry_that_only_the_engine_can_reach_is_resolved_through_it(node, ap
         node.cli(*app.args()).good()
         assert (digest(node, app), node.service(app.id)["image_volumes"]) == (pushed, ["/data"])
         assert "unchanged" in node.cli(*app.args()).good().err
+
+
+def tag_manifest_list(registry, app, digests):
+    """Point the tag `all` at a list of the published `digests`, by architecture."""
+    port = int(registry.rpartition(":")[2])
+    media = "application/vnd.docker.distribution.manifest"
+    accepted = f"{media}.v2+json, application/vnd.oci.image.manifest.v1+json"
+    entries = []
+    for architecture, pushed in digests.items():
+        body = fetch(port, "GET", f"/v2/{app.project}/manifests/{pushed}", headers={"accept": accepted}).body
+        entry = {"mediaType": json.loads(body)["mediaType"], "size": len(body), "digest": pushed}
+        entries.append(entry | {"platform": {"os": "linux", "architecture": architecture}})
+
+    index = json.dumps({"schemaVersion": 2, "mediaType": f"{media}.list.v2+json", "manifests": entries}).encode()
+    headers = {"content-type": f"{media}.list.v2+json"}
+    assert fetch(port, "PUT", f"/v2/{app.project}/manifests/all", body=index, headers=headers).status == 201
+
+
+@needs_registry
+def test_followed_tag_costs_one_head_and_only_the_clusters_platform_counts(node, app, registry, monkeypatch):
+    monkeypatch.setenv("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
+    own = docker("version", "--format", "{{.Server.Arch}}").strip()
+    app.source("one")
+    one = app.publish(f"{registry}/{app.project}:1")
+    app.source("two")
+    two = app.publish(f"{registry}/{app.project}:2")
+
+    def check():
+        return node.post(f"/v1/projects/{app.project}/updates/check", {}).json()["images"][0]
+
+    with watched_registry(registry) as watched:
+        tag_manifest_list(registry, app, {own: one, "s390x": one})
+        app.service(f'image = "{watched.address}/{app.project}:all"', 'pull = "always"', 'updates = "auto"')
+        node.cli(*app.args()).good()
+        until(lambda: node.get("/v1/updates").json()["images"][0]["checked_at_ms"], "the leader has checked the tag")
+        containers = node.containers(service=app.id)
+
+        tag_manifest_list(registry, app, {own: one, "s390x": two})
+        assert check()["state"] == "unchanged"
+        assert "unchanged" in node.cli(*app.args()).good().err
+        watched.requests.clear()
+        assert check()["state"] == "unchanged"
+        assert watched.requests == [("HEAD", f"/v2/{app.project}/manifests/all")]
+
+        watched.is_limited = True
+        limited = check()
+        assert limited["text"].startswith("not checked: ")
+        assert "rate limit" in limited["text"]
+        watched.is_limited = False
+
+        tag_manifest_list(registry, app, {own: two})
+        assert "due at" in node.cli("updates", "check").good().out
+        assert "refused: skipped by" in node.cli("updates", "skip", app.project).good().out
+        assert "--retry" in node.cli(*app.args()).good().err
+        assert node.containers(service=app.id) == containers

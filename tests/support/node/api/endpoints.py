@@ -49,6 +49,7 @@ from node.monitoring.endpoints.timeseries import SeriesEndpoints
 from node.monitoring.event_queries import EventQueries
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.services.endpoints.deploys import DeployEndpoints
+from node.services.endpoints.followed_images import FollowedImageEndpoints
 from node.services.endpoints.git_receive_pack import GitPushEndpoints
 from node.services.endpoints.locks import LockEndpoints
 from node.services.endpoints.node_loss import NodeLossEndpoints
@@ -111,6 +112,7 @@ def service_endpoints(fake, registries, firing):
         ReadinessEndpoints(fake, fake, fake.membership, fake, fake.apply_routes),
         NodeLossEndpoints(fake.predict_loss),
         LockEndpoints(fake.locks),
+        FollowedImageEndpoints(None, fake.admitted.proposer, fake),
         QuotaEndpoints(fake.quotas),
         GitPushEndpoints(fake.pushes),
         WebhookEndpoints(fake.webhooks, lambda _: None, fake.secrets, fake, fake),

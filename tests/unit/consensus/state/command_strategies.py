@@ -108,6 +108,7 @@ from consensus.state.commands.backups import (
 from consensus.state.commands.credentials import EnableWebhook
 from consensus.state.commands.deploy_order import BeginDeploy
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
+from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.previews import ExpirePreview, PreviewEntry
 from consensus.state.commands.public_address import (
@@ -621,6 +622,8 @@ OF_VOLUMES: list[Drawn] = [
         **STAMP,
     ),
     st.builds(ExpirePreview, project=st.just("copy"), removal=mostly(st.just("r"), "../x"), at_ms=TIMES),
+    st.builds(RecordTags, project=PROJECTS, tags=st.just({}), setback=TEXTS, at_ms=TIMES),
+    st.builds(SkipImages, project=PROJECTS, **STAMP),
     st.builds(ForgetReplacedData, project=PROJECTS, **STAMP),
     st.builds(
         ReportRestore,

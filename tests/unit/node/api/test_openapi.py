@@ -87,6 +87,8 @@ EXPECTED_ROUTES = {
     "GET /v1/routes", "POST /v1/services/{project}/{name}/maintenance/begin",
     "POST /v1/services/{project}/{name}/maintenance/end",
     "GET /v1/series", "POST /v1/removals", "GET /v1/locks", "POST /v1/locks", "DELETE /v1/locks/{project}",
+    "GET /v1/updates", "POST /v1/projects/{project}/updates/check",
+    "POST /v1/projects/{project}/updates/apply", "POST /v1/projects/{project}/updates/skip",
     "GET /v1/certificates", "PUT /v1/certificates/issuer", "POST /v1/certificates/{domain}/renew",
     "GET /v1/backups", "POST /v1/backups", "PUT /v1/backups/key",
     "GET /v1/backups/repository", "PUT /v1/backups/repository", "DELETE /v1/backups/repository",

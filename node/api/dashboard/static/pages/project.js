@@ -1,6 +1,6 @@
 // One project: what runs, how it is protected, and the ways back.
 
-import { projectPath } from "../app/api.js";
+import { projectPath, withQuery } from "../app/api.js";
 import { cluster, servicesOfAlert, withUserNames } from "../app/cluster.js";
 import { capitalize, count } from "../app/format.js";
 import { usePoll } from "../app/polling.js";
@@ -16,6 +16,7 @@ import { RestoreCard, restoreNotice } from "../components/restore-card.js";
 import { scheduleCard } from "../components/schedule-card.js";
 import { addSecretButton, secretTable } from "../components/secret-table.js";
 import { byUrgency, serviceTable } from "../components/service-table.js";
+import { updateCard } from "../components/update-card.js";
 import { VolumeTable } from "../components/volume-table.js";
 
 function header({ name, condition, protection, counts }, services) {
@@ -36,6 +37,7 @@ function header({ name, condition, protection, counts }, services) {
 export default component(["id"], ({ id: project }) => {
   const details = usePoll(() => projectPath(project));
   const restore = usePoll(() => projectPath(project, "/restore"));
+  const updates = usePoll(() => withQuery("/v1/updates", { project }));
   const secrets = usePoll(() => "/v1/secrets", 5000);
   const isOwn = (id) => id.startsWith(`${project}/`);
   const ownSecrets = (reply) => reply.secrets.filter(({ id, users = [] }) => [id, ...users].some(isOwn));
@@ -70,6 +72,7 @@ export default component(["id"], ({ id: project }) => {
         link(logsLink({ scope: project }), "Search logs"),
       ),
       el("div.columns.top-aligned", deployCard(reply), h(RestoreCard, { details: reply })),
+      updates.data && updateCard(project, updates.data),
       !isDataDown && failoverCard(reply),
       reply.schedules.map(scheduleCard),
       previewCard(reply),

@@ -1,0 +1,71 @@
+"""Queries about the tags that the cluster follows."""
+
+from consensus.state.cluster import ClusterState
+from consensus.state.following_records import NewImage, TagRecord
+from consensus.state.records import ServiceRecord
+from consensus.state.releases import services_of
+from consensus.state.sso_users import token_of
+from consensus.state.traffic_claims import granted_projects
+from orca.model.ids import ProjectName, ServiceId, WebhookId
+from orca.model.image_pin import image_of, pin_of
+from orca.model.image_reference import parse_reference
+from orca.model.spec import ContainerImage, PullPolicy, ServiceSpec
+from orca.model.units import WallMs
+
+
+def why_not_followed(record: ServiceRecord) -> str:
+    """Return why the image of a service is not followed; empty if it is."""
+    source = record.spec.source
+    if record.spec.updates is None:
+        return "the service opts out"
+    if not isinstance(source, ContainerImage):
+        return "a Wasm module has no tag"
+    if pin_of(record.spec).is_local or source.pull is PullPolicy.NEVER:
+        return "the image was built or loaded here"
+    if parse_reference(source.image).digest:
+        return "the image is named by its digest"
+    if not source.digest:
+        return "the image has not run yet"
+    return "the service is stopped" if record.is_stopped else ""
+
+
+def followed_specs(state: ClusterState, project: ProjectName) -> list[ServiceSpec]:
+    """Return the services of `project` whose images are followed."""
+    return [record.spec for record in services_of(state, project) if not why_not_followed(record)]
+
+
+def current_tag(state: ClusterState, spec: ServiceSpec) -> TagRecord | None:
+    """Return the last check of a service's tag, unless the service has changed its image since."""
+    followed = state.followed.get(spec.project)
+    tag = None if followed is None else followed.tags.get(spec.id)
+    if tag is None or tag.image != image_of(spec) or tag.running != pin_of(spec).digest:
+        return None
+    return tag
+
+
+def new_images(state: ClusterState, project: ProjectName, *, with_refused: bool = False) -> dict[ServiceId, NewImage]:
+    """Return the images that the services of `project` could be updated to."""
+    images = {}
+    for spec in followed_specs(state, project):
+        tag = current_tag(state, spec)
+        if tag is None or tag.new is None:
+            continue
+        if with_refused or not state.followed[project].refusal(tag.new.pin):
+            images[spec.id] = tag.new
+    return images
+
+
+def updater_limit(state: ClusterState, project: ProjectName, now_ms: WallMs) -> tuple[ProjectName, ...] | None:
+    """Return the project limit of whoever turned `updates` on; None if they may no longer deploy `project`."""
+    followed = state.followed[project]
+    token = token_of(state, followed.actor)
+    if token is not None and (token.id != followed.token or token.is_expired(now_ms)):
+        return None
+
+    kind, _, name = followed.actor.partition(":")
+    webhook = state.webhooks.get(WebhookId(name)) if kind == "webhook" else None
+    if webhook is not None and webhook.is_disabled:
+        return None
+
+    limit = granted_projects(state, followed.actor)
+    return None if limit and project not in limit else limit

@@ -1,0 +1,113 @@
+"""Ask the registries what the tags of a project refer to, and record the answers."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+
+from consensus.state.commands.following import RecordTags
+from consensus.state.following_queries import current_tag, followed_specs
+from consensus.state.following_records import FollowedProject, TagRecord
+from node.core.proposer import Proposer
+from node.services.updates.following import policy
+from node.workloads.images.pin_policy import is_same_image
+from node.workloads.images.tag_resolution import DEFAULT_PLATFORM, Depth, ImageLookup, query_of
+from orca.errors import ImageNotFoundError, NotAvailableError, OrcaError
+from orca.model.architectures import image_architecture
+from orca.model.ids import NodeId, ProjectName, ServiceId
+from orca.model.image_pin import ImagePin, image_of, pin_of
+from orca.model.image_reference import parse_reference
+from orca.model.node import NodeFacts
+from orca.model.spec import ServiceSpec
+
+CHECK_S: Final = 300.0
+"""An image has to be pulled if only the engine can reach its registry."""
+PROBLEM_CHARACTERS_MAX: Final = 300
+
+
+@dataclass(frozen=True)
+class TagChecker:
+    """Uses the project's logins and egress policy, on any node."""
+
+    proposer: Proposer
+    lookup: ImageLookup
+    nodes: Callable[[], Mapping[NodeId, NodeFacts]]
+
+    async def check(self, project: ProjectName, *, is_requested: bool = False) -> None:
+        """Check each tag of a followed project once. Raises OrcaError if the results cannot be stored."""
+        followed = self.proposer.state.followed[project]
+        by_image: dict[str, list[ServiceSpec]] = {}
+        for spec in followed_specs(self.proposer.state, project):
+            by_image.setdefault(parse_reference(image_of(spec)).name, []).append(spec)
+
+        tags = {}
+        for specs in by_image.values():
+            tags.update(await self._check_image(followed, specs))
+        at_ms = self.proposer.clock.wall()
+        await self.proposer.commit(RecordTags(at_ms=at_ms, project=project, tags=tags, is_requested=is_requested))
+
+    async def _check_image(self, followed: FollowedProject, specs: list[ServiceSpec]) -> dict[ServiceId, TagRecord]:
+        now_ms = self.proposer.clock.wall()
+        problem = f"the image could not be fetched within {CHECK_S:g} s"
+        try:
+            with trio.move_on_after(CHECK_S):
+                latest = await self._resolve(specs[0], followed.tags.get(specs[0].id))
+                tags = {}
+                for spec in specs:
+                    is_new = await self._is_new(spec, latest)
+                    tags[spec.id] = policy.passed_check(followed, spec, latest, now_ms, is_new=is_new)
+                return tags
+        except OrcaError as error:
+            problem = error.message[:PROBLEM_CHARACTERS_MAX]
+        return {spec.id: policy.failed_check(self.proposer.state, spec, problem, now_ms) for spec in specs}
+
+    async def _resolve(self, spec: ServiceSpec, earlier: TagRecord | None) -> ImagePin:
+        """Return the image that the tag refers to, with the volumes that it declares."""
+        query = query_of(spec)
+        known = {pin_of(spec).digest: pin_of(spec)}
+        if earlier is not None and earlier.latest is not None and earlier.image == query.image:
+            known[earlier.latest.digest] = earlier.latest
+            self.lookup.remember(query, earlier.latest)
+        latest = (await self.lookup.registry(query, depth=Depth.ROUTINE, platform=self._platforms()[0])).pin
+        if latest.origin is not None:
+            return latest
+
+        # The engine has answered in place of the registry, and it describes only the images that it has.
+        if latest.digest in known:
+            return known[latest.digest]
+        exact = query.at(latest.digest)
+        if (engine := self.lookup.engine) is not None:
+            logins = await self.lookup.authorize_pull(exact.image, spec.project)
+            await engine.images.pull(exact.image, logins, lambda _: None)
+        latest = (await self.lookup.registry(exact)).pin
+        if latest.origin is None:
+            raise NotAvailableError("the tag has moved, but its new image could not be read")
+        return latest
+
+    async def _is_new(self, spec: ServiceSpec, latest: ImagePin) -> bool:
+        """Return whether `latest` differs from the present image on a platform that the cluster has."""
+        running = pin_of(spec)
+        platforms = self._platforms()
+        if latest.digest == running.digest or (len(platforms) == 1 and running.fingerprint):
+            return not is_same_image(running, latest)
+
+        earlier = current_tag(self.proposer.state, spec)
+        if earlier is not None and earlier.latest is not None and earlier.latest.digest == latest.digest:
+            return earlier.new is not None
+
+        # A pin describes only one platform, so both images have to be read for each.
+        query = query_of(spec)
+        for platform in platforms:
+            try:
+                old = await self.lookup.registry(query.at(running.digest), depth=Depth.ARCHITECTURES, platform=platform)
+            except ImageNotFoundError:
+                return True
+            new = await self.lookup.registry(query.at(latest.digest), depth=Depth.ARCHITECTURES, platform=platform)
+            if not is_same_image(old.pin, new.pin):
+                return True
+        return False
+
+    def _platforms(self) -> list[str]:
+        machines = [facts.architecture for facts in self.nodes().values() if not facts.is_witness]
+        return sorted({f"linux/{image_architecture(machine)}" for machine in machines}) or [DEFAULT_PLATFORM]
