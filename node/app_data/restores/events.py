@@ -6,6 +6,7 @@ from typing import Final
 from consensus.state.cluster import ClusterState
 from consensus.state.releases import services_of
 from consensus.state.restore_records import ProjectRestore
+from consensus.state.update_queries import is_rehearsal
 from node.app_data.conditions import Condition, ConditionEvents, Key
 from node.core.event_identity import EventDraft
 from orca.backup_times import format_time
@@ -35,7 +36,8 @@ class RestoreEvents:
             was_running = self._running.get(project) == restore.id
             if restore.phase.has_ended and not was_running:
                 continue
-            if any(restore.id.startswith(update.id) or project == update.preview for update in state.updates.values()):
+            update = state.updates.get(project)
+            if is_rehearsal(state, project) or (update is not None and restore.id.startswith(update.id)):
                 continue  # the update reports its own outcome
             service = min((record.id for record in services_of(state, project)), default=None)
             if service is None:

@@ -16,7 +16,7 @@ def announcements(state: ClusterState) -> Iterator[Announcement]:
     for update in state.updates.values():
         if update.phase.has_ended:
             yield Announcement(
-                topic=f"update:{update.id}",
+                topic=f"update:{update.project}:{update.id}",
                 project=update.project,
                 at_ms=update.phase_at_ms,
                 title=f"update of {update.project}: {update.phase.value}",

@@ -279,3 +279,10 @@ services:
             assert "points outside the pushed files" in repository.push(node).rejected()
     finally:
         docker("rmi", "-f", "orca-test-pushed:1")
+
+
+def test_rehearsed_push_is_an_update(node: Node, repository: Repository) -> None:
+    repository.push(node).good()
+    repository.commit({"service.toml": SERVICE.replace("replicas = 1", "replicas = 2")})
+    assert "rehearsed on a copy" in repository.push(node, "--push-option=rehearse").good()
+    assert "the update is applied" in node.cli("events").good().out

@@ -1,12 +1,16 @@
 """While an update has shut a project, its routes and ports stay, and lead to no replica."""
 
+from types import SimpleNamespace
+
 import pytest
 import trio
 
 from consensus.state.restore_records import FormerService
 from node.ingress.gate.messages import Service
 from node.ingress.gate.table_builder import build_table
+from node.ingress.setup import Ingress
 from node.proxy.routing.request_queue import QueueDeadline
+from orca.errors import NodeUnreachableError
 from orca.model.ingress import IngressSpec, RelayedPort
 from orca.model.spec import PortSpec, RouteSpec
 from orca.model.updates.progress import UpdatePhase
@@ -87,3 +91,30 @@ async def test_wait_begins_again_only_under_another_timeout(autojump_clock):
     await trio.sleep(100)
     assert deadline.after(300) == 300
     assert deadline.after(10) == 110
+
+
+async def test_every_node_but_a_witness_must_confirm_and_may_need_a_second_request(node, autojump_clock):
+    state = node.world.state
+    names = (OWN, "slow", "dead", "witness")
+    state.nodes = {name: SimpleNamespace(name=name, is_witness=name == "witness") for name in names}
+    drained = []
+
+    async def confirm(nodes, _replicas, _timeout_s):
+        return {} if nodes == ["slow"] and trio.current_time() else dict.fromkeys(nodes, "no route")
+
+    async def drain(replica, _timeout_s):
+        drained.append(replica)
+
+    ingress = SimpleNamespace(
+        _cluster=SimpleNamespace(replica=node.world),
+        _context=SimpleNamespace(identity=SimpleNamespace(node=OWN)),
+        _update_proxy=trio.lowlevel.checkpoint,
+        _drain_local=drain,
+        cluster_drain=SimpleNamespace(confirm=confirm),
+    )
+    with pytest.raises(NodeUnreachableError, match=r"wait: dead \(no route\)$"):
+        await Ingress.confirm_shut(ingress, "default")
+    assert drained == list(state.allocations)
+
+    del state.nodes["dead"]
+    await Ingress.confirm_shut(ingress, "default")
