@@ -15,7 +15,6 @@ from orca.model.ids import DEFAULT_PROJECT, ProjectName, SecretId, display_name
 from orca.model.preview import Allowance
 from orca.model.registry_credentials import LOGIN_PREFIX
 from orca.model.spec import ServiceSpec
-from orca.model.updates.progress import UpdatePhase
 
 
 def is_withheld(state: ClusterState, project: str, allowance: Allowance) -> bool:
@@ -73,9 +72,6 @@ def preview_conflict(state: ClusterState, entry: PreviewEntry) -> str:
     if entry.sources is None:
         is_same = preview is not None and preview.source == entry.source
         return "" if is_same else f"{project} is no longer a preview of {entry.source}; deploy again"
-    update = state.updates.get(entry.source)
-    if update is not None and update.preview == project and update.phase is not UpdatePhase.CONTROL:
-        return f"the update of {entry.source} no longer needs {project}"
     if project in {entry.source, DEFAULT_PROJECT}:
         return f"a preview of {entry.source} needs a project name of its own; choose one with -p"
     if preview is None and is_in_use(state, project):

@@ -49,6 +49,9 @@ def _check_entry(state: ClusterState, command: PutServices) -> None:
     is_own = all(source.volume.startswith(f"{entry.project}/") for source in entry.sources or ())
     if not is_own or {one.spec.project for one in command.entries} != {entry.project}:
         raise CommandRejected("invalid_request", "the deploy of a preview must have exactly one project")
+    update = state.updates.get(entry.source)
+    if update is not None and update.preview == entry.project and entry.sources is not None and update.phase.has_ended:
+        raise CommandRejected("conflict", f"the update of {entry.source} has ended, and would not delete this preview")
     if reason := preview_conflict(state, entry):
         raise CommandRejected("conflict", reason)
 

@@ -46,7 +46,10 @@ class _ChecksFailed(Exception):  # noqa: N818 - it is an outcome, which never le
 
 @dataclass(frozen=True, kw_only=True)
 class UpdateDriver:
-    """`confirm_shut` returns once every ingress makes a project's clients wait, and `confirm` once a standby has all."""
+    """Runs one update at a time.
+
+    `confirm_shut` returns once every ingress makes a project's clients wait, and `confirm` once a standby has its data.
+    """
 
     replica: ReplicaDriver
     proposer: Proposer

@@ -19,8 +19,8 @@ from orca.model.volume_use import runs_postgres
 
 COLLATION_ADVICE: Final = (
     "Indexes on text could then miss rows. Use a tag that names the present system, such as `16-bookworm`; or stop the "
-    "clients, deploy without a rehearsal, and run `REINDEX DATABASE` and `ALTER DATABASE ... REFRESH COLLATION VERSION` "
-    "in each database"
+    "clients, deploy without a rehearsal, and run `REINDEX DATABASE` and `ALTER DATABASE ... REFRESH COLLATION "
+    "VERSION` in each database"
 )
 DIRECTORY_ADVICE: Final = (
     "Keep the present image, or set `PGDATA` and mount the volume so that the server finds its data"

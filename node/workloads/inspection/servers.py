@@ -26,7 +26,9 @@ query() { psql -XAtwq -v ON_ERROR_STOP=1 "$@"; }
 export PGDATABASE=template1 PGOPTIONS='-c search_path=pg_catalog -c lock_timeout=5s'
 echo "major $(cut -d . -f 1 "$PGDATA/PG_VERSION")"
 query -c "select 'identity ' || system_identifier from pg_control_system()" || exit
-defaults() { query -c "select distinct format('collation %s %s', datcollate, coalesce($1, 'none')) from pg_database $2"; }
+defaults() {
+  query -c "select distinct format('collation %s %s', datcollate, coalesce($1, 'none')) from pg_database $2"
+}
 defaults 'pg_database_collation_actual_version(oid)' 2>/dev/null ||
   defaults "nullif('$(getconf GNU_LIBC_VERSION | tr -dc 0-9.)', '')" "where datcollate !~ '^(C|POSIX)($|[.])'"
 query -c 'select datname from pg_database where datallowconn and not datistemplate' | while IFS= read -r PGDATABASE; do
@@ -45,7 +47,8 @@ query() { "$client" --user="$user" -NB --raw "$@"; }
 query -e "select concat('directory ', @@datadir)" || exit
 query <<'END' | query
 select concat('select concat(if(exists(select 1 from `', replace(table_schema, '`', '``'), '`.`',
-    replace(table_name, '`', '``'), '`), ''filled '', ''empty ''), ', quote(concat(table_schema, '.', table_name)), ');')
+    replace(table_name, '`', '``'), '`), ''filled '', ''empty ''), ',
+    quote(concat(table_schema, '.', table_name)), ');')
   from information_schema.tables
   where table_type in ('BASE TABLE', 'SYSTEM VERSIONED') and coalesce(engine, '') not in ('MEMORY', 'BLACKHOLE')
     and table_schema not in ('information_schema', 'performance_schema', 'mysql', 'sys') order by 1 limit 1000;

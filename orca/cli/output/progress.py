@@ -214,7 +214,11 @@ def summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> N
         console.line(f"{outcome.update.project}: {clean(outcome.update.text)}", "green")
         if outcome.wait is None:
             console.note("not waiting; check progress with: orca updates", "dim")
-        return
+    else:
+        _service_summary(outcome, console, elapsed_s)
+
+
+def _service_summary(outcome: "ChangeOutcome", console: "Console", elapsed_s: float) -> None:
     if outcome.wait is None:
         for change in outcome.changes:
             console.line(change_text(change))

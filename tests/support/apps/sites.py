@@ -12,7 +12,7 @@ from urllib.parse import urlencode, urlsplit
 from tests.support.apps.images import IMAGES, push_app_image
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.writer import Writer
-from tests.support.http_client import request
+from tests.support.http_client import RESPONSE_TIMEOUT_S, request
 
 PASSWORD_MARK = "canary"
 """Every password in the projects' `.env` files starts with this."""
@@ -49,6 +49,8 @@ class Site:
     """One project, checked out on `host`. A subclass knows how to write to its app, read it back and change it."""
 
     name = ""
+    port = 80
+    timeout_s = RESPONSE_TIMEOUT_S
 
     def __init__(self, cluster, host, name=""):
         """`name` replaces the project's usual one."""
@@ -70,9 +72,10 @@ class Site:
         path.write_text(text)
 
     def request(self, path, body=None, content_type="application/json", *, through=None, domain=None):
-        url = f"http://{(through or self.cluster.live[0]).address}{path}"
+        url = f"http://{(through or self.cluster.live[0]).address}:{self.port}{path}"
         headers = {"host": domain or self.domain, "content-type": content_type}
-        return request(self.cluster.client, "GET" if body is None else "POST", url, body=body, headers=headers)
+        method = "GET" if body is None else "POST"
+        return request(self.cluster.client, method, url, body=body, headers=headers, timeout_s=self.timeout_s)
 
     def install(self):
         self.shell("orca deploy").good()

@@ -82,7 +82,7 @@ EXPECTED_ROUTES = {
     "POST /v1/projects/{project}/rollback", "POST /v1/projects/{project}/switchover",
     "GET /v1/projects/{project}/restore", "POST /v1/projects/{project}/restore",
     "POST /v1/projects/{project}/restore/plan", "POST /v1/projects/{project}/restore/cancel",
-    "POST /v1/projects/{project}/restore/forget",
+    "POST /v1/projects/{project}/restore/forget", "GET /v1/projects/{project}/update",
     "POST /v1/services/{project}/{name}/accept-empty",
     "GET /v1/routes", "POST /v1/services/{project}/{name}/maintenance/begin",
     "POST /v1/services/{project}/{name}/maintenance/end",

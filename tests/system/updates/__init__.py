@@ -1,0 +1,1 @@
+"""Rehearsed updates of the reference apps."""

@@ -1,0 +1,85 @@
+"""Isso is updated on a single server that only keeps history. Its visitors use a published port."""
+
+import pytest
+
+from tests.support.apps.failover import set_failover
+from tests.support.apps.images import push_app_image
+from tests.support.apps.sites import Comments
+from tests.support.apps.updates import (
+    DOWNTIME_S,
+    ERASE_COMMENTS,
+    IN_PRODUCTION,
+    build_of,
+    latest_update,
+    push_isso,
+    wait_for_no_preview,
+)
+from tests.support.hosts.cluster import running_cluster
+from tests.support.hosts.engines import current_docker
+
+pytestmark = pytest.mark.steps
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()], has_registry=True, has_disks=True) as running:
+        push_app_image(running.registry, "isso:0.14")
+        yield running
+
+
+@pytest.fixture(scope="module")
+def site(cluster):
+    site = Comments(cluster, cluster.hosts[0])
+    site.port = 8081
+    site.timeout_s = DOWNTIME_S
+    site.edit("compose.yaml", r"x-orca:\n.*", 'ports: ["8081:8080"]')
+    site.install()
+    return site
+
+
+def test_project_that_cannot_be_copied_or_gated_is_refused_with_the_way_forward(site):
+    site.prepare(2)
+    refused = site.shell("orca deploy --rehearse")
+    assert refused.code != 0
+    assert "has no snapshots" in refused.err
+    assert "port 8081" in refused.err
+    assert site.releases() == {1}
+
+    set_failover(site, "x-orca: { history: true, updates: { mode: notify, downtime: 150s } }")
+    site.shell("orca deploy").good()
+
+
+def test_healthy_image_that_empties_a_table_only_in_production_is_undone(cluster, site):
+    with site.visitors, site.visitors.without_errors():
+        push_isso(cluster, 2, f"if {IN_PRODUCTION}; then {ERASE_COMMENTS}; fi")
+        failed = site.shell("orca updates check comments; orca updates apply comments")
+
+    assert (failed.code, latest_update(site).get("phase")) == (1, "undone"), failed
+    assert "has lost all rows of comments" in failed.err
+    assert build_of(site, "isso") is None
+    site.check_stored()
+
+
+def test_new_configuration_is_applied_while_clients_wait(cluster, site):
+    site.prepare(3)
+    with site.visitors, site.visitors.without_errors():
+        done = site.shell("orca deploy --rehearse --check '/?uri=/post'").good()
+
+    assert "1 of 1 pages respond as before" in done.err
+    assert "the update is applied" in done.out
+    assert site.releases() == {3}
+    site.check_stored()
+    wait_for_no_preview(cluster)
+
+
+def test_user_can_undo_an_update_and_then_that_undo(site):
+    last_row = site.visitors.acknowledged[-1]
+
+    site.shell("orca restore comments --undo --yes").good()
+    assert site.releases() == {2}
+    assert site.visitors.acknowledged[0] in site.stored()
+    assert last_row not in site.stored()
+
+    site.shell("orca restore comments --undo --yes").good()
+    assert site.releases() == {3}
+    site.check_stored()

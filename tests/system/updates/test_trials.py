@@ -1,0 +1,223 @@
+"""WordPress, Django and Isso get good and bad releases on three hosts, while visitors write."""
+
+import contextlib
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.apps.failover import set_failover, wait_for_protection
+from tests.support.apps.images import IMAGES, push_app_image, push_app_images
+from tests.support.apps.sites import PASSWORD_MARK, Blog, Comments, Docs, for_each
+from tests.support.apps.updates import (
+    DOWNTIME_S,
+    FAILS_IN_PRODUCTION,
+    IN_PRODUCTION,
+    begin_update,
+    build_of,
+    follow_tags,
+    latest_update,
+    layer_of,
+    push_isso,
+    wait_for_end,
+    wait_for_no_preview,
+)
+from tests.support.hosts import postgres_image
+from tests.support.hosts.cluster import running_cluster, wait_for
+from tests.support.hosts.engines import current_docker
+from tests.support.hosts.image_layers import image_layers
+from tests.support.hosts.registry import PATH
+
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # the gate has a limit on real time
+SETTING = "x-orca: { failover: true, updates: { wait: 0s } }"
+POSTGRES_18 = Path("/usr/local/lib/orca-tests/postgres-18")
+
+
+def push_postgres(cluster, *layers, env=(), **settings):
+    """Move the tag of Postgres. Like the official image, this one has a locale whose collation has a version."""
+    base, servers = (path.read_bytes() for path in image_layers()[:2])
+    locale = layer_of(links={"usr/lib/locale/en_US.utf8": "C.utf8"})
+    variables = (PATH, *postgres_image.SETTINGS["Env"], "LANG=en_US.utf8", *env)
+    settings["Env"] = list({variable.partition("=")[0]: variable for variable in variables}.values())
+    layers = [base, servers, postgres_image.entrypoint_layer(base), locale, *layers]
+    cluster.registry.push_layers("postgres:15", postgres_image.SETTINGS | settings, layers)
+
+
+def push_wordpress(cluster, build, *options):
+    settings = IMAGES["wordpress:6"]
+    changes = {"Env": [*settings["Env"], f"IMAGE_BUILD={build}"], "Cmd": [*settings["Cmd"], *options]}
+    check = {"Test": ["CMD", "php", "-r", "exit(fsockopen('localhost', 80) ? 0 : 1);"], "Interval": 2 * 10**9}
+    push_app_image(cluster.registry, "wordpress:6", "wordpress:6.1", Healthcheck=check, **changes)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as running:
+        push_app_images(running.registry)
+        push_postgres(running)
+        yield running
+
+
+@pytest.fixture(scope="module")
+def sites(cluster):
+    sites = [kind(cluster, host) for kind, host in zip((Docs, Blog, Comments), cluster.hosts, strict=True)]
+    return {site.name: site for site in sites}
+
+
+@contextlib.contextmanager
+def no_failed_request(site):
+    """Write during the block. Then assert that no request has failed, no row is missing, and no preview is left."""
+    with site.visitors, site.visitors.without_errors():
+        yield site
+    site.check_stored()
+    wait_for_no_preview(site.cluster)
+
+
+@contextlib.contextmanager
+def untouched(site):
+    """Also assert that no container has restarted."""
+    starts = site.cluster.container_starts()
+    with no_failed_request(site):
+        yield site
+    assert site.cluster.container_starts() == starts
+
+
+def test_apps_deploy_with_automatic_updates(sites):
+    for site in sites.values():
+        site.timeout_s = DOWNTIME_S
+        set_failover(site, SETTING)
+    for_each(sites.values(), lambda site: site.install())
+    for_each(sites.values(), wait_for_protection)
+
+
+def test_good_image_is_applied_while_clients_wait(cluster, sites):
+    with no_failed_request(sites["blog"]) as blog:
+        push_wordpress(cluster, 2)
+        update = follow_tags(blog)
+
+    assert update["phase"] == "done", update
+    assert "1 of 1 pages respond as before; MariaDB or MySQL in db passes" in update["rehearsal"]
+    assert blog.releases() == {2}
+    blog.check_integrity()
+
+
+def test_migration_that_fails_only_on_real_rows_is_refused(sites):
+    with untouched(sites["docs"]) as docs:
+        docs.prepare(2)
+        docs.edit("files/migrations/0002_column.py", " text", " text not null")
+        begin_update(docs, "orca deploy --rehearse --detach")
+        update = wait_for_end(docs)
+
+    assert update["phase"] == "refused", update
+    assert "contains null values" in update["failure"]
+    assert PASSWORD_MARK not in str(update)
+
+
+def test_corrected_migration_is_applied_and_the_worker_loses_no_task(sites):
+    with no_failed_request(sites["docs"]) as docs:
+        docs.prepare(2)
+        begin_update(docs, "orca deploy --rehearse --detach --check / --check /admin/")
+        update = wait_for_end(docs)
+
+    assert update["phase"] == "done", update
+    assert "Postgres in db passes" in update["rehearsal"]
+    assert docs.releases() == {2}
+    assert "added_in_2" in docs.execute("db", "pg_dump -s -U docs docs")
+    wait_for(lambda: all(docs.request("/documents").json().values()), "the worker has measured every upload")
+
+
+def test_image_that_erases_only_production_is_undone_and_not_retried(cluster, sites):
+    with no_failed_request(sites["comments"]) as comments:
+        push_isso(cluster, 2, FAILS_IN_PRODUCTION)
+        update = follow_tags(comments)
+        (image,) = comments.host.json("updates", "check", "comments")["images"]
+
+    assert update["phase"] == "undone", update
+    assert build_of(comments, "isso") is None
+    assert image["state"] == "refused", image
+    assert latest_update(comments) == update
+
+
+def test_healthy_image_that_serves_500_is_refused(cluster, sites):
+    with untouched(sites["blog"]) as blog:
+        push_wordpress(cluster, 3, "-c", "php_admin_value auto_prepend_file /no/such/plugin.php")
+        update = follow_tags(blog)
+
+    assert update["phase"] == "refused", update
+    assert "blog.test/ has status 500 instead of status 200" in update["failure"]
+
+
+def test_image_that_mails_at_its_start_does_so_only_in_production(cluster, sites):
+    with cluster.client.tcp_socket() as listener, no_failed_request(sites["comments"]) as comments:
+        listener.bind((cluster.client.address, 25))
+        listener.listen()
+        send = f"timeout 3 bash -c 'cat >/dev/tcp/{cluster.client.address}/25'"
+        push_isso(cluster, 3, f"if {IN_PRODUCTION}; then echo production; else echo rehearsal; fi | {send}")
+        update = follow_tags(comments)
+
+        senders = []
+        listener.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                with listener.accept()[0] as connection:
+                    senders.append(connection.recv(100))
+
+    assert update["phase"] == "done", update
+    assert senders == [b"production\n"]
+
+
+def test_crash_after_the_opening_alerts_and_restores_nothing(cluster, sites):
+    comments = sites["comments"]
+    with no_failed_request(comments):
+        push_isso(cluster, 4, "test ! -e /db/crash || exit 1")
+        update = follow_tags(comments)
+    assert update["phase"] == "done", update
+
+    comments.execute("isso", "touch /db/crash; (sleep 1; kill 1) >/dev/null 2>&1 &")
+    wait_for(
+        lambda: "orca restore comments --undo" in str(cluster.live[0].get("/v1/alerts")), "an alert has the way back"
+    )
+    comments.shell("orca run comments/isso -- rm /db/crash; orca restart comments/isso").good()
+
+    assert (latest_update(comments), build_of(comments, "isso")) == (update, "4")
+    comments.check_stored()
+
+
+def push_another_major(cluster):
+    path = PATH.replace("=", f"={POSTGRES_18}/bin:")
+    push_postgres(cluster, layer_of(directories=[POSTGRES_18 / name for name in ("bin", "lib", "share")]), env=[path])
+
+
+def push_another_collation(cluster):
+    """Postgres takes the version of a collation from the C library."""
+    with tarfile.open(image_layers()[0]) as base:
+        entry = next(entry for entry in base if entry.name.endswith("/libc.so.6"))
+        library = base.extractfile(entry).read()
+    assert library.count(b"\x002.36\x00") == 1
+    push_postgres(cluster, layer_of({entry.name: library.replace(b"\x002.36\x00", b"\x002.41\x00")}))
+
+
+def push_another_volume(cluster):
+    push_postgres(cluster, env=["PGDATA=/var/lib/postgresql/15/docker"], Volumes={"/var/lib/postgresql": {}})
+
+
+def push_another_data_directory(cluster):
+    push_postgres(cluster, env=[f"PGDATA={postgres_image.PGDATA}/15"])
+
+
+@pytest.mark.parametrize(
+    ("push", "advice"),
+    [
+        (push_another_collation, "REINDEX"),
+        (push_another_major, "pg_dumpall"),
+        (push_another_data_directory, "PGDATA"),
+        (push_another_volume, "PGDATA"),
+    ],
+)
+def test_postgres_image_that_does_not_fit_the_data_is_refused(cluster, sites, push, advice):
+    push(cluster)
+    with untouched(sites["docs"]) as docs:
+        update = follow_tags(docs)
+
+    assert update["phase"] == "refused", update
+    assert advice in update["failure"]
