@@ -31,6 +31,7 @@ nav:
       - production.md
   - "Guides: apps":
       - deploys.md
+      - updates.md
       - images.md
       - secrets.md
       - jobs.md

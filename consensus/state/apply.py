@@ -205,7 +205,7 @@ def _dispatch(state: ClusterState, at: StateRevision, command: Command) -> Handl
     check_not_restoring(state, command)
     done = _HANDLERS[type(command)](state, at, command)
     record_independent_projects(state, command)
-    if state.updates and state.revision == at:
+    if state.updates and (state.revision == at or isinstance(command, Change)):
         settle_updates(state, at, command.at_ms)
     if state.project_copies:
         settle_previews(state, at, command)

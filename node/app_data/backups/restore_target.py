@@ -6,6 +6,7 @@ from typing import Final
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import EMPTIED, FailoverPhase
 from consensus.state.replicated_data.lookup import failover_group_of
+from consensus.state.update_queries import is_shut
 from consensus.state.volume_queries import data_nodes, losses_of
 from consensus.state.volume_records import VolumeRecord
 from node.runtime.volume_identity import is_same_volume
@@ -54,6 +55,8 @@ def check_pooled_target(state: ClusterState, volume: str, node: NodeId, found: s
     """Raise ConflictError if `volume` fails over, and the fingerprint `found` on `node` is not of its live data."""
     if (group := failover_group_of(state, (volume,))) is None:
         return
+    if is_shut(state, group.project):
+        raise ConflictError(f"{group.project} is being updated", hint="try again once `orca updates` shows the end")
     if group.owner != node:
         raise ConflictError(f"volume {volume} fails over, and this node is not its owner", hint="see `orca status`")
     recorded = state.volumes[volume].fingerprint(node) if volume in state.volumes else ""

@@ -82,7 +82,7 @@ def data_of(specs: Sequence[ServiceSpec]) -> list[tuple[ServiceSpec, Volume]]:
     """Return each volume to which `specs` write data, with its writer."""
     data: list[tuple[ServiceSpec, Volume]] = []
     for spec in specs:
-        for slot in slots_of(spec):
+        for slot in slots_of(spec) or (0,):  # a service that has only shared storage has no slots
             data += ((spec, volume) for volume in written_volumes(spec, slot))
     return data
 

@@ -60,6 +60,7 @@ from node.services.endpoints.restores import RestoreEndpoints
 from node.services.endpoints.route_readiness import ReadinessEndpoints
 from node.services.endpoints.service_blobs import ServiceBlobEndpoints
 from node.services.endpoints.services import ServiceEndpoints
+from node.services.endpoints.update_progress import UpdateProgressEndpoints
 from node.services.endpoints.watch import WatchEndpoints
 from node.services.endpoints.webhooks import WebhookEndpoints
 from node.services.hidden_settings import HiddenSettings
@@ -159,6 +160,7 @@ class Endpoints:
             VolumeEndpoints(fake.volumes, fake),
             VolumeAdminEndpoints(fake.admitted.volume_operations),
             SwitchoverEndpoints(fake.admitted.proposer, ObservedTable(), fake.admitted.situation),
+            UpdateProgressEndpoints(lambda: fake.admitted.state),
             RestoreEndpoints(restores, lambda: None),
             DashboardEndpoints(sessions or Sessions(lambda: 0.0)),
             PublicAddressEndpoints(PublicAddressOperations(fake.admitted.proposer, fake, None, {}), fake.secrets),

@@ -124,6 +124,7 @@ from consensus.state.commands.services_and_plans import RemoveServices, Rollback
 from consensus.state.commands.shared_domains import SetDashboardDomain
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.sso import PutSso, PutSsoRule, RemoveSso, RemoveSsoRule, RevokeSsoUser, SignIn
+from consensus.state.commands.updates import BeginUpdate, ReportUpdate
 from consensus.state.commands.volume_transfers import (
     BeginSwitch,
     CancelMove,
@@ -172,6 +173,7 @@ from orca.model.secrets import certificate_secret
 from orca.model.spec import MountSpec
 from orca.model.sso import SsoRule, SsoSettings
 from orca.model.units import WallMs
+from orca.model.updates.progress import UpdatePhase
 from tests.support.consensus.desired_state import make_spec
 from tests.unit.consensus.state.spec_strategies import ENTRIES
 from tests.unit.consensus.state.value_strategies import (
@@ -624,6 +626,17 @@ OF_VOLUMES: list[Drawn] = [
     st.builds(ExpirePreview, project=st.just("copy"), removal=mostly(st.just("r"), "../x"), at_ms=TIMES),
     st.builds(RecordTags, project=PROJECTS, tags=st.just({}), setback=TEXTS, at_ms=TIMES),
     st.builds(SkipImages, project=PROJECTS, **STAMP),
+    st.builds(
+        BeginUpdate,
+        project=st.just("default"),
+        release=st.builds(PutServices, entries=ENTRIES, **STAMP),
+        preview=mostly(st.just("default--update-1"), "other"),
+        check=st.just(("/",)),
+        downtime_s=st.just(300.0),
+        has_data=st.booleans(),
+        **STAMP,
+    ),
+    st.builds(ReportUpdate, project=PROJECTS, update=st.just("r"), phase=st.sampled_from(UpdatePhase), at_ms=TIMES),
     st.builds(ForgetReplacedData, project=PROJECTS, **STAMP),
     st.builds(
         ReportRestore,

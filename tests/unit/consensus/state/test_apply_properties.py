@@ -51,6 +51,7 @@ from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.previews import ExpirePreview, PreviewEntry
 from consensus.state.commands.public_address import AdoptDomain, PutZone
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
+from consensus.state.commands.updates import BeginUpdate, ReportUpdate
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
 from consensus.state.handlers.quotas import ResourceUsage, project_usage
@@ -73,6 +74,7 @@ from tests.support.consensus.desired_state import image
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.example_counts import examples
 from tests.support.node.restores import RestoreWorld
+from tests.support.node.update_world import UpdateWorld
 from tests.support.paths import ROOT
 from tests.support.postgres_site import Site, database
 from tests.unit.consensus.state.command_adapter import on_present_state
@@ -280,7 +282,19 @@ def applied_to_scheduled_states() -> list[type]:
     ).error
     assert not previewed.apply(ExpirePreview(at_ms=previewed.at_ms, project="pr", removal="r")).error
     assert not previewed.state.project_copies
-    return [SwitchProject, PromoteService, SwitchPrimary, ResetReplication, ExpirePreview, *restores]
+    updated = UpdateWorld.running(app())
+    updated.begin_update(app(env={"VERSION": "2"}))
+    assert not updated.report_phase().error
+    return [
+        BeginUpdate,
+        ReportUpdate,
+        SwitchProject,
+        PromoteService,
+        SwitchPrimary,
+        ResetReplication,
+        ExpirePreview,
+        *restores,
+    ]
 
 
 def applied_after_their_preconditions() -> list[type]:
