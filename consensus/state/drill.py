@@ -12,6 +12,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands import ClaimBackup, ClaimOrder, Command, CreateWebhook, OrderNow, PutChannel, PutServices
 from consensus.state.commands.backups import SetBackupRepository
 from consensus.state.commands.public_address import PutFloatingIp, PutZone
+from consensus.state.commands.updates import BeginUpdate
 from consensus.state.handlers.results_and_validation import CommandRejected
 from orca.model.connectivity import definition_of, network_of, with_network
 from orca.model.ids import display_name
@@ -24,6 +25,7 @@ _REJECTED: Final[dict[type, str]] = {
     OrderNow: "orders no certificates",
     PutChannel: "sends no notifications",
     CreateWebhook: "has no webhooks",
+    BeginUpdate: "rehearses no deploys",
     ClaimBackup: "makes no backups",
 }
 

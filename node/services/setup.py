@@ -144,7 +144,7 @@ class Services:
             proposer=cluster.proposer,
             changed=cluster.changes.decided,
             checks=Checks(cluster.replica, workloads.inspector.rpc),
-            rehearsal=Rehearsal(self.operations, cluster.secrets),
+            rehearsal=Rehearsal(self.operations.deploy, self.operations.fetch_blob, cluster.secrets),
             confirm_shut=confirm_shut,
             confirm=workloads.failover.confirm,
         )

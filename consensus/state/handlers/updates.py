@@ -17,7 +17,6 @@ from consensus.state.commands import PutServices
 from consensus.state.commands.base import Change
 from consensus.state.commands.restores import CancelRestore
 from consensus.state.commands.updates import BeginUpdate, ReportUpdate, UpdateCommand
-from consensus.state.drill import confine
 from consensus.state.handlers.audit import record_audit
 from consensus.state.handlers.checkpoints import begin_checkpoint, keep_checkpoint, return_to_checkpoint
 from consensus.state.handlers.deploy_order import order_conflict, subjects_of
@@ -79,13 +78,11 @@ def abandon_updates(state: ClusterState, at: StateRevision, at_ms: WallMs) -> No
         _Transition(state, at, at_ms, update).abandon("the cluster was recovered from an earlier state meanwhile")
 
 
-def deploy_release(state: ClusterState, at: StateRevision, release: PutServices) -> HandlerResult:
+def deploy_release(state: ClusterState, at: StateRevision, release: PutServices) -> None:
     """Deploy the release of an update, with the checks of any deploy. Raises CommandRejected."""
-    confined = confine(state, release)
-    assert isinstance(confined, PutServices), "a deploy stays one"
-    check_limits(state, confined)
-    check_claims(state, confined)
-    return apply_service(state, at, confined)
+    check_limits(state, release)
+    check_claims(state, release)
+    apply_service(state, at, release)
 
 
 def _begin(state: ClusterState, at: StateRevision, command: BeginUpdate) -> None:

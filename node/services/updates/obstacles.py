@@ -59,7 +59,7 @@ def lasting_obstacles(
 
 def layout_obstacles(state: ClusterState, nodes: Mapping[NodeId, NodeFacts], specs: Sequence[ServiceSpec]) -> list[str]:
     """Return the obstacles that the `specs` of one project show before they are deployed."""
-    obstacles = []
+    obstacles: list[str] = []
     for spec in specs:
         obstacles += outside_databases(specs, spec, spec.env)
         if len(spec.project) > NAME_MAX:

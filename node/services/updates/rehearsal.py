@@ -1,5 +1,6 @@
 """Deploy the present release, and then the new one, to the preview of an update."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -10,12 +11,11 @@ from consensus.state.releases import services_of
 from consensus.state.update_records import UpdateRecord
 from node.cluster.secrets import Secrets
 from node.core.credential_masking import ciphertexts_in
-from node.services.operations import ServiceOperations
 from node.services.updates.obstacles import outside_databases
 from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import InvalidRequestError
-from orca.model.core_api_view import DeployRequest
-from orca.model.ids import service_id
+from orca.model.core_api_view import ChangeReply, DeployRequest
+from orca.model.ids import BlobDigest, service_id
 from orca.model.image_pin import pin_of
 from orca.model.ingress import IngressSpec
 from orca.model.preview import CopyRequest
@@ -32,7 +32,8 @@ LIFETIME_S: Final = 3 * 3600.0
 class Rehearsal:
     """Deploys with the rights of whoever began the update."""
 
-    operations: ServiceOperations
+    deploy_services: Callable[..., Awaitable[ChangeReply]]
+    fetch_blob: Callable[[BlobDigest], Awaitable[object]]
     secrets: Secrets
 
     async def deploy(self, update: UpdateRecord, state: ClusterState) -> None:
@@ -55,7 +56,7 @@ class Rehearsal:
             specs.append(_in_preview(update, spec, is_stopped=record.is_stopped))
             secrets.update({secret_id(update.preview, name): value for name, value in values.items()})
             for digest in blobs_of(spec):
-                await self.operations.fetch_blob(digest)
+                await self.fetch_blob(digest)
 
         is_control = update.phase is UpdatePhase.CONTROL
         request = DeployRequest(
@@ -70,7 +71,7 @@ class Rehearsal:
             copy=CopyRequest(source=update.project, expires_s=LIFETIME_S) if is_control else CopyRequest(),
         )
         pins = {service_id(update.preview, spec.name): pin_of(spec) for spec in stored}
-        await self.operations.deploy(request, by=Author(actor=update.actor), deployer=Deployer(pins=pins))
+        await self.deploy_services(request, by=Author(actor=update.actor), deployer=Deployer(pins=pins))
 
 
 def _in_preview(update: UpdateRecord, spec: ServiceSpec, *, is_stopped: bool) -> ServiceSpec:
