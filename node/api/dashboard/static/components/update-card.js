@@ -10,7 +10,7 @@ import { table } from "./table.js";
 
 const COLUMNS = [
   { title: "Service", cell: (image) => [linkToService(image.service), el("div.detail", image.image)] },
-  { title: "State", cell: (image) => nodeText(capitalize(withUserNames(image.text))) },
+  { title: "State", cell: (image) => nodeText(withUserNames(image.text)) },
   { title: "Checked", kind: "wide", cell: (image) => time(image.checked_at_ms) },
 ];
 const ACTIONS = {
@@ -42,6 +42,6 @@ export function updateCard(project, { images, updates: [update] }) {
     update && el("div.card-body", facts([[isRunning ? "Running update" : "Last update", latest]])),
     images.length > 0 && table(COLUMNS, images, null, { rowKey: (image) => image.service }),
   ];
-  const buttons = canAct && el("div.actions", actionButton(project, "apply"), actionButton(project, "skip"));
+  const buttons = canAct && el("div.row", actionButton(project, "apply"), actionButton(project, "skip"));
   return card("Updates", content, buttons);
 }
