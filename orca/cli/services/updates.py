@@ -16,7 +16,7 @@ _ANY_PROJECT: Final = argument("project", required=False, shell_complete=complet
 updates_command = CommandGroup("updates", default="ls", fallback="ls", more="Orca follows each tag as it is written.")
 
 
-@updates_command.subcommand("ls", _ANY_PROJECT, examples=["orca updates", "orca updates blog"])
+@updates_command.subcommand("ls", _ANY_PROJECT, examples=["orca updates ls", "orca updates ls blog"])
 async def _ls(session: Session, project: str | None) -> None:
     """Show what the last check found."""
     async with session.client() as client:

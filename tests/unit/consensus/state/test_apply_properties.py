@@ -46,6 +46,7 @@ from consensus.state.commands.backups import (
 )
 from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.failover import SwitchProject
+from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.commands.image_pins import PinImage
 from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.previews import ExpirePreview, PreviewEntry
@@ -61,15 +62,17 @@ from consensus.state.repository_records import RepositorySettings, RepositorySta
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.transfer_queries import barred_nodes
 from consensus.state.volume_groups import owners
+from node.services.updates.following.policy import passed_check
 from orca.errors import error_classes
 from orca.model.event import Severity
 from orca.model.ids import LogIndex, ProjectName
-from orca.model.image_pin import ImagePin
+from orca.model.image_pin import ImagePin, with_pin
 from orca.model.public_address import DnsProvider
 from orca.model.restore import SourceKind, VolumeSource
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.scaling import ScaleSpec
 from orca.model.spec import RouteSpec
+from orca.model.updates.setting import UpdateSetting
 from tests.support.consensus.desired_state import image
 from tests.support.consensus.scheduler.failover_world import FailoverWorld, app
 from tests.support.example_counts import examples
@@ -285,9 +288,18 @@ def applied_to_scheduled_states() -> list[type]:
     updated = UpdateWorld.running(app())
     updated.begin_update(app(env={"VERSION": "2"}))
     assert not updated.report_phase().error
+
+    followed = with_pin(app(updates=UpdateSetting()), ImagePin(digest="sha256:old"))
+    following = UpdateWorld.running(followed)
+    project = followed.project
+    tag = passed_check(following.state.followed[project], followed, ImagePin(digest="sha256:new"), 1, is_new=True)
+    assert not following.apply(RecordTags(at_ms=1, project=project, tags={followed.id: tag})).error
+    assert not following.apply(SkipImages(request_id="skip", at_ms=1, actor="ann", project=project)).error
     return [
         BeginUpdate,
         ReportUpdate,
+        RecordTags,
+        SkipImages,
         SwitchProject,
         PromoteService,
         SwitchPrimary,
