@@ -40,6 +40,7 @@ from consensus.raft import (
     recovery_write,
 )
 from consensus.raft.events import Restarted, Stalled
+from consensus.recent_stalls import STALL_S, RecentStalls
 from consensus.replica import (
     Accepted,
     Apply,
@@ -72,8 +73,7 @@ BATCH_MAX = 1024
 RETRY_S = 1.0
 RELOAD_S_MAX = 4.0
 """Upper bound of the backoff, starting at `RETRY_S`, between attempts to use a failed disk."""
-_STALL_S = 0.1
-_STALL_MEMORY_S = 20.0
+_HEARTBEAT_GRACE_S = 0.05
 _LONG_PLAN_S = 0.005
 _FAILED = (StoreCorruptError, StoreStalledError)
 MESSAGES_MAX = 4096
@@ -127,7 +127,8 @@ class ReplicaDriver(RequestDriver):
         self.dropped_messages = 0
         self.verdicts = VerdictDriver(self.situation)
         self._pause_until = clock.now()
-        self._slow_applies: deque[tuple[Instant, float]] = deque(maxlen=64)
+        self._stalls = RecentStalls()
+        self._turn_due_at = math.inf
         self._is_compacting = False
         self._reloading = trio.CancelScope()
         self._reloaded: LoadedLog | None = None
@@ -182,6 +183,7 @@ class ReplicaDriver(RequestDriver):
         self._inbox.append(MessageReceived(sender=sender, message=message))
         if not self._replica.raft.can_wait(sender, message):
             self._is_inbox_due = True
+            self._turn_due_at = min(self._turn_due_at, self._clock.now())
             self._wake.set()
 
     def learn(self, event: EntriesLearned | SnapshotLearned) -> None:
@@ -304,9 +306,22 @@ class ReplicaDriver(RequestDriver):
         elif wake_at_ms is not None:
             timeout_s = min(timeout_s, max(0.0, (wake_at_ms - self._clock.wall()) / 1000))
         if not (self._is_inbox_due or self._events or self._log_replacement or self._reloaded):
-            with trio.move_on_after(timeout_s):
-                await self._wake.wait()
+            await self._sleep(timeout_s)
         self._wake = trio.Event()
+
+    async def _sleep(self, timeout_s: float) -> None:
+        """Wait to be woken, for at most `timeout_s`, and record how late the event loop resumes this task."""
+        raft = self._replica.raft
+        if raft.is_voter and not raft.is_leader:
+            # Only a timer reveals a stall that leaves heartbeats unread. It never expires while they arrive on time.
+            timeout_s = min(timeout_s, raft.config.heartbeat_s + _HEARTBEAT_GRACE_S)
+
+        self._turn_due_at = self._clock.now() + timeout_s
+        with trio.move_on_after(timeout_s):
+            await self._wake.wait()
+
+        now = self._clock.now()
+        self._stalls.record_wakeup(now - self._turn_due_at, now)
 
     async def _turn_or_load(self) -> None:
         try:
@@ -374,19 +389,11 @@ class ReplicaDriver(RequestDriver):
         self._listener.group_changed()
 
     async def _turn(self) -> None:
-        """Handle messages before a due Tick: after a pause they may show that the leader is alive."""
         if self._reloaded is not None:
             await self._end_outage(self._reloaded)
         if self._log_replacement is not None:
             await self._replace_log()
-        self._is_inbox_due = False
-        while self._inbox:
-            messages, self._is_inbox_due = tuple(self._inbox), False
-            self._inbox.clear()
-            await self._step(MessagesReceived(messages=messages))
-        while self._events:
-            await self._step(self._events.popleft())
-        await self._tick_if_due()
+        await self._handle_inputs()
         batch = self._take_batch()
         while batch:
             await self._step(ProposedMany(proposals=tuple(batch)))
@@ -394,6 +401,8 @@ class ReplicaDriver(RequestDriver):
         self._send_commit_announcements()
         if self._clock.now() >= self._commits.due_at(self._replica.raft.commit_index):
             await self._save_commit()
+            # Peers heard nothing during that write, so a heartbeat that is due must not wait for a plan as well.
+            await self._handle_inputs()
         if self._clock.now() >= self._pause_until and self._replica.is_compaction_due and not self._is_compacting:
             self._is_compacting = True
             trio.lowlevel.spawn_system_task(self._compact, self._replica.raft, self._replica.compaction())
@@ -405,18 +414,25 @@ class ReplicaDriver(RequestDriver):
                     await self._step(proposal)
                     self._wake.set()
 
+    async def _handle_inputs(self) -> None:
+        """Handle messages before a due Tick: after a pause they may show that the leader is alive."""
+        self._is_inbox_due = False
+        while self._inbox:
+            messages, self._is_inbox_due = tuple(self._inbox), False
+            self._inbox.clear()
+            await self._step(MessagesReceived(messages=messages))
+        while self._events:
+            await self._step(self._events.popleft())
+        await self._tick_if_due()
+
     async def _tick_if_due(self) -> None:
         deadline = self._replica.deadline()
         if deadline is None or self._clock.now() < deadline:
             return
-        stall_s = max(self._clock.now() - deadline, self._slowest_apply_s())
-        if stall_s >= _STALL_S:
+        stall_s = max(self._clock.now() - deadline, self._stalls.longest_s(self._clock.now()))
+        if stall_s >= STALL_S:
             await self._step(Stalled(duration_s=stall_s))
         await self._step(Tick())
-
-    def _slowest_apply_s(self) -> float:
-        oldest = self._clock.now() - _STALL_MEMORY_S
-        return max((took_s for ended_at, took_s in self._slow_applies if ended_at > oldest), default=0.0)
 
     async def _apply_and_yield(self, effect: Apply) -> None:
         self._transport.flush()  # peers need not wait for the local apply
@@ -424,9 +440,8 @@ class ReplicaDriver(RequestDriver):
         self._perform(effect)
         # A long log is applied in batches so that other tasks can run. Their turn shows how busy the node is.
         await trio.lowlevel.cancel_shielded_checkpoint()
-        took_s = self._clock.now() - began_at
-        if took_s >= _STALL_S:
-            self._slow_applies.append((self._clock.now(), took_s))
+        now = self._clock.now()
+        self._stalls.record_apply(now - began_at, now)
 
     def _plan(self) -> Proposed | None:
         """Plan, then leave the other tasks three times as long, or each of their steps would wait for a plan."""

@@ -21,7 +21,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     do not affect how fast a dead leader is detected.
 
     Stalls. A node that has stalled waits `stall_factor` times that long for silent peers, up to `stall_s_max` in all.
-    They apply the same commands, so they probably stall too, and an election would only add to their work.
+    They react to the same events, so they probably stall too, and an election would only add to their work.
 
     Restarts. A restarted voter waits up to `restart_wait_s` for voters that do not respond before it trusts its disk
     (`rollback_recovery`). That covers a few attempts to connect, and delays only a group that has lost another voter.

@@ -157,7 +157,9 @@ class Elections(MembershipChanges):
             if reached_by_quorum([self._contact_at(voter) for voter in self.membership.voters]) > oldest:
                 self._excused_until = Instant(self._now + self.config.election_timeout_s)
         elif self._leader is not None and self._leader_contact_at > oldest:
-            self._elect_at = max(self._elect_at, Instant(self._now + self.config.heartbeat_s))
+            # At random, or followers that stalled together would campaign together and split the vote.
+            delay_s = self._rng.uniform(self.config.heartbeat_s, self.config.election_timeout_s)
+            self._elect_at = max(self._elect_at, Instant(self._now + delay_s))
 
     @property
     def is_in_doubt(self) -> bool:
