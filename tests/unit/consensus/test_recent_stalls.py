@@ -56,17 +56,19 @@ async def test_heartbeat_that_falls_due_while_the_commit_index_is_saved_precedes
         leader = await made.leader()
         await leader.admit("x")
         write = leader.store.write
+        plan = leader.driver._plan
         overdue = []
 
         def write_slowly(batch):
             autojump_clock.jump(0.4)
             write(batch)
 
-        def plan():
+        def watch_plan():
             overdue.append(leader.driver.raft.deadline() < trio.current_time())
+            return plan()
 
         monkeypatch.setattr(leader.store, "write", write_slowly)
-        monkeypatch.setattr(leader.driver, "_plan", plan)
+        monkeypatch.setattr(leader.driver, "_plan", watch_plan)
         await trio.sleep(2)
 
         assert set(overdue) == {False}
