@@ -79,9 +79,9 @@ def blames_release(situation: SchedulingContext, update: UpdateRecord) -> bool:
     """Return whether a failure now counts against the release: that runs, and no node has had trouble since."""
     if update.phase not in {UpdatePhase.REHEARSING, UpdatePhase.APPLYING}:
         return False
-    places = situation.places
-    troubles = (*places.away.values(), *places.runtime_outages.values(), *situation.observed.stable_since.values())
-    return max((situation.leads_since_ms, *troubles)) <= update.phase_at_ms
+    observed = situation.observed
+    troubles = (*observed.departed.values(), *observed.runtime_outages.values(), *observed.stable_since.values())
+    return all(at_ms <= update.phase_at_ms for at_ms in troubles)
 
 
 def patience_s(update: UpdateRecord) -> float:

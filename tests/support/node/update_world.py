@@ -2,7 +2,6 @@
 
 from msgspec.structs import replace
 
-from consensus.scheduler.context import build_context
 from consensus.state.commands import PutServices, SpecEntry
 from consensus.state.commands.previews import PreviewEntry
 from consensus.state.commands.updates import ReportUpdate
@@ -25,9 +24,6 @@ class UpdateWorld(RestoreWorld):
     @property
     def update(self):
         return self.state.updates["shop"]
-
-    def situation(self):
-        return build_context(self.state, self.observed, self.at_ms)
 
     def begin_command(self, *specs, **fields):
         entries = tuple(SpecEntry(spec=spec, template=template(spec)) for spec in specs)
