@@ -13,6 +13,7 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from consensus.state.update_queries import is_shut
 from consensus.state.volume_groups import outermost
 from node.app_data.pool import btrfs
 from node.app_data.pool.context import PoolContext
@@ -29,6 +30,8 @@ from orca.model.failover import SnapshotId
 from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 
 RETRY_S: Final = 3.0
+FAILED_UPDATE_KEEP_S: Final = 10.0
+"""Clients are waiting, and the failed release may have filled the pool."""
 _RENAMED: Final = ".renamed"
 
 
@@ -108,6 +111,10 @@ class SnapshotRestore:
             await wait_until_unused(self.shared, group.volumes)
             if work.phase is RestorePhase.KEEPING:
                 return _Outcome(kept=await self._keep(group, work))
+            if is_shut(self.shared.transfers.state, group.project):
+                # No client has written to what a failed update leaves, but a worker may have fetched something.
+                with trio.move_on_after(FAILED_UPDATE_KEEP_S), suppress(OrcaError):
+                    await self.keep()
             await self._replace(group, work)
             await self.confirm()
         except OrcaError as error:

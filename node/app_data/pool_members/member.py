@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.schema_gates import SchemaGate
-from consensus.state.update_queries import is_shut
+from consensus.state.update_queries import running_update
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import subvolumes
 from node.app_data.pool.context import PoolContext
@@ -28,6 +28,7 @@ from node.core.wakeup import Wakeup
 from orca.errors import ConflictError, NotAvailableError, OrcaError
 from orca.model.failover import CopyFault, CopyReport, SnapshotId, WriteHold
 from orca.model.ids import NodeId
+from orca.model.updates.progress import UpdatePhase
 from orca.model.volume_view import describe_lost_span
 
 KEEP_ATTEMPTS: Final = 3
@@ -391,7 +392,8 @@ class Member:
             raise NotAvailableError("the owner of the volumes is being elected")
 
         # An update is undone by whichever standby takes over, so each of them needs this very snapshot.
-        needs_all = is_shut(self._shared.transfers.state, sender.shipping.group.project)
+        update = running_update(self._shared.transfers.state, sender.shipping.group.project)
+        needs_all = update is not None and update.phase is UpdatePhase.KEEPING
         for _ in range(KEEP_ATTEMPTS):
             snapshot = await self.history.keep_for_undo(sender)
             if not needs_all or all(snapshot in lane.holdings for lane in sender.shipping.lanes.values()):

@@ -36,8 +36,7 @@ class RestoreEvents:
             was_running = self._running.get(project) == restore.id
             if restore.phase.has_ended and not was_running:
                 continue
-            update = state.updates.get(project)
-            if is_rehearsal(state, project) or (update is not None and restore.id.startswith(update.id)):
+            if is_rehearsal(state, project) or restore.is_checkpoint:
                 continue  # the update reports its own outcome
             service = min((record.id for record in services_of(state, project)), default=None)
             if service is None:

@@ -183,7 +183,8 @@ class UpdateDriver:
         if is_new_release:
             await trio.sleep(STAYS_UP_S)
 
-        give_up_at = math.inf
+        # The present release has no migration to wait for, and may be waiting for the outside in vain.
+        give_up_at = trio.current_time() + update.downtime_s if update.phase is UpdatePhase.CONTROL else math.inf
         while True:
             findings = await self.checks.inspect(update, project, specs)
             problems = list(comparison.page_regressions(baseline, findings))

@@ -73,13 +73,22 @@ def follow_tags(site):
     return wait_for_end(site)
 
 
-def wait_for_no_preview(cluster):
-    def is_clean(host):
-        volumes = host.docker("volume", "ls", "--format", "{{.Name}}")
-        containers = host.docker("container", "ls", "--all", "--format", "{{.Names}}")
-        return host.get("/v1/status").get("project_copies") == [] and "--update-" not in volumes + containers
+def remains_of_previews(cluster):
+    remains = []
+    for host in cluster.live:
+        volumes = host.docker("volume", "ls", "--format", "{{.Name}}").split()
+        containers = host.docker("container", "ls", "--all", "--format", "{{.Names}}").split()
+        remains += [f"{name} on {host.name}" for name in (*volumes, *containers) if "--update-" in name]
+        remains += host.get("/v1/status").get("project_copies", [f"{host.name} does not respond"])
+    return remains
 
-    wait_for(lambda: all(map(is_clean, cluster.live)), "no preview is left")
+
+def wait_for_no_preview(cluster):
+    try:
+        wait_for(lambda: not remains_of_previews(cluster), "no preview is left")
+    except AssertionError as error:
+        error.add_note(str(remains_of_previews(cluster)))
+        raise
 
 
 def build_of(site, service):

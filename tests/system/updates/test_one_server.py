@@ -1,5 +1,9 @@
 """Isso is updated on a single server that only keeps history. Its visitors use a published port."""
 
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
 import pytest
 
 from tests.support.apps.failover import set_failover
@@ -14,10 +18,10 @@ from tests.support.apps.updates import (
     push_isso,
     wait_for_no_preview,
 )
-from tests.support.hosts.cluster import running_cluster
+from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 
-pytestmark = pytest.mark.steps
+pytestmark = [pytest.mark.steps, pytest.mark.medium]
 
 
 @pytest.fixture(scope="module")
@@ -35,6 +39,28 @@ def site(cluster):
     site.edit("compose.yaml", r"x-orca:\n.*", 'ports: ["8081:8080"]')
     site.install()
     return site
+
+
+@pytest.fixture(scope="module", autouse=True)
+def notices(cluster):
+    """Yield the titles of what the cluster's only channel has received."""
+    titles = []
+
+    class Channel(BaseHTTPRequestHandler):
+        def do_POST(self):
+            titles.append(json.loads(self.rfile.read(int(self.headers["content-length"])))["title"])
+            self.send_response(200)
+            self.end_headers()
+
+    with HTTPServer((cluster.client.address, 8025), Channel, bind_and_activate=False) as server:
+        server.socket.close()
+        server.socket = cluster.client.tcp_socket()
+        server.socket.bind(server.server_address)
+        server.server_activate()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        cluster.orca("alerts", "notify", "add", "ops", f"json://{cluster.client.address}:8025/")
+        yield titles
+        server.shutdown()
 
 
 def test_project_that_cannot_be_copied_or_gated_is_refused_with_the_way_forward(site):
@@ -70,6 +96,13 @@ def test_new_configuration_is_applied_while_clients_wait(cluster, site):
     assert site.releases() == {3}
     site.check_stored()
     wait_for_no_preview(cluster)
+
+
+def test_each_update_has_sent_one_notice(notices):
+    wait_for(lambda: any(title.endswith(": done") for title in notices), "the last notice has arrived")
+    outcomes = [title.rpartition(": ")[2] for title in notices if "update of comments" in title]
+    assert outcomes == ["undone", "done"], notices
+    assert not [title for title in notices if "--update-" in title]
 
 
 def test_user_can_undo_an_update_and_then_that_undo(site):

@@ -28,9 +28,14 @@ from tests.support.hosts.engines import current_docker
 from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.registry import PATH
 
-pytestmark = [pytest.mark.steps, pytest.mark.alone]  # the gate has a limit on real time
+pytestmark = pytest.mark.steps
 SETTING = "x-orca: { failover: true, updates: { wait: 0s } }"
 POSTGRES_18 = Path("/usr/local/lib/orca-tests/postgres-18")
+DAMAGING_MIGRATION = """import os
+if os.environ["ORCA_SERVICE"].startswith("docs/"):
+    Migration.atomic = False
+    Migration.operations += [migrations.RunSQL("delete from files_document"), migrations.RunSQL("select 1 / 0")]
+"""
 
 
 def push_postgres(cluster, *layers, env=(), **settings):
@@ -113,6 +118,18 @@ def test_migration_that_fails_only_on_real_rows_is_refused(sites):
     assert PASSWORD_MARK not in str(update)
 
 
+def test_migration_that_fails_halfway_in_production_is_undone(sites):
+    with no_failed_request(sites["docs"]) as docs:
+        docs.prepare(2)
+        docs.edit("files/migrations/0002_column.py", r"\Z", DAMAGING_MIGRATION)
+        begin_update(docs, "orca deploy --rehearse --detach")
+        update = wait_for_end(docs)
+
+    assert update["phase"] == "undone", update
+    assert docs.releases() == {1}
+    assert "added_in_2" not in docs.execute("db", "pg_dump -s -U docs docs")
+
+
 def test_corrected_migration_is_applied_and_the_worker_loses_no_task(sites):
     with no_failed_request(sites["docs"]) as docs:
         docs.prepare(2)
@@ -193,8 +210,8 @@ def push_another_collation(cluster):
     with tarfile.open(image_layers()[0]) as base:
         entry = next(entry for entry in base if entry.name.endswith("/libc.so.6"))
         library = base.extractfile(entry).read()
-    assert library.count(b"\x002.36\x00") == 1
-    push_postgres(cluster, layer_of({entry.name: library.replace(b"\x002.36\x00", b"\x002.41\x00")}))
+    assert b" 2.36\0" in library
+    push_postgres(cluster, layer_of({entry.name: library.replace(b" 2.36\0", b" 2.41\0")}))
 
 
 def push_another_volume(cluster):

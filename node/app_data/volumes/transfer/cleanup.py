@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, assert_never
 
 import trio
@@ -13,6 +14,7 @@ from consensus.state.volume_groups import owners
 from node.app_data.volumes.transfer.context import TransferContext, failure_text
 from node.app_data.volumes.transfer.local_volumes import LocalVolume, on_disk
 from node.app_data.volumes.transfer.standby_manifest import manifest_path
+from node.runtime.volume_directory import sync_file_system
 from orca.errors import ConflictError, OrcaError
 from orca.model.event import EventKind, Severity
 from orca.model.units import WallMs
@@ -93,7 +95,14 @@ async def _perform(context: TransferContext, leftover: LeftoverRecord, volume: L
             assert_never(leftover.action)
     if context.node not in owners(context.state.volumes.get(volume.ref.id)):
         await context.volumes.remove(volume)
+    if leftover.action is Cleanup.DELETE:
+        await on_disk(_sync_deletion, directory.path)
     return place
+
+
+def _sync_deletion(path: Path) -> None:
+    """Make a deletion durable. A volume that a power cut brought back after the report would stay for good. Blocks."""
+    sync_file_system(next(parent for parent in path.parents if parent.exists()))
 
 
 async def _wait_until_unused(context: TransferContext, volume: LocalVolume) -> None:
