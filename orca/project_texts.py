@@ -64,6 +64,8 @@ def restore_point_note(point: RestorePoint) -> str:
     notes = [f"before deploy {release}" for release in point.before_releases]
     if point.is_before_restore:
         notes.append("before a restore")
+    if point.is_before_update:
+        notes.append("before an update")
     if point.is_before_deletion:
         notes.append("before volumes were deleted")
     return ", ".join(notes)

@@ -26,6 +26,8 @@ class UndoneReleases:
             return
 
         goals = restore.goals if restore.phase is RestorePhase.DONE else {}
+        if restore.is_checkpoint and restore.phase is RestorePhase.FAILED:  # an update was undone
+            goals = restore.before
         began_at_ms = restore.began_at_ms
         if not goals:
             # This one has left the code alone, so what an earlier restore has undone is still undone.

@@ -168,6 +168,7 @@ class RestorePoint(msgspec.Struct, frozen=True, kw_only=True):
     before_releases: tuple[int, ...] = ()
     is_before_restore: bool = False
     is_before_deletion: bool = False
+    is_before_update: bool = False
     note: str = ""
     backup: str = ""
 

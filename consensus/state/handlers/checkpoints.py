@@ -54,7 +54,11 @@ def return_to_checkpoint(
     """Stop the project, put the kept data back, and then give the services `goals`."""
     stop_project(state, project, at_ms)
     state.restores[project] = replace(
-        state.restores[project], phase=RestorePhase.REVERTING, before=dict(goals), failure="the update has failed"
+        state.restores[project],
+        phase=RestorePhase.REVERTING,
+        began_at_ms=at_ms,
+        before=dict(goals),
+        failure="the update has failed",
     )
 
 

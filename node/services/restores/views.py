@@ -56,8 +56,10 @@ def restore_points(
     """Return the snapshots, and the data that restores have replaced outside the pool, newest first."""
     points = []
     before_restores: set[SnapshotId | None] = set()
+    before_updates: set[SnapshotId | None] = set()
     for data in replaced_data(state, project, now_ms):
-        before_restores.update(source.snapshot for source in data.sources)
+        snapshots = before_updates if data.is_checkpoint else before_restores
+        snapshots.update(source.snapshot for source in data.sources)
         if any(source.snapshot is None for source in data.sources):
             points.append(RestorePoint(at_ms=max(source.at_ms for source in data.sources), is_before_restore=True))
 
@@ -72,6 +74,7 @@ def restore_points(
                 at_ms=entry.at_ms,
                 before_releases=tuple(sorted(pin.release for pin in pins if pin.snapshot == entry.snapshot)),
                 is_before_restore=entry.snapshot in before_restores,
+                is_before_update=entry.snapshot in before_updates,
                 is_before_deletion=entry == before_deletion,
             )
             points.append(point)

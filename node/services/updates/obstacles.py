@@ -119,8 +119,10 @@ def disturbance(situation: SchedulingContext, project: ProjectName, lock: str = 
     if running_restore(state, project) is not None:
         return f"{project} is being restored"
     for record in services_of(state, project):
+        if record.rollout.state is RolloutState.FAILED:
+            return f"the last rollout of {display_name(record.id)} has failed; first repair it without a rehearsal"
         if record.rollout.state is not RolloutState.COMPLETED:
-            return f"the last rollout of {display_name(record.id)} is not complete; wait for it, or roll it back"
+            return f"{display_name(record.id)} is being rolled out"
     return _pool_disturbance(situation, project) if project in state.failover else ""
 
 

@@ -45,6 +45,7 @@ from consensus.state.commands.backups import (
     SetBackupRepository,
 )
 from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.credentials import MoveSecret, ReencryptSecrets
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.commands.image_pins import PinImage
@@ -52,6 +53,7 @@ from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.previews import ExpirePreview, PreviewEntry
 from consensus.state.commands.public_address import AdoptDomain, PutZone
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, ReportRestore, RestoreProject
+from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.commands.updates import BeginUpdate, ReportUpdate
 from consensus.state.commands.volume_transfers import BeginSwitch, FinishMove, SwitchOwner
 from consensus.state.commands.volumes import Reservation, ReserveVolumes
@@ -327,7 +329,14 @@ def applied_after_their_preconditions() -> list[type]:
     world.order(PutChannel, channel="ops", secret="/url")
     firing = NotificationEntry(alert="crash-loop:shop/web", is_firing=True, severity=Severity.ERROR, since_ms=1)
     assert not world.apply(ClaimNotifications(at_ms=1, channel="ops", node=node, entries=(firing,))).error
-    return [Autoscale, DeleteSecrets, AdoptDomain, ClaimNotifications]
+
+    url = EncryptedEntry(secret="/url", expected=world.state.secrets["/url"].version, **sealed)
+    world.order(ReencryptSecrets, entries=(url,))
+    world.order(MoveSecret, entry=url)
+
+    world.put(app(volume=""))
+    world.order(RollbackProject, project="shop", release=2)
+    return [Autoscale, DeleteSecrets, AdoptDomain, ClaimNotifications, ReencryptSecrets, MoveSecret, RollbackProject]
 
 
 @pytest.mark.medium

@@ -9,6 +9,7 @@ from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.restores import CancelRestore
 from consensus.state.handlers.updates import abandon_updates
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
+from consensus.state.undone_releases import UndoneReleases
 from node.services.updates.policy import REHEARSAL_S_MAX, Action, downtime_problem
 from orca.errors import ConflictError
 from orca.model.allocation import Phase
@@ -85,6 +86,14 @@ def test_undo_puts_the_data_back_before_it_returns_added_and_removed_services():
     world.go_to(UpdatePhase.UNDONE)
     assert world.running_code() == {"web": "1", "old": "1"}
     assert "shop/new" not in world.state.services
+
+
+def test_deploy_warns_before_it_brings_back_an_undone_release(world):
+    world.go_to(UpdatePhase.APPLYING)
+    failed = world.state.services["shop/web"].current
+    world.report_phase(failure="it has erased a table")
+    world.go_to(UpdatePhase.UNDONE)
+    assert UndoneReleases(world.state, "shop").release_of(failed.spec, failed.template) == 2
 
 
 def test_late_failure_of_a_former_leader_undoes_nothing_once_clients_are_in(world):
