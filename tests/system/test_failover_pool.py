@@ -472,7 +472,7 @@ async def test_history_gives_way_oldest_first_but_not_what_a_restore_needs(
     context = SimpleNamespace(
         clock=SimpleNamespace(wall=lambda: now_ms),
         replica=SimpleNamespace(read_barrier=trio.lowlevel.checkpoint),
-        state=SimpleNamespace(restores={"shop": SimpleNamespace(needed=lambda _now: kept)}),
+        state=SimpleNamespace(restores={"shop": SimpleNamespace(needed=lambda _now: kept)}, updates={}),
     )
 
     await HistoryKeeper(context, store, tuple, lambda: None).maintain()
