@@ -56,7 +56,7 @@ def new_images(state: ClusterState, project: ProjectName, *, with_refused: bool 
 
 
 def updater_limit(state: ClusterState, project: ProjectName, now_ms: WallMs) -> tuple[ProjectName, ...] | None:
-    """Return the project limit of whoever turned `updates` on; None if they may no longer deploy `project`."""
+    """Return the project limit of the actor that turned `updates` on; None if it may no longer deploy `project`."""
     followed = state.followed[project]
     token = token_of(state, followed.actor)
     if token is not None and (token.id != followed.token or token.is_expired(now_ms)):

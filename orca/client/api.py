@@ -79,6 +79,7 @@ from orca.model.token_and_ca_view import (
 from orca.model.token_audit_view import ApiTokenView, CreateApiTokenRequest
 from orca.model.units import WallMs
 from orca.model.updates.following import ApplyImagesRequest, UpdatesReply
+from orca.model.updates.progress import UpdateView
 from orca.release import USER_AGENT
 
 T = TypeVar("T")
@@ -267,6 +268,10 @@ class NodeClient(NodeReads, CallGroup):
     async def remove_secret(self, secret: SecretId) -> SecretsChangeReply:
         """Remove a secret that no service uses."""
         return await self._write("DELETE", target_of("/v1/secrets", (("id", secret),)), SecretsChangeReply)
+
+    async def latest_update(self, project: str) -> UpdateView:
+        """Return the latest update of a project."""
+        return await self._call("GET", f"/v1/projects/{quote(project, safe='')}/update", UpdateView)
 
     async def followed_images(self, project: str | None = None) -> UpdatesReply:
         """Return the images that one project follows, or that all do."""

@@ -6,7 +6,6 @@ from typing import Final
 import trio
 
 from orca.client import NodeClient
-from orca.client.updates import UpdateClient
 from orca.commands.progress import Notice, Report
 from orca.commands.restore_waiter import NODE_AWAY_S
 from orca.errors import (
@@ -46,7 +45,7 @@ async def _next_phase(client: NodeClient, update: UpdateView) -> UpdateView:
     while True:
         await trio.sleep(POLL_S)
         try:
-            latest = await UpdateClient(client).latest(update.project)
+            latest = await client.latest_update(update.project)
         except (NodeUnreachableError, NotAvailableError, NotFoundError) as error:
             if trio.current_time() - heard_at < NODE_AWAY_S:
                 continue

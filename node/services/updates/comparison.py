@@ -129,14 +129,16 @@ def lost_rows(before: Findings, after: Findings) -> Iterator[str]:
             yield f"{name} has rows in {len(database.filled_tables)} tables instead of {len(lasting)}"
 
 
-def describe_rehearsal(findings: Findings, duration_s: float) -> str:
+def describe_rehearsal(before: Findings, findings: Findings, duration_s: float) -> str:
     """Say what a rehearsal that has passed could check, and what not."""
     working = [address for address, page in findings.pages.items() if 0 < page.status < 500]
+    unchanged = [address for address in working if findings.pages[address] == before.pages.get(address)]
     parts = [f"healthy in {duration_s:.0f} s"]
     if findings.pages:
-        parts.append(f"{len(working)} of {len(findings.pages)} pages respond as before")
+        parts.append(f"{len(unchanged)} of {len(findings.pages)} pages respond as before")
     else:
         parts.append("there is no page to check")
+    parts += (f"{address} is new or repaired" for address in working if address not in unchanged)
 
     for name, database in sorted(findings.databases.items()):
         if database.damage:

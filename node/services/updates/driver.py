@@ -153,7 +153,7 @@ class UpdateDriver:
             raise _ChecksFailed(problem)
         await self._report(
             update,
-            rehearsal=comparison.describe_rehearsal(findings, duration_s),
+            rehearsal=comparison.describe_rehearsal(update.baseline, findings, duration_s),
             rehearsal_s=duration_s,
             failure=policy.downtime_problem(update, duration_s),
         )

@@ -27,7 +27,7 @@ OUTAGE: Final = Condition(
     has_many_causes=True,
 )
 UNDO_S: Final = 120.0
-"""An undo may begin only when the downtime is over. It gets this long before an operator is called."""
+"""An undo can outlast the downtime. It gets this much longer before an alert fires."""
 CHECK_S: Final = 5.0
 
 

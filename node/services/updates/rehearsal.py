@@ -30,7 +30,7 @@ LIFETIME_S: Final = 3 * 3600.0
 
 @dataclass(frozen=True)
 class Rehearsal:
-    """Deploys with the rights of whoever began the update."""
+    """Deploys in the name of the actor that began the update."""
 
     deploy_services: Callable[..., Awaitable[ChangeReply]]
     fetch_blob: Callable[[BlobDigest], Awaitable[object]]

@@ -17,7 +17,7 @@ class PageFinding(_Finding, frozen=True, kw_only=True):
 class DatabaseFinding(_Finding, frozen=True, kw_only=True):
     """A database, whose server runs in `service` if it has one. Whatever could not be determined is empty.
 
-    `identity` differs for a database that was created anew. `collations` has the version of each that is in use.
+    `identity` differs for a database that was recreated. `collations` has the version of each collation in use.
     """
 
     service: str = ""

@@ -87,7 +87,7 @@ class Follower:
             await self.proposer.commit(RecordTags(at_ms=now_ms, project=project, tags={}, setback=error.message))
 
     def _updater(self, project: ProjectName, now_ms: WallMs) -> Caller:
-        """Return whoever turned the setting on. Raises ForbiddenError if they have lost access."""
+        """Return the actor that turned the setting on. Raises ForbiddenError if it has lost access."""
         actor = self.proposer.state.followed[project].actor
         limit = updater_limit(self.proposer.state, project, now_ms)
         if limit is None:

@@ -86,9 +86,16 @@ def test_database_may_go_only_with_its_service():
 
 def test_description_claims_only_what_was_checked():
     findings = Findings(pages={"a.test/": PageFinding(status=500)}, databases={"Redis in cache": DatabaseFinding()})
-    assert comparison.describe_rehearsal(findings, 14) == (
+    assert comparison.describe_rehearsal(findings, findings, 14) == (
         "healthy in 14 s; 0 of 1 pages respond as before; the data of Redis in cache was not checked"
     )
+
+
+def test_description_does_not_count_a_new_page_as_compared():
+    before = Findings(pages={"a.test/": PageFinding(status=200)})
+    after = Findings(pages=before.pages | {"b.test/": PageFinding(status=200)})
+    description = comparison.describe_rehearsal(before, after, 3)
+    assert description == "healthy in 3 s; 1 of 2 pages respond as before; b.test/ is new or repaired"
 
 
 def postgres(tag, volume="rows", **fields):
