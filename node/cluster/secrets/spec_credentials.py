@@ -84,6 +84,13 @@ class SpecCredentials:
         await self.load_keys((text,))
         return self.decrypt(project, text)
 
+    def values_in(self, project: ProjectName, specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
+        """Return the credentials in stored `specs`. Raises NotAvailableError without their keys.
+
+        A deploy of revealed specs must list them, or one that only the user's files declared is stored as plain text.
+        """
+        return tuple(self.decrypt(project, text) for text in ciphertexts_in(specs))
+
     def known(self, project: ProjectName) -> KnownValues:
         """Return the credentials in all revisions of `project`. Raises NotAvailableError without their keys."""
         state, cached = self._state(), self._known.get(project)
@@ -93,7 +100,7 @@ class SpecCredentials:
         if cached is not None and (cached.specs == specs or not specs):  # the logs of a removed project remain
             values = cached.values
         else:
-            values = KnownValues(specs, [self.decrypt(project, text) for text in ciphertexts_in(specs)])
+            values = KnownValues(specs, self.values_in(project, specs))
         if specs or cached:
             self._known[project] = _Cached(state.plan_revision, specs, values)
         return values

@@ -11,7 +11,6 @@ from consensus.state.preview_queries import has_failed, is_in_use
 from consensus.state.releases import services_of
 from consensus.state.secret_pins import secret_names
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.credential_masking import ciphertexts_in
 from node.core.plan_digests import plan_digest
 from node.core.proposer import Proposer
 from node.services.previews.domains_in_env import renamed_variables
@@ -72,8 +71,7 @@ class ProjectCloner:
             request_id=request.request_id,
             note=f"preview of {source}",
             keep_images=True,
-            # Otherwise a credential that only the source's files declared would be stored as plain text.
-            credentials=tuple(self.credentials.decrypt(source, text) for text in ciphertexts_in(stored)),
+            credentials=self.credentials.values_in(source, stored),
             copy=CopyRequest(source=source, at_ms=request.at_ms, expires_s=request.expires_s, allows=request.allows),
         )
 

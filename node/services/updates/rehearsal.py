@@ -10,7 +10,6 @@ from consensus.state.cluster import ClusterState
 from consensus.state.releases import services_of
 from consensus.state.update_records import UpdateRecord
 from node.cluster.secrets import Secrets
-from node.core.credential_masking import ciphertexts_in
 from node.services.updates.obstacles import outside_databases
 from node.workloads.images.deploy_pinning import Deployer
 from orca.errors import InvalidRequestError
@@ -66,7 +65,7 @@ class Rehearsal:
             keep_images=True,
             secrets=secrets,
             has_secret_values=True,
-            credentials=tuple(credentials.decrypt(update.project, text) for text in ciphertexts_in(stored)),
+            credentials=credentials.values_in(update.project, stored),
             # The second deploy names no source, so that it fails if the preview has gone meanwhile.
             copy=CopyRequest(source=update.project, expires_s=LIFETIME_S) if is_control else CopyRequest(),
         )

@@ -15,7 +15,6 @@ from consensus.state.releases import services_of
 from consensus.state.update_queries import running_update
 from node.api.caller import Caller
 from node.cluster.secrets.spec_credentials import SpecCredentials
-from node.core.credential_masking import ciphertexts_in
 from node.core.node_clock import doubted_jump_ms
 from node.core.proposer import Proposer
 from node.core.wakeup import Wakeup
@@ -125,7 +124,7 @@ class Follower:
             ticket=ticket,
             note="new images",
             keep_images=True,  # marks an edit, which approves no destination
-            credentials=tuple(self.credentials.decrypt(project, text) for text in ciphertexts_in(stored)),
+            credentials=self.credentials.values_in(project, stored),
             rehearsal=RehearsalRequest(),
         )
         deployer = Deployer(caller.visible_projects, pins=pins)
