@@ -66,6 +66,8 @@ def restore_point_note(point: RestorePoint) -> str:
         notes.append("before a restore")
     if point.is_before_update:
         notes.append("before an update")
+    if point.is_left_by_update:
+        notes.append("before a failed update was undone")
     if point.is_before_deletion:
         notes.append("before volumes were deleted")
     return ", ".join(notes)

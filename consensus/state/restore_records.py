@@ -84,6 +84,16 @@ class ProjectRestore(Record, frozen=True, kw_only=True):
     """The one volume to which it is limited, if any. Its undo then leaves the code alone. Since schema 5."""
     is_checkpoint: bool = False
     """Whether it only keeps the data for an update; see `handlers.checkpoints`. Since schema 6."""
+    left_by_update: tuple[VolumeSource, ...] = ()
+    """The data as a failed update left it. A full pool may drop it, because that update may be what filled the pool."""
+
+    @property
+    def must_keep_failed_update(self) -> bool:
+        """Whether a checkpoint has yet to keep what it will overwrite.
+
+        No client has written to that data, but a worker may have fetched something that exists nowhere else.
+        """
+        return self.is_checkpoint and self.phase is RestorePhase.REVERTING and not self.left_by_update
 
     @property
     def work(self) -> tuple[VolumeSource, ...]:

@@ -169,6 +169,7 @@ class RestorePoint(msgspec.Struct, frozen=True, kw_only=True):
     is_before_restore: bool = False
     is_before_deletion: bool = False
     is_before_update: bool = False
+    is_left_by_update: bool = False
     note: str = ""
     backup: str = ""
 

@@ -51,6 +51,7 @@ class ReportRestore(SystemCommand, frozen=True, kw_only=True, tag="report_restor
     """The sources with the keys `finished` need no more work in `phase`, or that has ended in a `failure`.
 
     If it concerns data in a pool, `epoch` is the ownership under which the work was done and confirmed.
+    Before a failed update is undone, a report with `kept` names what that update has left, and finishes nothing.
     """
 
     since: ClassVar[int] = 4

@@ -2,6 +2,7 @@
 
 A checkpoint is a restore that ends once it has kept the data. If the update fails, it resumes as a restore whose
 replacement has failed: it puts the kept data back, on whichever node owns the pool, and returns the services.
+Before that, the owner keeps what the failed update has left.
 """
 
 from collections.abc import Mapping

@@ -253,6 +253,10 @@ def _report(state: ClusterState, command: ReportRestore) -> None:
     if command.failure:
         _fail(state, project, restore, command.failure[:FAILURE_MAX], command.at_ms)
         return
+    if restore.phase is RestorePhase.REVERTING and restore.is_checkpoint and command.kept:
+        # This report only precedes the work of the phase, even if it arrives twice.
+        state.restores[project] = replace(restore, left_by_update=restore.left_by_update or command.kept)
+        return
     kept = [source for source in command.kept if source.key in pending and restore.phase is RestorePhase.KEEPING]
     advanced = replace(restore, finished=(*restore.finished, *sorted(pending)), kept=(*restore.kept, *kept))
     _advance(state, project, advanced, command.at_ms)

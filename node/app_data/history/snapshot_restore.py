@@ -13,7 +13,6 @@ from consensus.state.backup_queries import running_restore
 from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
-from consensus.state.update_queries import is_shut
 from consensus.state.volume_groups import outermost
 from node.app_data.pool import btrfs
 from node.app_data.pool.context import PoolContext
@@ -30,8 +29,6 @@ from orca.model.failover import SnapshotId
 from orca.model.restore import RestorePhase, SourceKind, VolumeSource
 
 RETRY_S: Final = 3.0
-FAILED_UPDATE_KEEP_S: Final = 10.0
-"""Clients are waiting, and the failed release may have filled the pool."""
 _RENAMED: Final = ".renamed"
 
 
@@ -42,6 +39,7 @@ class PoolWork(NamedTuple):
     phase: RestorePhase
     sources: tuple[VolumeSource, ...]
     replaced: frozenset[str]
+    keeps_failed_update: bool = False
 
 
 def pool_work(state: ClusterState, group: FailoverGroup) -> PoolWork | None:
@@ -61,7 +59,7 @@ def pool_work(state: ClusterState, group: FailoverGroup) -> PoolWork | None:
     if not sources or any(source.volume not in group.volume_ids for source in sources):
         return None
     replaced = frozenset(source.volume for source in restore.work)
-    return PoolWork(restore.id, restore.phase, tuple(sources), replaced)
+    return PoolWork(restore.id, restore.phase, tuple(sources), replaced, restore.must_keep_failed_update)
 
 
 class _Outcome(NamedTuple):
@@ -110,11 +108,11 @@ class SnapshotRestore:
         try:
             await wait_until_unused(self.shared, group.volumes)
             if work.phase is RestorePhase.KEEPING:
+                kept = await self._keep(group, work)
+                await self._confirm_in_time(group)
+                return _Outcome(kept=kept)
+            if work.keeps_failed_update:  # clients are waiting, so a standby that has no room for it must not matter
                 return _Outcome(kept=await self._keep(group, work))
-            if is_shut(self.shared.transfers.state, group.project):
-                # No client has written to what a failed update leaves, but a worker may have fetched something.
-                with trio.move_on_after(FAILED_UPDATE_KEEP_S), suppress(OrcaError):
-                    await self.keep()
             await self._replace(group, work)
             await self.confirm()
         except OrcaError as error:
@@ -138,14 +136,15 @@ class SnapshotRestore:
         )
         await context.replica.propose(report)
 
-    async def _keep(self, group: FailoverGroup, work: PoolWork) -> tuple[VolumeSource, ...]:
-        """Keep the present data in a snapshot, and return the sources from which an undo restores it."""
-        snapshot = await self.keep()
+    async def _confirm_in_time(self, group: FailoverGroup) -> None:
         with trio.move_on_after(group.settings.hold_timeout_s) as waiting:
             await self.confirm()
         if waiting.cancelled_caught:
             raise NotAvailableError("no standby has confirmed the present data")
 
+    async def _keep(self, group: FailoverGroup, work: PoolWork) -> tuple[VolumeSource, ...]:
+        """Keep the present data in a snapshot, and return the sources from which an undo restores it."""
+        snapshot = await self.keep()
         at_ms = self.shared.transfers.clock.wall()
         return tuple(
             VolumeSource(

@@ -63,6 +63,9 @@ def restore_points(
         if any(source.snapshot is None for source in data.sources):
             points.append(RestorePoint(at_ms=max(source.at_ms for source in data.sources), is_before_restore=True))
 
+    latest = state.restores.get(project)
+    left_by_update = set() if latest is None else {source.snapshot for source in latest.left_by_update}
+
     if history is not None:
         group = state.failover.get(project)
         deletion = None if group is None else group.recent_deletion(now_ms)
@@ -75,6 +78,7 @@ def restore_points(
                 before_releases=tuple(sorted(pin.release for pin in pins if pin.snapshot == entry.snapshot)),
                 is_before_restore=entry.snapshot in before_restores,
                 is_before_update=entry.snapshot in before_updates,
+                is_left_by_update=entry.snapshot in left_by_update,
                 is_before_deletion=entry == before_deletion,
             )
             points.append(point)

@@ -51,6 +51,8 @@ class UpdateWorld(RestoreWorld):
             assert not self.report_phase(failure=step.reason, is_release_at_fault=step.is_release_at_fault).error
         elif step.action is not Action.WAIT:
             assert not self.report_phase(stops=step.stops).error
+        elif "shop" in self.state.restores and self.restore.must_keep_failed_update:
+            assert not self.report_work(kept=self.restore.pending).error
         elif "shop" in self.state.restores and self.restore.pending:
             assert not self.report_work([replace(source, snapshot=KEPT) for source in self.restore.pending]).error
         self.run(2)

@@ -1,6 +1,7 @@
 """Isso is updated on a single server that only keeps history. Its visitors use a published port."""
 
 import json
+import re
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -116,3 +117,18 @@ def test_user_can_undo_an_update_and_then_that_undo(site):
     site.shell("orca restore comments --undo --yes").good()
     assert site.releases() == {3}
     site.check_stored()
+
+
+@pytest.mark.long
+def test_file_that_an_undone_release_has_fetched_can_be_read_in_a_preview(cluster, site):
+    push_isso(cluster, 3, f"if {IN_PRODUCTION}; then echo mail > /db/fetched; exit 1; fi")
+    failed = site.shell("orca updates check comments; orca updates apply comments")
+    assert latest_update(site)["phase"] == "undone", failed
+    assert "fetched" not in site.execute("isso", "ls /db")
+
+    snapshots = site.shell("orca restore comments --list").good().out
+    (moment,) = re.findall(r"^(.+?)  +before a failed update was undone", snapshots, re.MULTILINE)
+    push_isso(cluster, 4)  # this image does not write the file
+    site.shell(f"orca deploy -p rescue --data-from comments --data-at '{moment}'").good()
+    assert site.shell("orca exec rescue/isso -- cat /db/fetched").good().out.strip() == "mail"
+    site.shell("orca down rescue --volumes --yes").good()

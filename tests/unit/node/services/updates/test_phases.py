@@ -10,9 +10,11 @@ from consensus.state.commands.restores import CancelRestore
 from consensus.state.handlers.updates import abandon_updates
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.undone_releases import UndoneReleases
+from node.app_data.history.snapshot_restore import pool_work
 from node.services.updates.policy import REHEARSAL_S_MAX, Action, downtime_problem
 from orca.errors import ConflictError
 from orca.model.allocation import Phase
+from orca.model.failover import SnapshotId
 from orca.model.restore import RestorePhase
 from orca.model.rollout_settings import DeployStrategy
 from orca.model.spec import DependencySpec, MountKind, MountSpec
@@ -86,6 +88,23 @@ def test_undo_puts_the_data_back_before_it_returns_added_and_removed_services():
     world.go_to(UpdatePhase.UNDONE)
     assert world.running_code() == {"web": "1", "old": "1"}
     assert "shop/new" not in world.state.services
+
+
+def test_undo_overwrites_nothing_until_the_data_of_the_failed_release_is_kept(world):
+    world.go_to(UpdatePhase.APPLYING)
+    world.report_phase(failure="status 500")
+    world.report_work(failure="no snapshot could be taken")
+    assert pool_work(world.state, world.group).keeps_failed_update
+
+    left = tuple(replace(source, snapshot=SnapshotId(7, 7)) for source in world.restore.pending)
+    world.report_work(kept=left)
+    world.report_work(kept=left)  # the owner repeats a report whose outcome it has not seen
+    work = pool_work(world.state, world.group)
+    assert not work.keeps_failed_update
+    assert [source.snapshot for source in work.sources] == [KEPT]
+
+    world.go_to(UpdatePhase.UNDONE)
+    assert world.restore.left_by_update == left
 
 
 def test_deploy_warns_before_it_brings_back_an_undone_release(world):
