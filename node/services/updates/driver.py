@@ -24,7 +24,7 @@ from node.services.updates.checks import Checks
 from node.services.updates.policy import Action, Step
 from node.services.updates.postgres_images import failed_server_advice
 from node.services.updates.rehearsal import Rehearsal
-from orca.errors import InvalidRequestError, OrcaError, QuotaExceededError
+from orca.errors import OrcaError
 from orca.model.failover import WriteHold
 from orca.model.ids import ProjectName
 from orca.model.spec import ServiceSpec
@@ -34,8 +34,6 @@ from orca.model.updates.progress import UpdatePhase
 _log = structlog.get_logger("orca.updates")
 POLL_S: Final = 0.2
 RETRY_S: Final = 1.0
-ERRORS_S_MAX: Final = 60.0
-"""How long a step may keep failing. A daemon can restart in that time."""
 STAYS_UP_S: Final = 5.0
 """How long a new release must work. An app without a health check is ready before it has read its data."""
 
@@ -81,7 +79,7 @@ class UpdateDriver:
     async def _work(self, update: UpdateRecord, step: Step) -> None:
         """Perform `step` until it is cancelled, which happens once it has had its effect."""
         _log.info("update", project=update.project, phase=update.phase.value, step=step.action.name, reason=step.reason)
-        give_up_at = math.inf
+        failing_since = math.inf
         while step.action is not Action.WAIT:
             try:
                 # A new leader's state may still show a phase that is long over.
@@ -93,10 +91,8 @@ class UpdateDriver:
                 await self._report(update, failure=str(failure), is_release_at_fault=is_release_at_fault)
             except OrcaError as error:
                 _log.info("a step of an update failed", project=update.project, reason=error.message)
-                give_up_at = min(give_up_at, trio.current_time() + ERRORS_S_MAX)
-                is_final = isinstance(error, InvalidRequestError | QuotaExceededError)
-                # While the gate shuts, the earlier release still runs, so its clients need not wait for a retry.
-                if is_final or step.action is Action.CONFIRM_GATE or trio.current_time() > give_up_at:
+                failing_since = min(failing_since, trio.current_time())
+                if not policy.may_retry(step, error, trio.current_time() - failing_since):
                     details = (problem.message for problem in error.problems)
                     await self._report(update, failure="; ".join((error.message, *details)))
             await trio.sleep(RETRY_S)

@@ -14,6 +14,7 @@ from consensus.state.update_queries import checkpoint_of
 from consensus.state.update_records import UpdateRecord
 from node.services.updates.obstacles import disturbance, lasting_obstacles
 from node.services.updates.postgres_images import postgres_refusals
+from orca.errors import InvalidRequestError, OrcaError, QuotaExceededError
 from orca.model.allocation import Allocation, DesiredStatus, Phase
 from orca.model.core_api_view import RolloutState
 from orca.model.ids import AllocationId, ProjectName, ServiceId, display_name
@@ -24,6 +25,8 @@ from orca.model.updates.progress import UpdatePhase
 REHEARSAL_S_MAX: Final = 3600.0
 PREPARATION_S_MAX: Final = 900.0
 RETURN_S_MIN: Final = 300.0
+ERRORS_S_MAX: Final = 60.0
+"""How long a step may keep failing. A daemon can restart in that time."""
 _SLACK_S: Final = 60.0
 _SLOWDOWN_MAX: Final = 3
 """How many times as long as its rehearsal a release may take in production, apart from `_SLACK_S`."""
@@ -82,6 +85,14 @@ def blames_release(situation: SchedulingContext, update: UpdateRecord) -> bool:
     observed = situation.observed
     troubles = (*observed.departed.values(), *observed.runtime_outages.values(), *observed.stable_since.values())
     return all(at_ms <= update.phase_at_ms for at_ms in troubles)
+
+
+def may_retry(step: Step, error: OrcaError, failing_s: float) -> bool:
+    """Return whether to repeat a step that has raised `error`, `failing_s` after its first one."""
+    if isinstance(error, InvalidRequestError | QuotaExceededError):
+        return False
+    # While the gate shuts, the earlier release still runs, so its clients need not wait for a retry.
+    return step.action is not Action.CONFIRM_GATE and failing_s <= ERRORS_S_MAX
 
 
 def patience_s(update: UpdateRecord) -> float:

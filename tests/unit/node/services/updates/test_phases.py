@@ -11,8 +11,8 @@ from consensus.state.handlers.updates import abandon_updates
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.undone_releases import UndoneReleases
 from node.app_data.history.snapshot_restore import pool_work
-from node.services.updates.policy import REHEARSAL_S_MAX, Action, downtime_problem
-from orca.errors import ConflictError
+from node.services.updates.policy import REHEARSAL_S_MAX, Action, Step, downtime_problem, may_retry
+from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
 from orca.model.allocation import Phase
 from orca.model.failover import SnapshotId
 from orca.model.restore import RestorePhase
@@ -285,3 +285,16 @@ def test_release_that_cannot_be_copied_or_gated_is_refused(fields, reason):
 def test_databases_of_the_project_are_no_obstacle():
     env = {"DB_HOST": "web:5432", "PGHOST": "/run/postgresql", "URL": "redis://:p@ss@web/0", "MYSQL_ROOT_HOST": "any"}
     assert UpdateWorld.running(version(1)).begin_command(app(env=env)).has_data
+
+
+@pytest.mark.parametrize(
+    ("action", "error", "failing_s", "is_retried"),
+    [
+        (Action.FETCH_IMAGES, NotAvailableError, 30, True),
+        (Action.FETCH_IMAGES, NotAvailableError, 90, False),
+        (Action.START_PREVIEW, InvalidRequestError, 0, False),
+        (Action.CONFIRM_GATE, NotAvailableError, 0, False),
+    ],
+)
+def test_step_is_retried_briefly_unless_that_is_futile_or_holds_up_clients(action, error, failing_s, is_retried):
+    assert may_retry(Step(action), error("no luck"), failing_s) is is_retried
