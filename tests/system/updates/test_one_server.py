@@ -7,6 +7,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
+from simulations.bench.browser import running_browser
 from tests.support.apps.failover import set_failover
 from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import Comments
@@ -17,12 +18,17 @@ from tests.support.apps.updates import (
     build_of,
     latest_update,
     push_isso,
+    wait_for_end,
     wait_for_no_preview,
 )
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
+from tests.support.hosts.network import entered
+from tests.system.dashboard.page import Page
 
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
+
+FILL_VOLUME = "for size in 256M 4M 64K; do while fallocate -l $size $(mktemp /db/filler-XXXXXX); do :; done; done"
 
 
 @pytest.fixture(scope="module")
@@ -132,3 +138,40 @@ def test_file_that_an_undone_release_has_fetched_can_be_read_in_a_preview(cluste
     site.shell(f"orca deploy -p rescue --data-from comments --data-at '{moment}'").good()
     assert site.shell("orca exec rescue/isso -- cat /db/fetched").good().out.strip() == "mail"
     site.shell("orca down rescue --volumes --yes").good()
+
+
+@pytest.mark.long
+@pytest.mark.browser
+def test_project_page_skips_one_image_and_applies_the_next(cluster, site):
+    (host,) = cluster.hosts
+    link = host.json("web")["url"]
+    with entered(f"/run/netns/{host.network.name}"), running_browser() as driver:
+        page = Page(driver)
+        page.load(link)
+        page.see("main", "comments")
+        page.go("/projects/comments")
+        page.see(".card", "Last update", "was undone")
+
+        for build, button, outcome in ((5, "Skip", "refused: skipped by"), (6, "Apply", "Running update")):
+            push_isso(cluster, build)
+            site.shell("orca updates check comments").good()
+            page.see(".card", "isso:0.14", "new for")
+            page.click(button)
+            page.confirm(button)
+            page.see(".card", outcome)
+
+        assert wait_for_end(site)["phase"] == "done"
+        page.see(".card", "Last update", "The update is applied")
+        assert page.problems() == []
+    assert build_of(site, "isso") == "6"
+
+
+@pytest.mark.long
+def test_release_that_fills_the_pool_is_undone_and_the_site_takes_writes_again(cluster, site):
+    with site.visitors, site.visitors.without_errors():
+        push_isso(cluster, 7, f"if {IN_PRODUCTION}; then {FILL_VOLUME}; exit 1; fi")
+        failed = site.shell("orca updates check comments; orca updates apply comments")
+
+    assert latest_update(site)["phase"] == "undone", failed
+    assert "filler" not in site.execute("isso", "ls /db")
+    site.check_stored()
