@@ -51,6 +51,12 @@ def settled(node: Node) -> int:
         pause(0.25)
         return before if newest(node) == before else 0
 
+    def has_stopping_replica() -> bool:
+        replicas = node.get("/v1/allocations?service=default/hello").json()["allocations"]
+        return any(replica["desired"] != "running" and replica["phase"] != "stopped" for replica in replicas)
+
+    # A replaced replica is silent while it drains, and causes its last event seconds later.
+    until(lambda: not has_stopping_replica(), "the replaced replicas have stopped")
     return until(look, "no more events come")
 
 
