@@ -84,6 +84,14 @@ def test_address_of_another_machine_is_not_taken(cluster):
         cluster.orca("address", "floating", "rm", address)
 
 
+def test_reload_keeps_the_address(floating):
+    """This precedes the network faults, because a failed link can still move the address just after it is healed."""
+    holder, changes = floating.wait_for_holder(), len(floating.history)
+    holder.reload_daemon()
+    wait_for(lambda: "valid_lft 3sec" in holder.network.run("ip", "address"), "the normal lease applies again")
+    assert floating.history[changes:] == []
+
+
 def test_node_that_reaches_no_replica_is_withdrawn(cluster, zone):
     def only_replica():
         placed = [one for one in cluster.service("default/web")["allocations"] if one["desired"] == "running"]
@@ -96,13 +104,6 @@ def test_node_that_reaches_no_replica_is_withdrawn(cluster, zone):
     wait_for(lambda: "cannot reach the replicas" in str(host.get("/v1/public-address")), "the node notices")
     wait_for(lambda: host.address not in zone.addresses(DOMAIN), "the node is withdrawn")
     cluster.heal()
-
-
-def test_reload_keeps_the_address(floating):
-    holder, changes = floating.wait_for_holder(), len(floating.history)
-    holder.reload_daemon()
-    wait_for(lambda: "valid_lft 3sec" in holder.network.run("ip", "address"), "the normal lease applies again")
-    assert floating.history[changes:] == []
 
 
 def test_frozen_daemon_loses_the_address_before_another_takes_it(cluster, zone, floating):
