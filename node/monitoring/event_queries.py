@@ -132,10 +132,10 @@ class EventQueries:
         """Stream the events of all nodes, including duplicates, and report nodes that become unreachable."""
         send, receive = trio.open_memory_channel[FeedItem](BUFFER)
         follower = _Follower(self, caller, query, send)
-        async with trio.open_nursery() as nursery:
+        # The channel must outlive the follower, which may be waiting to send when the client hangs up.
+        async with receive, trio.open_nursery() as nursery:
             nursery.start_soon(follower.run)
-            async with receive:
-                yield receive
+            yield receive
             nursery.cancel_scope.cancel()
 
 
