@@ -85,7 +85,7 @@ class ProjectRestore(Record, frozen=True, kw_only=True):
     is_checkpoint: bool = False
     """Whether it only keeps the data for an update; see `handlers.checkpoints`. Since schema 6."""
     left_by_update: tuple[VolumeSource, ...] = ()
-    """The data as a failed update left it. A full pool may drop it, because that update may be what filled the pool."""
+    """What a failed update left. The history drops it if space is short, as that update may have filled the pool."""
 
     @property
     def must_keep_failed_update(self) -> bool:

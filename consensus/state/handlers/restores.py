@@ -254,7 +254,7 @@ def _report(state: ClusterState, command: ReportRestore) -> None:
         _fail(state, project, restore, command.failure[:FAILURE_MAX], command.at_ms)
         return
     if restore.phase is RestorePhase.REVERTING and restore.is_checkpoint and command.kept:
-        # This report only precedes the work of the phase, even if it arrives twice.
+        # The earlier data has yet to be put back, so no source is finished. The report may arrive twice.
         state.restores[project] = replace(restore, left_by_update=restore.left_by_update or command.kept)
         return
     kept = [source for source in command.kept if source.key in pending and restore.phase is RestorePhase.KEEPING]

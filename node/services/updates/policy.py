@@ -88,7 +88,7 @@ def blames_release(situation: SchedulingContext, update: UpdateRecord) -> bool:
 
 
 def may_retry(step: Step, error: OrcaError, failing_s: float) -> bool:
-    """Return whether to repeat a step that has raised `error`, `failing_s` after its first one."""
+    """Return whether to repeat a step that has raised `error` and has been failing for `failing_s`."""
     if isinstance(error, InvalidRequestError | QuotaExceededError):
         return False
     # While the gate shuts, the earlier release still runs, so its clients need not wait for a retry.
