@@ -15,6 +15,8 @@ from orca.model.units import WallMs
 
 PATIENCE_MS: Final = 5_000
 """Time for a primary on a live node to respond again, and for the guarantors to report before it resumes."""
+SLOW_STANDBY_MS: Final = 15_000
+"""In a switchover, time for healthy guarantors to store the version and replay their WAL on a busy host."""
 STEP_DOWN_MS: Final = 120_000
 """Time for a primary to write its checkpoint and shut down, and in a restart, to start again."""
 STALL_MS: Final = 20_000
@@ -83,9 +85,13 @@ def is_restarting(group: PostgresGroup) -> bool:
 
 def wake_at_ms(group: PostgresGroup, now_ms: WallMs) -> WallMs | None:
     """Return when the present wait ends."""
-    if group.since_ms is None or _has_waited(group, now_ms):
+    if group.since_ms is None:
         return None
-    return WallMs(group.since_ms + _patience_ms(group))
+    if not _has_waited(group, now_ms):
+        return WallMs(group.since_ms + _patience_ms(group))
+    if _has_time_for_slow_standbys(group, now_ms):
+        return WallMs(group.since_ms + SLOW_STANDBY_MS)
+    return None
 
 
 def in_quorum(group: PostgresGroup, quorum_epoch: int) -> PostgresGroup:
@@ -304,6 +310,8 @@ def _elect(group: PostgresGroup, evidence: Evidence) -> PostgresGroup:
             guarantors=winner.standbys,
             is_protected=False,
         )
+    if can_fail_over(group, evidence.reports) and _has_time_for_slow_standbys(group, evidence.now_ms):
+        return group
     may_resume = _has_stopped(group, evidence.reports) and evidence.reports[group.primary].copy == group.primary_copy
     return elected if may_resume and _has_waited(group, evidence.now_ms) else group
 
@@ -338,6 +346,13 @@ def _patience_ms(group: PostgresGroup) -> int:
 def _has_waited(group: PostgresGroup, now_ms: WallMs) -> bool:
     """`since_ms` may come from another leader, whose clock was ahead."""
     return group.since_ms is not None and abs(now_ms - group.since_ms) >= _patience_ms(group)
+
+
+def _has_time_for_slow_standbys(group: PostgresGroup, now_ms: WallMs) -> bool:
+    """Calling a switchover off costs a start of the primary, and another stop when a drain or deploy repeats it."""
+    if group.since_ms is None or not is_switching_over(group):
+        return False
+    return abs(now_ms - group.since_ms) < SLOW_STANDBY_MS
 
 
 def _revised(group: PostgresGroup, **changes: Any) -> PostgresGroup:

@@ -34,6 +34,7 @@ from tests.support.oidc.provider import (
 
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
 only_from_last_release = pytest.mark.parametrize("commit", [LAST_RELEASE], indirect=True)
+SWITCHOVERS_MAX = 3
 STORE = """services:
   store: { image: "redis:7", restart: always, ports: ["6379:6379"] }
 """
@@ -162,6 +163,20 @@ def upgrade(cluster, host, comments, ledger):
     ledger.settle()
 
 
+def move_primary(cluster, ledger, host):
+    """Switch over. A leader of an earlier release calls that off if a standby needs 5 seconds, as on a busy machine."""
+    before = ledger.view()
+    for attempt in range(1, SWITCHOVERS_MAX + 1):
+        result = cluster.live[0].orca("switchover", SERVICE, "--to", host.name)
+        after = ledger.view()
+        is_called_off = after["primary"] == before["primary"] and after["epoch"] == before["epoch"] + attempt
+        if not is_called_off:
+            break
+        ledger.settle()
+        ledger.check()
+    result.good()
+
+
 @pytest.mark.usefixtures("before_deploy")
 def test_last_release_protects_both_apps(comments, ledger):
     with comments.visitors:
@@ -187,7 +202,7 @@ def test_upgrade_of_a_standby_replaces_no_container(cluster, comments, ledger):
 def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(cluster, comments, ledger):
     owner = wait_for_protection(comments)
     if ledger.settle() is not owner:
-        cluster.orca("switchover", SERVICE, "--to", owner.name)
+        move_primary(cluster, ledger, owner)
     assert ledger.settle() is owner
     ledger.check()
 

@@ -121,6 +121,11 @@ async def _switch_database(
             if not view.problem or (reply.is_forced and is_up):
                 break
         is_decided = view and found.postgres and view.epoch > found.postgres.epoch and view.primary != reply.node
+        if is_decided and view and found.postgres and view.primary == found.postgres.primary:
+            raise NotAvailableError(
+                f"{name} did not switch over to {reply.node_name}: a standby did not report in time",
+                hint="the primary starts again where it was; try again once `orca ps` shows healthy standbys",
+            )
         if is_decided or trio.current_time() > deadline:
             why = "it has not started" if view is None else view.problem or "another member is the primary"
             raise NotAvailableError(f"{name} did not switch over to {reply.node_name}: {why}", hint="see orca ps")

@@ -8,6 +8,8 @@ from importlib.resources import files
 import pytest
 import trio
 
+from consensus.postgres.failover import PATIENCE_MS
+from consensus.postgres.group import GroupPhase
 from node.app_data.postgres.container import SESSION_FILES, SUPERVISOR_FILES
 from orca.model.postgres import MemberFault, PrimaryState
 from tests.support.postgres_members import PGDATA, members, why_no_members
@@ -91,6 +93,28 @@ async def test_owner_cannot_cut_clients_off_and_a_switchover_carries_the_configu
             first.inside("psql", "-w", "-U", "app", "-c", ""), check=False, capture_stderr=True
         )
         assert b"no password supplied" in login.stderr
+
+
+@needs_members
+async def test_switchover_waits_for_a_standby_whose_replay_is_slow():
+    async with running() as site:
+        successor, slow = site.standbys
+        replay = await slow.sql("select pid from pg_stat_activity where backend_type = 'startup'")
+        await trio.run_process(slow.inside("kill", "-STOP", replay))
+
+        site.switch_over(successor)
+        await site.until(lambda: site.group.phase is GroupPhase.ELECTING, "the primary has stopped")
+        await trio.sleep(PATIENCE_MS / 1000 + 1)
+        site.advance()
+        assert site.group.phase is GroupPhase.ELECTING
+
+        site.has_leader = False  # so that the outcome does not depend on this machine's speed
+        await trio.run_process(slow.inside("kill", "-CONT", replay))
+        await site.until(lambda: slow.report.final and successor.report.final, "both standbys have reported")
+        site.has_leader = True
+        await site.settle()
+        assert site.primary is successor
+        assert await successor.sql("insert into rows values (2)", "select count(*) from rows") == "2"
 
 
 @needs_members
