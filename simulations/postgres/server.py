@@ -49,6 +49,7 @@ class Troubles:
 
     is_hung: bool = False
     is_full: bool = False
+    is_replay_slow: bool = False
     rejects_orca: bool = False
     drops_large_packets: bool = False
     """Probes pass, but no WAL does."""
@@ -163,7 +164,7 @@ class Container:
         server = Server(
             in_recovery=data.is_standby,
             is_streaming=is_streaming,
-            is_idle=data.is_standby and not is_streaming,
+            is_idle=data.is_standby and not is_streaming and not self.troubles.is_replay_slow,
             has_upstream=bool(active.upstream),
             names=names_setting(active.names),
             senders=tuple(Sender(name, True, name in active.names, lsn) for name, (lsn, _) in self.senders.items()),

@@ -13,7 +13,7 @@ from consensus.state.commands import (
     StartService,
     StopService,
 )
-from consensus.state.commands.postgres import ResetReplication
+from consensus.state.commands.postgres import ResetReplication, SwitchPrimary
 from consensus.state.commands.volume_transfers import RemoveVolume
 from consensus.state.volume_groups import owners
 from orca.model.node import NodeAddresses
@@ -282,3 +282,20 @@ def test_failed_update_is_undone_although_a_member_cannot_follow_the_updated_pri
     assert site.accepts_writes(after_s=600)
     assert {one.template for one in site.state.allocations.values()} == {good}
     assert len(site.group.synchronous) == 2
+
+
+@pytest.mark.parametrize(("delay_s", "is_switched"), [(7, True), (17, False)])
+def test_switchover_waits_for_a_slow_standby_but_not_for_long(delay_s, is_switched):
+    site = Site(3)
+    primary = site.group.primary
+    successor, slow = site.standbys
+    site.command(SwitchPrimary, service=SERVICE, node=successor)
+    site.hosts[slow].troubles.is_replay_slow = True
+    while site.group.phase is not GroupPhase.ELECTING:
+        site.wait(0.1)
+
+    site.wait(delay_s)
+    site.hosts[slow].troubles.is_replay_slow = False
+
+    assert site.accepts_writes()
+    assert (site.group.primary != primary) is is_switched
