@@ -1,4 +1,4 @@
-"""The real language model names the change that broke Isso's release, on a host that reaches only its registry."""
+"""The real language model adds to the headline of Isso's broken release, on a host that reaches only its registry."""
 
 import os
 import re
@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from simulations.bench.browser import running_browser
-from tests.support.apps.images import push_app_image
 from tests.support.apps.sites import PASSWORD_MARK, Comments
+from tests.support.apps.updates import push_isso
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
@@ -20,7 +20,10 @@ pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.model]
 
 ERROR = "unable to open database file"
 CHANGED_FILE = "isso.cfg"
-CITED_SENTENCE = re.compile(r"^  \S.*\n(?:  \S.*\n)*((?:    .*\n)+)", re.MULTILINE)
+CREATE_DATABASE = "touch $(sed -n 's/^dbpath = //p' /config/isso.cfg)"
+"""The headline has the change and one error. The model only writes if there is more, such as this command's error."""
+MISSING_DIRECTORY = "/no/such/directory"
+CITED_SENTENCE = re.compile(r"\[\d+\]$", re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +41,7 @@ def cluster(model):
         shutil.copy(model, directory)
 
     with running_cluster([current_docker()], has_registry=True, configure=install_model) as running:
-        push_app_image(running.registry, "isso:0.14")
+        push_isso(running, 1, CREATE_DATABASE)
         yield running
 
 
@@ -56,16 +59,15 @@ def alert(cluster):
     return wait_for(crash_loop, "Isso has an alert")
 
 
-def test_command_prints_each_sentence_above_its_evidence(cluster, alert, model):
+def test_command_prints_the_line_that_the_headline_lacks_and_a_cited_sentence(cluster, alert, model):
     shown = cluster.orca("alerts", "explain", alert).out
 
     finding, name, account = re.split(r"account written by the model (\S+); check it against the evidence:\n", shown)
     assert model.name.startswith(name)
     assert ERROR in " ".join(finding.split())
-    citations = CITED_SENTENCE.findall(account)
-    assert citations, shown
-    assert all(re.match(r"    \[\d+\] \S", one) for one in citations), shown
-    assert any(CHANGED_FILE in citation for citation in citations), shown
+    assert CHANGED_FILE in finding
+    assert re.search(rf"^  \[\d+\] .*{MISSING_DIRECTORY}", account, re.MULTILINE), shown
+    assert CITED_SENTENCE.search(account), shown
     assert ERROR not in account, "the headline already has it"
     assert PASSWORD_MARK not in shown
 
@@ -85,6 +87,6 @@ def test_alert_page_shows_each_sentence_beside_its_evidence(cluster, alert, mode
         account = wait_for(finished_account, "the model has finished")
 
         assert model.name.startswith(re.search(r"Written by the model (\S+)", account)[1])
-        assert CHANGED_FILE in account
+        assert MISSING_DIRECTORY in account
         assert PASSWORD_MARK not in page.see("main", "Export Markdown")
         assert page.problems() == []
