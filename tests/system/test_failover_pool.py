@@ -455,12 +455,8 @@ async def test_history_gives_way_oldest_first_but_not_what_a_restore_needs(
 ):
     settings = FailoverSpec(history=HistorySpec(bytes_max=15 * MIB))
     group = FailoverGroup(id="g", project="shop", settings=settings, members=("owner",), owner="owner")
-    pool = await PoolLocation(directory / "owner", "", SMALL).open()
-    store = MemberStore(
-        pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="owner", group=group, has_live=True)
-    )
-    await store.create()
-    await store.make_live(NO_SNAPSHOT)
+    store = await owner_store(directory, group)
+    pool = store.pool
     (store.live / "unchanged").write_bytes(os.urandom(20 * MIB))
     for number in range(1, 7):
         (store.live / "a table").write_bytes(os.urandom(table_mib * MIB))
@@ -472,13 +468,83 @@ async def test_history_gives_way_oldest_first_but_not_what_a_restore_needs(
     context = SimpleNamespace(
         clock=SimpleNamespace(wall=lambda: now_ms),
         replica=SimpleNamespace(read_barrier=trio.lowlevel.checkpoint),
-        state=SimpleNamespace(restores={"shop": SimpleNamespace(needed=lambda _now: kept)}, updates={}),
+        state=SimpleNamespace(
+            restores={"shop": SimpleNamespace(needed=lambda _now: kept, left_by_update=())}, updates={}
+        ),
     )
 
     await HistoryKeeper(context, store, tuple, lambda: None).maintain()
     await store.collect_garbage()
 
     assert sorted(path.name for path in store.snapshots.iterdir()) == [f"1-{number}" for number in expected]
+
+
+async def owner_store(directory, group):
+    """Return the store of an owner with empty live data, in a small pool."""
+    pool = await PoolLocation(directory / "owner", "", SMALL).open()
+    store = MemberStore(
+        pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="owner", group=group, has_live=True)
+    )
+    await store.create()
+    await store.make_live(NO_SNAPSHOT)
+    return store
+
+
+async def test_history_gives_way_although_the_pool_has_no_byte_left_for_its_record(directory):
+    group = FailoverGroup(id="g", project="shop", settings=FailoverSpec(), members=("owner",), owner="owner")
+    store = await owner_store(directory, group)
+    pool = store.pool
+    await pool.renew_reserves()
+    for number, size in ((1, SMALL // 3), (2, 1)):
+        (store.live / "a table").write_bytes(bytes(size))
+        run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
+        await store.update(lambda record: with_taken(record, snapshot, 0, {}, (), number * 10_000))  # noqa: B023
+
+    for _ in range(3):  # each sync frees a few blocks
+        run("sh", "-c", '! dd if=/dev/zero bs=4K >> "$0"', store.live / "a log")
+        await store.sync()
+    with pytest.raises(ConflictError, match="No space left"):
+        await store.update(lambda record: record.with_current(snapshot, 25_000))
+    await pool.maintain()
+    context = SimpleNamespace(
+        clock=SimpleNamespace(wall=lambda: 30_000),
+        replica=SimpleNamespace(read_barrier=trio.lowlevel.checkpoint),
+        state=SimpleNamespace(restores={}),
+    )
+
+    await HistoryKeeper(context, store, tuple, lambda: None).maintain()
+    await store.wait_for_freed_space()
+
+    assert store.record.snapshots == (snapshot,)
+    assert pool.space.free >= SMALL // 3
+
+
+@pytest.mark.parametrize(
+    ("left_mib", "free_mib", "expected"),
+    [(1, None, [1, 2, 3, 4, 5, 6]), (1, 0, [1, 2, 4, 5, 6]), (80, 0, [1, 2, 5, 6])],
+    ids=["pool has room", "update left little", "update took the space"],
+)
+async def test_snapshots_of_a_failed_update_give_way_first(directory, left_mib, free_mib, expected):
+    """The second snapshot is the checkpoint, the next two have the failed release's data, and then clients write."""
+    group = FailoverGroup(id="g", project="shop", settings=FailoverSpec(), members=("owner",), owner="owner")
+    store = await owner_store(directory, group)
+    pool = store.pool
+    for number in range(1, 7):
+        (store.live / "a table").write_bytes(bytes(left_mib * MIB if number == 4 else number))
+        run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
+        await store.update(lambda record: with_taken(record, snapshot, 0, {}, (), number * 10_000))  # noqa: B023
+    pool.space = pool.space if free_mib is None else pool.space._replace(free=free_mib * MIB)
+    kept, left = (SimpleNamespace(group="g", snapshot=SnapshotId(1, number)) for number in (2, 4))
+    checkpoint = SimpleNamespace(needed=lambda _now: [], kept=[kept], left_by_update=[left])
+    context = SimpleNamespace(
+        clock=SimpleNamespace(wall=lambda: 70_000),
+        replica=SimpleNamespace(read_barrier=trio.lowlevel.checkpoint),
+        state=SimpleNamespace(restores={"shop": checkpoint}, updates={}),
+    )
+
+    await HistoryKeeper(context, store, tuple, lambda: None).maintain()
+
+    assert [snapshot.number for snapshot in store.record.snapshots] == expected
 
 
 async def test_clock_that_jumps_ahead_expires_no_history(directory):
@@ -512,12 +578,8 @@ async def test_history_keeps_the_last_snapshot_of_a_removed_volume_until_it_expi
     group = FailoverGroup(
         id="g", project="shop", settings=FailoverSpec(), members=("owner",), owner="owner", deletion=deletion
     )
-    pool = await PoolLocation(directory / "owner", "", SMALL).open()
-    store = MemberStore(
-        pool, SetAsideArea(pool.root, SystemIds()), MemberRecord(node="owner", group=group, has_live=True)
-    )
-    await store.create()
-    await store.make_live(NO_SNAPSHOT)
+    store = await owner_store(directory, group)
+    pool = store.pool
     for number in (1, 2, 3):
         run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
         await store.update(lambda record: with_taken(record, snapshot, 0, {}, (), number * 10_000))  # noqa: B023

@@ -207,7 +207,7 @@ class _Transition:
         elif update.phase is UpdatePhase.APPLYING:
             # No response has waited for what the release wrote, so a new owner may lack a part of its migration.
             if update.has_data and self._ownership() != update.ownership:
-                self.fail("the server with the data was lost or restarted meanwhile")
+                self.fail("the server with the data has restarted, or another has taken over; see `orca status`")
         elif update.phase is not UpdatePhase.RETURNING:
             if self._is_superseded():
                 self.fail(_SUPERSEDED)

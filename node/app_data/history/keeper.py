@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.backup_queries import needed_sources
+from node.app_data.history.failed_update import FailedUpdateSnapshots
 from node.app_data.history.retention import RELEASE_PIN_MS, exceeds_budget, expendable, thinned
 from node.app_data.history.rpc import (
     FindSnapshot,
@@ -45,6 +46,7 @@ SNAPSHOT_BYTES: Final = 2**20
 SNAPSHOT_TIMEOUT_S: Final = 120.0
 STANDBYS_TIMEOUT_S: Final = 5.0
 QUORUM_TIMEOUT_S: Final = 5.0
+PARENT_ROUNDS_MAX: Final = 3
 
 
 class SnapshotTaker(Protocol):
@@ -53,7 +55,7 @@ class SnapshotTaker(Protocol):
     failure: str
     """Why no snapshot can be taken."""
 
-    async def take_snapshot(self) -> None:
+    async def take_snapshot(self, *, even_if_unchanged: bool = False) -> None:
         """Wait until the newest snapshot has all that was written so far."""
 
     async def wait_for_standbys(self) -> None:
@@ -81,21 +83,31 @@ class HistoryKeeper:
         self._in_use = in_use
         self._dropped = dropped
         self._sizes: dict[tuple[SnapshotId, SnapshotId], int] = {}
+        self._failed_update = FailedUpdateSnapshots(store)
+        self._freeing = trio.Lock()
+        """Keeps other history from giving way for space that an undo is about to free."""
 
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
             await trio.sleep(CHECK_S)
             with suppress(OrcaError):  # it is tried again
-                await self.maintain()
+                async with self._freeing:
+                    await self.maintain()
 
     async def maintain(self) -> None:
         """Drop what is too old, and the oldest of the rest while it takes too much space. Raises OrcaError."""
         settings = self._store.record.group.settings.history
         space = self._store.pool.space
-        await self._drop_expired(settings.keep_s)
+        try:
+            await self._drop_expired(settings.keep_s)
+        except ConflictError:
+            if not space.is_full:  # there the record can only be stored with the reserve
+                raise
 
         if space.is_low:
+            if await self._drop_failed_update(is_undoing=False):
+                return
             sizes = await self._measure()
             if sum(sizes) > space.negligible_bytes:
                 snapshots = await self._expendable()
@@ -134,6 +146,34 @@ class HistoryKeeper:
         with trio.move_on_after(STANDBYS_TIMEOUT_S):
             await taker.wait_for_standbys()
         return entry.snapshot
+
+    async def make_room_after_undo(self, taker: SnapshotTaker) -> None:
+        """Free the space that a failed update has taken, before the earlier release needs it. Raises OrcaError."""
+        store = self._store
+        with trio.move_on_after(CHECK_S):
+            async with self._freeing:
+                await taker.take_snapshot()  # the newest one always stays, so it must have the earlier data
+                await self._drop_failed_update(is_undoing=True)
+
+                # The last two snapshots that a standby has got stay as parents, until it has later ones.
+                parents = set(store.record.snapshots).difference(store.record.history.snapshots)
+                for _ in range(PARENT_ROUNDS_MAX):
+                    if parents.isdisjoint(store.record.snapshots):
+                        break
+                    with trio.move_on_after(STANDBYS_TIMEOUT_S):
+                        await taker.wait_for_standbys()
+                    await taker.take_snapshot(even_if_unchanged=True)
+                await store.wait_for_freed_space()
+
+    async def _drop_failed_update(self, *, is_undoing: bool) -> bool:
+        """Drop the snapshots of a failed update that no restore needs. Return whether there were any."""
+        checkpoint = self._context.state.restores.get(self._store.record.group.project)
+        snapshots = await self._failed_update.expendable(checkpoint, is_undoing=is_undoing)
+        if not snapshots:
+            return False
+        unneeded = [snapshot for snapshot in await self._expendable() if snapshot in snapshots]
+        await self._drop(unneeded, "a failed update has taken the pool's space")
+        return bool(unneeded)
 
     async def _drop_expired(self, keep_s: float) -> None:
         """Renew the pins that are still needed, and drop what is too old."""
@@ -242,6 +282,8 @@ class HistoryKeeper:
         if snapshots:
             project = self._store.record.group.project
             _log.info("dropping snapshots from the history", project=project, count=len(snapshots), reason=reason)
+            if self._store.pool.space.is_full:
+                await self._store.pool.history_reserve.release()
             await self._change(lambda history: history.only(set(history.snapshots).difference(snapshots)))
 
     async def _change(self, change: Callable[[History], History]) -> None:

@@ -39,6 +39,7 @@ class PoolWork(NamedTuple):
     phase: RestorePhase
     sources: tuple[VolumeSource, ...]
     replaced: frozenset[str]
+    undoes_update: bool = False
     keeps_failed_update: bool = False
 
 
@@ -59,7 +60,8 @@ def pool_work(state: ClusterState, group: FailoverGroup) -> PoolWork | None:
     if not sources or any(source.volume not in group.volume_ids for source in sources):
         return None
     replaced = frozenset(source.volume for source in restore.work)
-    return PoolWork(restore.id, restore.phase, tuple(sources), replaced, restore.must_keep_failed_update)
+    undoes_update = restore.is_checkpoint and restore.phase is RestorePhase.REVERTING
+    return PoolWork(restore.id, restore.phase, tuple(sources), replaced, undoes_update, restore.must_keep_failed_update)
 
 
 class _Outcome(NamedTuple):
@@ -72,7 +74,7 @@ class SnapshotRestore:
     """Does the pool's work of each restore on the owner.
 
     `keep` pins the present data, and `confirm` waits until it is as safe as the group promises.
-    `mounting` is held by whatever mounts the volumes.
+    `make_room` frees the space of a failed update. `mounting` is held by whatever mounts the volumes.
     """
 
     shared: PoolContext
@@ -80,6 +82,7 @@ class SnapshotRestore:
     mounts: VolumeMounts
     mounting: trio.Lock
     keep: Callable[[], Awaitable[SnapshotId]]
+    make_room: Callable[[], Awaitable[None]]
     confirm: Callable[[], Awaitable[None]]
 
     def work(self, group: FailoverGroup) -> PoolWork | None:
@@ -105,12 +108,15 @@ class SnapshotRestore:
             await trio.sleep(RETRY_S)
 
     async def _attempt(self, group: FailoverGroup, work: PoolWork) -> _Outcome:
+        reserve = self.store.pool.undo_reserve
         try:
             await wait_until_unused(self.shared, group.volumes)
             if work.phase is RestorePhase.KEEPING:
                 kept = await self._keep(group, work)
                 await self._confirm_in_time(group)
                 return _Outcome(kept=kept)
+            if work.undoes_update and await self._is_pool_low():
+                await reserve.release()  # not earlier, or the failed release would take this space too
             if work.keeps_failed_update:  # clients are waiting, so a standby that has no room for it must not matter
                 return _Outcome(kept=await self._keep(group, work))
             await self._replace(group, work)
@@ -120,7 +126,17 @@ class SnapshotRestore:
 
         with suppress(OrcaError):  # it only takes space, until the next restore or takeover
             await self.store.delete_replacement()
+        if work.undoes_update and reserve.is_released:
+            with suppress(OrcaError):  # the data is back, and the history will try again
+                await self.make_room()
+            reserve.end_release()
         return _Outcome()
+
+    async def _is_pool_low(self) -> bool:
+        with suppress(ConflictError):
+            await self.store.sync()  # data counts only once it is on disk
+        space = await on_disk(self.store.pool.measure)
+        return space.is_low
 
     async def _report(self, group: FailoverGroup, work: PoolWork, outcome: _Outcome) -> None:
         context = self.shared.transfers

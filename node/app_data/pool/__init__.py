@@ -8,6 +8,7 @@ Each such project has a *group* in the cluster's state. The nodes of the group a
     <pool>/<project>-<group>/copy.json            the member's record: the group's version and the complete snapshots
     <pool>/<project>-<group>/journal              a standby's last seconds of writes, until a snapshot has them
     <pool>/backups/<name>/<volume>                a snapshot while a backup reads it
+    <pool>/reserve-for-<purpose>                  space that `reserve` holds back for the way out of a full pool
     <pool>/set-aside/<name>/<volume>              data that is no longer current, until a user deletes it
 
 - `file_system` creates, mounts and resizes the pool, as `space` decides, on a host that has the `prerequisites`.

@@ -15,6 +15,7 @@ from node.app_data.pool.lock_file import lock_pool
 from node.app_data.pool.mount_table import mount_of, read_mounts
 from node.app_data.pool.prerequisites import checksums_are_safe, missing_prerequisite
 from node.app_data.pool.quotas import SimpleQuotas
+from node.app_data.pool.reserve import Reserve
 from node.app_data.pool.space import (
     FIRST_BYTES,
     HEADROOM_BYTES,
@@ -191,6 +192,8 @@ class Pool:
         self.quotas = SimpleQuotas(root, self._sysfs) if self._is_own else None
         self._device = mount_of(root, read_mounts()).source
         self.space = self.measure()
+        self.undo_reserve = Reserve(root / "reserve-for-undo")
+        self.history_reserve = Reserve(root / "reserve-for-history")
         self.warning = ""
         self._shrink_at = 0.0
         self._pending_writes = 0
@@ -233,6 +236,12 @@ class Pool:
         else:
             return
         self.space = await on_disk(self.measure)
+
+    async def renew_reserves(self) -> None:
+        """Take the space of the reserves, if the projects can do without it."""
+        if not self.space.is_full:
+            await self.undo_reserve.renew()
+            await self.history_reserve.renew()
 
     @contextmanager
     def writing(self) -> Generator[None, None, None]:

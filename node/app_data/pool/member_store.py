@@ -178,6 +178,14 @@ class MemberStore:
             with self.measuring_wear():
                 await btrfs.run("btrfs", "filesystem", "sync", self.directory)
 
+    async def wait_for_freed_space(self) -> None:
+        """Delete the garbage, and wait until its space is free. btrfs would otherwise begin within half a minute."""
+        await self.collect_garbage()
+        await btrfs.run("btrfs", "filesystem", "sync", self.directory)
+        await btrfs.run("btrfs", "subvolume", "sync", self.directory)
+        await self.sync()
+        self.pool.space = await on_disk(self.pool.measure)
+
     async def has_changed(self, *, is_exact: bool) -> bool:
         """Return whether the live data differs from the newest snapshot.
 

@@ -273,6 +273,7 @@ class PoolDriver:
             await pool.maintain(budgets.may_grow)
             self._room_bytes = pool.space.room
             self._free_bytes = pool.space.free
+            await pool.renew_reserves()
             await trio.sleep(POLL_S if self._members else IDLE_POLL_S)
 
     async def _watch(self, pool: Pool) -> None:

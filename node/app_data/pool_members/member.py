@@ -369,6 +369,7 @@ class Member:
                 self.mounts,
                 confirm=lambda standby: self._confirm_own(hold, standby),
                 keep=self._keep,
+                make_room=self._make_room,
                 publish=self._publish,
             )
             self._owning = StoppableTask(nursery, self.ownership.run)
@@ -399,6 +400,10 @@ class Member:
             if not needs_all or all(snapshot in lane.holdings for lane in sender.shipping.lanes.values()):
                 return snapshot
         raise NotAvailableError("the snapshot has not reached every standby")
+
+    async def _make_room(self) -> None:
+        if self.sender is not None:
+            await self.history.make_room_after_undo(self.sender)
 
     async def _stop_tasks(self, *, may_serve: bool) -> None:
         """Stop sending, and also end the ownership unless the node `may_serve`."""

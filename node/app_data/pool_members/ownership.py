@@ -29,7 +29,8 @@ class Ownership:
     """Runs while this node may serve the live data of one epoch.
 
     `confirm` waits until the given standby, or else any that counts, has the data. `keep` pins the present data
-    before a restore. `publish` is called when `mounted` or the report has changed.
+    before a restore, and `make_room` frees the space of a failed update.
+    `publish` is called when `mounted` or the report has changed.
     """
 
     def __init__(
@@ -40,6 +41,7 @@ class Ownership:
         *,
         confirm: Callable[[NodeId | None], Awaitable[None]],
         keep: Callable[[], Awaitable[SnapshotId]],
+        make_room: Callable[[], Awaitable[None]],
         publish: Callable[[], None],
     ) -> None:
         self._shared = shared
@@ -58,7 +60,13 @@ class Ownership:
         """The version of the group under which the successor has got everything."""
         self._mounting = trio.Lock()
         self._restore = SnapshotRestore(
-            shared=shared, store=store, mounts=mounts, mounting=self._mounting, keep=keep, confirm=lambda: confirm(None)
+            shared=shared,
+            store=store,
+            mounts=mounts,
+            mounting=self._mounting,
+            keep=keep,
+            make_room=make_room,
+            confirm=lambda: confirm(None),
         )
 
     def report(self, own: CopyReport, now: float) -> CopyReport:

@@ -101,12 +101,13 @@ class Sender:
         while not condition():
             await self._progress.wait(self._progress.count)
 
-    async def take_snapshot(self) -> None:
+    async def take_snapshot(self, *, even_if_unchanged: bool = False) -> None:
         """Wait until the newest snapshot has all that was written so far. It may not have reached a standby."""
         shipping = self.shipping
         record = self._store.record
-        if record.newest is not None and record.history.entry_of(record.newest) is None:
-            shipping.supersede(record.newest)  # only a snapshot that is in the history can be pinned
+        can_be_pinned = record.history.entry_of(record.newest) is not None
+        if record.newest is not None and (even_if_unchanged or not can_be_pinned):
+            shipping.supersede(record.newest)
         ticket = shipping.take_ticket(trio.current_time())
         await self.wait_until(lambda: shipping.latest is not None and shipping.latest.tickets >= ticket)
 

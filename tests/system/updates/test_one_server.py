@@ -28,8 +28,6 @@ from tests.system.dashboard.page import Page
 
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
 
-FILL_VOLUME = "for size in 256M 4M 64K; do while fallocate -l $size $(mktemp /db/filler-XXXXXX); do :; done; done"
-
 
 @pytest.fixture(scope="module")
 def cluster():
@@ -164,14 +162,3 @@ def test_project_page_skips_one_image_and_applies_the_next(cluster, site):
         page.see(".card", "Last update", "The update is applied")
         assert page.problems() == []
     assert build_of(site, "isso") == "6"
-
-
-@pytest.mark.long
-def test_release_that_fills_the_pool_is_undone_and_the_site_takes_writes_again(cluster, site):
-    with site.visitors, site.visitors.without_errors():
-        push_isso(cluster, 7, f"if {IN_PRODUCTION}; then {FILL_VOLUME}; exit 1; fi")
-        failed = site.shell("orca updates check comments; orca updates apply comments")
-
-    assert latest_update(site)["phase"] == "undone", failed
-    assert "filler" not in site.execute("isso", "ls /db")
-    site.check_stored()
