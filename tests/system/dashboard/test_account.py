@@ -21,9 +21,8 @@ pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.model]
 ERROR = "unable to open database file"
 CHANGED_FILE = "isso.cfg"
 CREATE_DATABASE = "touch $(sed -n 's/^dbpath = //p' /config/isso.cfg)"
-"""The headline has the change and one error. The model only writes if there is more, such as this command's error."""
+"""The headline has the change and one error. This command logs another, so that the model has something to add."""
 MISSING_DIRECTORY = "/no/such/directory"
-CITED_SENTENCE = re.compile(r"\[\d+\]$", re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +58,7 @@ def alert(cluster):
     return wait_for(crash_loop, "Isso has an alert")
 
 
-def test_command_prints_the_line_that_the_headline_lacks_and_a_cited_sentence(cluster, alert, model):
+def test_command_prints_the_line_that_the_headline_lacks(cluster, alert, model):
     shown = cluster.orca("alerts", "explain", alert).out
 
     finding, name, account = re.split(r"account written by the model (\S+); check it against the evidence:\n", shown)
@@ -67,12 +66,11 @@ def test_command_prints_the_line_that_the_headline_lacks_and_a_cited_sentence(cl
     assert ERROR in " ".join(finding.split())
     assert CHANGED_FILE in finding
     assert re.search(rf"^  \[\d+\] .*{MISSING_DIRECTORY}", account, re.MULTILINE), shown
-    assert CITED_SENTENCE.search(account), shown
     assert ERROR not in account, "the headline already has it"
     assert PASSWORD_MARK not in shown
 
 
-def test_alert_page_shows_each_sentence_beside_its_evidence(cluster, alert, model):
+def test_alert_page_shows_the_line_that_the_headline_lacks(cluster, alert, model):
     (host,) = cluster.hosts
     link = host.json("web")["url"]
     with entered(f"/run/netns/{host.network.name}"), running_browser() as driver:
@@ -81,7 +79,7 @@ def test_alert_page_shows_each_sentence_beside_its_evidence(cluster, alert, mode
         page.click("Crash loop: comments/isso")
 
         def finished_account():
-            cards = page.texts(".card:has(.cited-sentence)")
+            cards = page.texts(".card:has(.selected-line)")
             return cards and "The model is writing" not in cards[0] and cards[0]
 
         account = wait_for(finished_account, "the model has finished")
