@@ -349,7 +349,7 @@ def _has_waited(group: PostgresGroup, now_ms: WallMs) -> bool:
 
 
 def _has_time_for_slow_standbys(group: PostgresGroup, now_ms: WallMs) -> bool:
-    """Calling a switchover off costs a start of the primary, and another stop when a drain or deploy repeats it."""
+    """Return whether a switchover may still wait. Calling it off would restart the primary for nothing."""
     if group.since_ms is None or not is_switching_over(group):
         return False
     return abs(now_ms - group.since_ms) < SLOW_STANDBY_MS

@@ -11,7 +11,7 @@ from orca.model.failover import SnapshotId
 
 
 class FailedUpdateSnapshots:
-    """Finds them in the history of one member."""
+    """Finds a failed update's snapshots in the history of one member."""
 
     def __init__(self, store: MemberStore) -> None:
         self._store = store
@@ -35,8 +35,12 @@ class FailedUpdateSnapshots:
 
         # The last one may have something that a worker has fetched, so it goes only if that frees space.
         last = max((snapshot for snapshot in found if snapshot <= left), default=None)
-        base = kept.snapshot if kept.snapshot in history else max(history, default=None)
-        if last is not None and base is not None and await self._is_small(last, base):
+        if last is None:
+            return found
+
+        # What it shares with an earlier snapshot would not be freed. The checkpoint itself may be gone.
+        base = max((snapshot for snapshot in history if snapshot <= kept.snapshot), default=history[-1])
+        if await self._is_small(last, base):
             found.remove(last)
         return found
 

@@ -42,17 +42,18 @@ class Reserve:
 
     def end_release(self) -> None:
         """Let the next `renew` take the space back."""
+        self.is_released = False
         self._renew_at = -math.inf
 
     async def renew(self) -> None:
-        """Take the space, unless it is held already, was just released, or is not there."""
+        """Take the space if the pool has it. After a release or an attempt, wait for `RENEWAL_S` first."""
         async with self._lock:
             if trio.current_time() < self._renew_at:
                 return
             self._renew_at = trio.current_time() + RENEWAL_S
+            self.is_released = False  # even if the file cannot be created, or a later undo would drop snapshots
             with suppress(ConflictError):
                 await on_disk(_create, self._file)
-                self.is_released = False
 
 
 def _create(file: Path) -> None:
