@@ -16,14 +16,28 @@ if TYPE_CHECKING:
 def running_with_mounts(client: "docker.APIClient", filters: dict[str, Any] | None = None) -> list[dict[str, Any]]:
     """Return the list entries of the running or paused containers that have mounts. Blocks."""
     listed = (one for one in client.containers(all=True, filters=filters) if one.get("Mounts"))
-    return [one for one in listed if one["State"] in {"running", "paused"} or _is_running(client, one["Id"])]
+    return [one for one in listed if _is_running(client, one)]
 
 
-def _is_running(client: "docker.APIClient", container: str) -> bool:
+def running_writers(source: str, client: "docker.APIClient") -> list[dict[str, Any]]:
+    """Return the list entries of the running or paused containers that may write to a volume or host path. Blocks."""
+    # An inspection waits while its container starts, so the containers without this mount are left out first.
+    writers = [entry for entry in client.containers(all=True) if _may_write(entry, source)]
+    return [entry for entry in writers if _is_running(client, entry)]
+
+
+def _may_write(entry: dict[str, Any], source: str) -> bool:
+    mounts = entry.get("Mounts") or ()
+    return any(mount.get("RW") and source in {mount.get("Name"), mount.get("Source")} for mount in mounts)
+
+
+def _is_running(client: "docker.APIClient", entry: dict[str, Any]) -> bool:
     import docker.errors
 
+    if entry["State"] in {"running", "paused"}:
+        return True
     try:
-        return bool(client.inspect_container(container)["State"]["Running"])
+        return bool(client.inspect_container(entry["Id"])["State"]["Running"])
     except docker.errors.NotFound:
         return False
     except docker.errors.APIError as error:

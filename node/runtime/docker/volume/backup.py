@@ -24,7 +24,7 @@ from node.runtime.docker.engine.connection import Engine, deadline
 from node.runtime.docker.engine.sdk_threads import SdkPool
 from node.runtime.docker.errors import DockerApiError, as_error
 from node.runtime.docker.ownership import LABEL_ALLOCATION, LABEL_CLUSTER, LABEL_NODE
-from node.runtime.docker.running_containers import running_with_mounts
+from node.runtime.docker.running_containers import running_writers
 from node.runtime.docker.volume.legacy_anonymous import keep_image_volumes
 from node.runtime.docker.volume.volumes import EngineName, Volumes
 from node.runtime.volume_identity import UNLABELLED, Fingerprint
@@ -121,14 +121,12 @@ class DockerVolumeData:
 
     async def _writers_of(self, name: str) -> dict[str, NodeId | None]:
         try:
-            running = await self._calls.query("list", running_with_mounts)
+            running = await self._calls.query("list", partial(running_writers, name))
         except DockerApiError as refusal:
             raise as_error(refusal, "list the containers") from refusal
         return {
             one["Id"][:12]: one["Labels"].get(LABEL_NODE) if one["Labels"].get(LABEL_CLUSTER) == self._cluster else None
             for one in running
-            for mount in one.get("Mounts") or ()
-            if mount.get("RW") and name in {mount.get("Name"), mount.get("Source")}
         }
 
     async def locate(self, project: ProjectName, volume: str) -> VolumePlace:
