@@ -15,6 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.state.failover_records import Deletion, FailoverGroup, FailoverPhase
+from node.app_data.history.failed_update import FailedUpdateSnapshots
 from node.app_data.history.keeper import HistoryKeeper
 from node.app_data.pool import btrfs
 from node.app_data.pool.file_system import PoolLocation
@@ -545,6 +546,24 @@ async def test_snapshots_of_a_failed_update_give_way_first(directory, left_mib, 
     await HistoryKeeper(context, store, tuple, lambda: None).maintain()
 
     assert [snapshot.number for snapshot in store.record.snapshots] == expected
+
+
+async def test_failed_update_is_not_blamed_for_older_files_once_its_checkpoint_is_gone(directory):
+    """The checkpoint was snapshot 2. A large file is older than the update, and a client deletes it afterwards."""
+    group = FailoverGroup(id="g", project="shop", settings=FailoverSpec(), members=("owner",), owner="owner")
+    store = await owner_store(directory, group)
+    (store.live / "an upload").write_bytes(bytes(80 * MIB))
+    for number in (1, 3, 4, 5):
+        if number == 5:
+            (store.live / "an upload").unlink()
+        run("btrfs", "subvolume", "snapshot", "-r", store.live, store.path_of(snapshot := SnapshotId(1, number)))
+        await store.update(lambda record: with_taken(record, snapshot, 0, {}, (), number * 10_000))  # noqa: B023
+    kept, left = (SimpleNamespace(group="g", snapshot=SnapshotId(1, number)) for number in (2, 4))
+    checkpoint = SimpleNamespace(kept=[kept], left_by_update=[left])
+
+    expendable = await FailedUpdateSnapshots(store).expendable(checkpoint, is_undoing=False)
+
+    assert expendable == [SnapshotId(1, 3)]
 
 
 async def test_clock_that_jumps_ahead_expires_no_history(directory):

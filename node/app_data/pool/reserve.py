@@ -6,10 +6,10 @@ or dropped.
 
 import math
 import os
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import structlog
 import trio
 
 from node.app_data.pool.space import MIB
@@ -22,6 +22,8 @@ METADATA_BYTES: Final = 12 * MIB
 RENEWAL_S: Final = 60.0
 _ATTRIBUTE_BYTES: Final = 15_000
 """An extended attribute of this size takes one block of metadata."""
+
+_log = structlog.get_logger("orca.storage")
 
 
 class Reserve:
@@ -52,8 +54,10 @@ class Reserve:
                 return
             self._renew_at = trio.current_time() + RENEWAL_S
             self.is_released = False  # even if the file cannot be created, or a later undo would drop snapshots
-            with suppress(ConflictError):
+            try:
                 await on_disk(_create, self._file)
+            except ConflictError as error:
+                _log.warning("cannot hold space back in the pool; retrying", file=str(self._file), reason=error.message)
 
 
 def _create(file: Path) -> None:
