@@ -63,7 +63,10 @@ class LocalAllocations:
 
     def _has_started(self, allocation: AllocationId) -> bool:
         status = self._observed.statuses.get(allocation)
-        return status is not None and status.started_at_ms is not None
+        if status is None:
+            return False
+        # A process that ends at once is never seen running, so its exit code is the only sign that it ran.
+        return status.started_at_ms is not None or status.exit_code is not None
 
     def _is_pending_run(self, allocation: AllocationId) -> bool:
         state = self._replica.state

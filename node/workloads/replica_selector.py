@@ -27,7 +27,7 @@ class ReplicaSelector(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PlacedReplica(msgspec.Struct, frozen=True, kw_only=True):
-    """A replica and its assigned node. `is_started` is true once it has been seen running."""
+    """A replica and its assigned node. `is_started` is true once it is known to have run."""
 
     allocation: AllocationId
     service: ServiceId
