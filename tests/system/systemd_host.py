@@ -1,7 +1,8 @@
 """A host that runs the real systemd as process 1, in its own namespaces and control group.
 
 It has its own /etc, /var, /run, /dev and network, and shares only the programs, read-only. The early boot units are
-hidden and /sys and /proc/sys are read-only, so that it changes nothing in the kernel that it shares with this machine.
+hidden. /sys and /proc/sys are read-only, apart from its own network's settings, so that it changes nothing in the
+kernel that it shares with this machine.
 """
 
 import contextlib
@@ -102,6 +103,8 @@ class SystemdHost:
             *(("mknod", "-m", "666", root / "dev" / name, "c", *numbers) for name, numbers in devices.items()),
             mount("rw", "proc", "/proc", "proc"),
             mount("bind,ro", root / "proc/sys", "/proc/sys"),
+            # These settings belong to the host's own network. If the kernel has IPv6, Docker needs to change them.
+            mount("bind", "/proc/sys/net"),
             mount("ro", "sysfs", "/sys", "sysfs"),
             mount("rw", "cgroup2", "/sys/fs/cgroup", "cgroup2"),
             ("cd", root),
