@@ -370,7 +370,17 @@ def test_promotion_during_a_partition_states_the_loss_only_once_the_owner_has_st
 def test_daemon_that_is_killed_during_a_refresh_leaves_nothing_paused(cluster, files):
     owner = files.owner
     standby = cluster.others(owner)[0]
-    cluster.orca("volume", "standby", VOLUME, "--to", standby.name, "--every", "1s", "--max-pause", "10m", "--detach")
+    command = ("volume", "standby", VOLUME, "--to", standby.name, "--every", "1s", "--max-pause", "10m", "--detach")
+
+    def is_accepted():
+        """The host that the last step cut off is refused until its links have passed a check."""
+        finished = owner.orca(*command)
+        if "connections to other nodes fail" in finished.err:
+            return False
+        finished.good()
+        return True
+
+    wait_for(is_accepted, "the standby's links work again")
 
     def is_paused():
         return owner.containers(SERVICE)[0]["State"]["Paused"]

@@ -46,7 +46,12 @@ def accepts(client, address):
 def standbys(host):
     """Return the processes that serve DNS without the daemon, or wait to."""
     snapshot = str(host.data / "dns.json")
-    return [one for one in psutil.process_iter(["cmdline"]) if snapshot in (one.info["cmdline"] or ())]
+    return [one for one in psutil.process_iter(["cmdline", "name"]) if snapshot in (one.info["cmdline"] or ())]
+
+
+def standby_names(host):
+    """Return the names as they were listed, because a process may have ended since."""
+    return [process.info["name"] for process in standbys(host)]
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -105,7 +110,7 @@ def test_no_query_fails_while_the_daemon_is_down_or_starting(host, client, numbe
             assert responses() == expected
             pause(0.05)
         starting.result()
-    until(lambda: [one.name() for one in standbys(host)] == ["sh"], "only a new waiting shell is left")
+    until(lambda: standby_names(host) == ["sh"], "only a new waiting shell is left")
 
 
 def test_names_resolve_each_time_the_daemon_hangs(host, client):
@@ -117,7 +122,7 @@ def test_names_resolve_each_time_the_daemon_hangs(host, client):
             assert [client.resolve("far")] == expected
         finally:
             host.send(signal.SIGCONT)
-        until(lambda: [one.name() for one in standbys(host)] == ["sh"], "only the waiting shell is left")
+        until(lambda: standby_names(host) == ["sh"], "only the waiting shell is left")
 
 
 def test_replica_has_its_names_before_it_is_ready_and_can_bind_to_them(host, client):
