@@ -63,6 +63,7 @@ from orca.model.ids import (
     LeaseName,
     LogIndex,
     NodeId,
+    ProjectName,
     RequestId,
     SecretId,
     ServiceId,
@@ -78,6 +79,8 @@ from orca.model.spec import RuntimeKind
 from orca.model.units import Bytes, MilliCpu, WallMs
 from orca.version import VERSION
 from tests.recorded.app_data_messages import of_app_data
+from tests.recorded.gate_messages import gate_messages
+from tests.recorded.node_messages import firewall_messages, role_and_health_facts, session_messages, update_messages
 from tests.recorded.recordings import PEERS, READERS, Piece, load, meaning, save
 from tests.support.consensus.desired_state import Cluster, make_spec
 from tests.support.node.cluster.pki.cluster import Member, order
@@ -234,6 +237,20 @@ def of_errands() -> Iterator[Piece]:
         yield piece(kind, f"{number} {type(message).__name__}", msgspec.msgpack.encode(message))
 
 
+def of_features() -> Iterator[Piece]:
+    """The messages that `gate_messages` and `node_messages` list."""
+    sources = (
+        gate_messages(),
+        update_messages(),
+        role_and_health_facts(FACTS),
+        firewall_messages(),
+        session_messages(),
+    )
+    for source in sources:
+        for kind, name, message in source:
+            yield piece(kind, name, msgspec.msgpack.encode(message))
+
+
 def of_state() -> Iterator[Piece]:
     cluster = Cluster()
     said: tuple[Command, ...] = (
@@ -271,6 +288,8 @@ def of_api() -> Iterator[Piece]:
     for reply in replies:
         yield piece(type(reply).__name__, "reply", msgspec.json.encode(reply))
     caller = Caller(actor="unix:0", origin="local", role=ApiRole.ADMIN)
+    filtered = msgspec.structs.replace(caller, projects=(ProjectName("shop"),), only_project=ProjectName("shop"))
+    yield piece("passport", "one project", encode_identity(filtered, StateRevision(7)))
     yield piece("passport", "admin", encode_identity(caller, StateRevision(7)))
 
 
@@ -342,6 +361,7 @@ async def of_join() -> list[Piece]:
         Piece(kind="join", name="joiner", data=joiner.sent.hex(), means=setting),
         Piece(kind="join", name="member", data=server.sent.hex()),
         *(piece("trust", type(one).__name__, trust.encode_message(one)) for one in later),
+        piece("trust", "late RenewRequest", trust.encode_message(trust.RenewRequest(csr=b"csr", node=NODE))),
     ]
 
 
@@ -377,6 +397,7 @@ def main() -> None:
         of_errands(),
         of_state(),
         of_app_data(),
+        of_features(),
     ]
     path = PEERS / f"{VERSION}.json"
     kept = load(path) if path.exists() else {}

@@ -44,6 +44,8 @@ def failover_messages():
     yield "snapshot_offer", "comparison", msgspec.structs.replace(offer, is_comparison=True)
     yield "snapshot_inventory", "intact", Inventory(snapshots=(EARLIER, LATER), newest=LATER, verified_at_ms=AT_MS)
     yield "snapshot_inventory", "damaged", Inventory(newest=LATER)
+    journaling = Inventory(newest=EARLIER, reads_extensions=True, journal_end=LATER, is_journal_open=True, lease_s=2.0)
+    yield "snapshot_inventory", "journal and lease", journaling
     yield "confirmation", "hold", WriteHold(project="shop", group="g1", epoch=5, timeout_s=30.0)
 
     owner = CopyReport(
@@ -67,6 +69,9 @@ def failover_messages():
     )
     yield "node_fact", "pool", facts
 
+    stuck = PoolReport(room_bytes=2**30, copies={"shop": msgspec.structs.replace(owner, is_stuck=True)})
+    yield "node_fact", "stuck pool", msgspec.structs.replace(facts, pool=stuck)
+
 
 def history_messages():
     """Yield the queries with which a restore finds a snapshot, and their responses."""
@@ -79,6 +84,10 @@ def history_messages():
     found = FoundSnapshot(snapshot=EARLIER, at_ms=AT_MS, entries=("data", "uploads"))
     yield "history_response", "list", HistoryReply(history=history)
     yield "history_response", "found", HistoryReply(found=found)
+
+    redated = Entry(LATER, AT_MS, AT_MS, clock_ms=AT_MS - 60_000, clock_until_ms=AT_MS - 30_000)
+    ambiguous = msgspec.structs.replace(found, is_ambiguous=True)
+    yield "history_response", "clock set back", HistoryReply(history=History(entries=(redated,)), found=ambiguous)
 
 
 def backup_messages():

@@ -15,7 +15,7 @@ import orca.model
 
 
 def model_types():
-    for module in pkgutil.iter_modules(orca.model.__path__, "orca.model."):
+    for module in pkgutil.walk_packages(orca.model.__path__, "orca.model."):
         for value in vars(importlib.import_module(module.name)).values():
             if (
                 isinstance(value, type)

@@ -1,7 +1,8 @@
 """Record two pools, as root: `PYTHONPATH=CHECKOUT python -P tests/recorded/pool_images.py pools|journals DIRECTORY`.
 
-For `pools`, an owner writes four versions of a volume, pins two and sends all to a standby. For `journals`, it writes
-five, and the standby confirms the last three from its journal and stops before it has applied them.
+For `pools`, an owner writes four versions of a volume, pins three and sends all to a standby. The third is the
+checkpoint of an update, and both pools have their reserves. For `journals`, the owner writes five versions, and the
+standby confirms the last three from its journal and stops before it has applied them.
 
 `images.tar.xz` has both pool directories. `records/` has a copy of the JSON files and the journal in them, for tests
 that cannot mount. `contents.json` has the files of each version, and what the records meant to the release.
@@ -82,6 +83,10 @@ class Pair:
     async def ask(self, query):
         """Return the owner's response to a query about its history."""
         return await self._history.respond(query, self.sender)
+
+    async def keep_checkpoint(self):
+        """Keep the present data as an update does, and return its snapshot."""
+        return await self._history.keep_for_undo(self.sender)
 
 
 @asynccontextmanager
@@ -169,9 +174,16 @@ async def fill_pools(directory, target):
                 await pair.ask(PinForRelease(group="g1"))
             if number == 3:
                 await pair.ask(FindSnapshot(group="g1", at_ms=versions[0]["at_ms"]))
+                checkpoint = msgspec.to_builtins(await pair.keep_checkpoint())
 
     await standby.set_snapshot_aside(standby.record.history.snapshots[0], "were left behind by a takeover")
-    return {"versions": versions, "records": await save_records((owner, standby), target)}
+    for store in (owner, standby):
+        await store.pool.renew_reserves()
+    reserves = sorted(path.name for path in owner.pool.root.glob("reserve-*"))
+    assert reserves, "the pool has no room for its reserves"
+
+    records = await save_records((owner, standby), target)
+    return {"versions": versions, "checkpoint": checkpoint, "reserves": reserves, "records": records}
 
 
 async def fill_journal(directory, target):

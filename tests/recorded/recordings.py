@@ -12,6 +12,7 @@ from consensus.raft import decode_message as decode_raft
 from consensus.state.commands import decode_command
 from consensus.state.snapshot import decode_snapshot
 from gossip.facts.frames import decode_frame
+from node.api.dashboard.sessions import SessionAnswer, SessionQuestion
 from node.api.forwarded_identity import decode_identity
 from node.app_data.backups.repository import peer_rpc as backup_rpc
 from node.app_data.history.rpc import HistoryReply, Query
@@ -22,9 +23,13 @@ from node.cluster.replication.quorum_recovery import read_log_status
 from node.cluster.secrets import peer_rpc
 from node.ingress.certificates import signer
 from node.ingress.certificates.challenge_broadcast import read_proof
+from node.ingress.gate.links import LinkRequest
+from node.ingress.gate.messages import DaemonMessage, GateMessage
 from node.mesh.message_decoder import reader
 from node.monitoring.doctor.driver import read_report
+from node.network import port_restrictions
 from node.proxy.routing.drain_messages import read_drain_request
+from node.workloads.inspection import messages as inspection
 from node.workloads.singletons import messages as leases
 from orca.model.allocation import AllocationStatus
 from orca.model.core_api_view import ChangeReply, EventsReply, ServicesReply, StatusReply
@@ -94,6 +99,15 @@ READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
             "history_response": reader(msgspec.msgpack.Decoder(HistoryReply), "history reply"),
             "backup_request": backup_rpc.read_request,
             "backup_result": backup_rpc.read_result,
+            "to_gate": reader(msgspec.msgpack.Decoder(DaemonMessage), "message to a gate"),
+            "from_gate": reader(msgspec.msgpack.Decoder(GateMessage), "message from a gate"),
+            "gate_link": reader(msgspec.msgpack.Decoder(LinkRequest), "request of a gate"),
+            "inspection_request": reader(msgspec.msgpack.Decoder(inspection.Request), "inspection"),
+            "inspection_result": reader(msgspec.msgpack.Decoder(inspection.Inspection), "inspection result"),
+            "firewall_request": reader(msgspec.msgpack.Decoder(port_restrictions._Request), "firewall request"),
+            "firewall_response": reader(msgspec.msgpack.Decoder(port_restrictions._Response), "firewall rules"),
+            "session_question": reader(msgspec.msgpack.Decoder(SessionQuestion), "session lookup"),
+            "session_answer": reader(msgspec.msgpack.Decoder(SessionAnswer), "session"),
         }.items()
     },
     **{kind.__name__: _json_reader(kind) for kind in _REPLIES},

@@ -21,7 +21,7 @@ def main(archive):
             server.ask("set", "late", "yes")
         server.age_append_only_file()
 
-        subprocess.run(["tar", "-cJf", archive, "--exclude=redis-server", "-C", directory, "."], check=True)
+        subprocess.run(["tar", "-cJf", archive, "-C", server.directory, "."], check=True)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 """Print a Raft log with snapshots along the way: `PYTHONPATH=CHECKOUT python -P tests/recorded/state_log.py`.
 
 The log comes from the release's own scheduler and planners. It has releases, a switchover, a backup repository,
-restores from a snapshot and from WAL, a preview, encrypted credentials, single sign-on and a takeover.
+restores from a snapshot and from WAL, a preview, encrypted credentials, updates of a followed tag, single sign-on,
+a takeover and a witness.
 """
 
 import sys
@@ -10,25 +11,41 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.state.commands import CreateApiToken, CreateJoinToken, CreateWebhook, encode_command
+from consensus.state.commands import (
+    AdmitNode,
+    CreateApiToken,
+    CreateJoinToken,
+    CreateWebhook,
+    RemoveNode,
+    encode_command,
+)
 from consensus.state.commands.backups import RecordRepositoryStatus, SetBackupRepository
+from consensus.state.commands.base import SCHEMA
 from consensus.state.commands.failover import RecordSetAside, SwitchProject
+from consensus.state.commands.following import RecordTags, SkipImages
 from consensus.state.commands.restores import CancelRestore, ForgetReplacedData, RestoreProject
 from consensus.state.commands.services_and_plans import RollbackProject
 from consensus.state.commands.spec_credentials import AddCredentialKey, EncryptedRevision, EncryptRevisions
 from consensus.state.commands.sso import PutSso, PutSsoRule, RevokeSsoUser, SignIn
+from consensus.state.following_records import NewImage, TagRecord
 from consensus.state.repository_records import ItemStatus, RepositorySettings, RepositoryStatus
 from consensus.state.snapshot import encode_snapshot
 from node.cluster.sso.identity import identity_of
 from orca.model.api_token import SECRET_BYTES, SESSION_ID_PREFIX, make_api_token
 from orca.model.failover import FailoverSpec, HistorySpec, SnapshotId
+from orca.model.image_pin import ImagePin
 from orca.model.restore import SourceKind, VolumeSource
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.route_rules import RouteRules
 from orca.model.spec import RouteSpec
 from orca.model.sso import SsoRule, SsoSettings
+from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
+from orca.model.updates.progress import UpdatePhase
+from orca.model.updates.setting import UpdateSetting
 from tests.recorded.recordings import Piece, meaning
 from tests.support.consensus.scheduler.failover_world import app
+from tests.support.consensus.scheduler.fake_world import make_node
+from tests.support.node.update_world import UpdateWorld
 from tests.unit.node.services.test_previews import World
 
 FAILOVER = FailoverSpec(hold_timeout_s=20.0, history=HistorySpec(keep_s=7200.0, bytes_max=2**30))
@@ -46,9 +63,14 @@ CLAIMS = {
     "viewer": {"sub": "3", "email": "support@example.com", "email_verified": True},
     "revoked": {"sub": "4", "email": "former@example.com", "email_verified": True, "groups": ["ops"]},
 }
+UPDATES = UpdateSetting(at="0 4 * * *", wait_s=3600.0, check=("/", "/login"), downtime_s=120.0)
+BASELINE = Findings(
+    pages={"shop.example/": PageFinding(status=200, location="/login")},
+    databases={"shop.sqlite": DatabaseFinding(is_readable=True, filled_tables=("orders",))},
+)
 
 
-class RecordingWorld(World):
+class RecordingWorld(World, UpdateWorld):
     """Keeps every command, and the snapshots that are asked for, in the order of the log."""
 
     def __post_init__(self):
@@ -118,6 +140,47 @@ def encrypt_credentials(world):
     world.apply(EncryptRevisions(at_ms=world.at_ms, service="shop/db", revisions=(new,)))
 
 
+def digest(number):
+    return "sha256:" + str(number) * 64
+
+
+def followed_web(number):
+    """Return the service with `updates`, pinned to the image with that number."""
+    spec = web("2")
+    return replace(spec, source=replace(spec.source, digest=digest(number)), updates=UPDATES)
+
+
+def find_new_image(world, number):
+    pin = ImagePin(digest=digest(number))
+    new = NewImage(pin=pin, seen_at_ms=world.at_ms, behind_since_ms=world.at_ms)
+    running = world.record("shop/web").spec.source
+    tag = TagRecord(image=running.image, running=running.digest, checked_at_ms=world.at_ms, latest=pin, new=new)
+    world.apply(RecordTags(at_ms=world.at_ms, project="shop", tags={"shop/web": tag}))
+
+
+def follow_tag(world):
+    """Run image 1, skip image 2, undo the update to image 3, and update to image 4."""
+    # An update needs all the project's data in the pool, so the database that is outside it has to go.
+    world.put(followed_web(1), prune=("shop",))
+    world.run()
+    find_new_image(world, 2)
+    world.order(SkipImages, project="shop")
+
+    find_new_image(world, 3)
+    world.begin_update(followed_web(3))
+    world.take_step()
+    world.report_phase(baseline=BASELINE)
+    world.record_snapshot("rehearsing")
+    world.go_to(UpdatePhase.APPLYING)
+    world.record_snapshot("updating")
+    world.report_phase(failure="/login responds with 500", is_release_at_fault=True)
+    world.go_to(UpdatePhase.UNDONE)
+
+    find_new_image(world, 4)
+    world.begin_update(followed_web(4))
+    world.go_to(UpdatePhase.DONE)
+
+
 def token_fields(token_id):
     """Return the ID and hash of a token whose secret is all zeros."""
     return {"token": token_id, "secret_hash": make_api_token(token_id, bytes(SECRET_BYTES)).secret_hash}
@@ -127,8 +190,7 @@ def sign_in(world, account):
     """Open a session, and return the name that the release gives its user."""
     identity = identity_of(CLAIMS[account], {}, SSO.groups_claim)
     session = token_fields(f"{SESSION_ID_PREFIX}{world.index:08}")
-    if "subject" in SignIn.__struct_fields__:  # since 0.5.0
-        session["subject"] = identity.subject
+    session["subject"] = identity.subject
     principals = tuple(identity.principals)
     world.order_as(identity.name, SignIn, issuer=SSO.issuer, user=identity.name, principals=principals, **session)
     return identity.name
@@ -165,6 +227,21 @@ def lose_owner(world):
     world.apply(RecordSetAside(at_ms=world.at_ms, node=former, lost_span=(data_at_ms, data_at_ms + 9000), **aside))
 
 
+def rely_on_witness(world):
+    """Replace the lost server with a witness, and then lose the only standby."""
+    (lost,) = world.departed
+    world.order(RemoveNode, node=lost, reason="replaced by a witness")
+    witness = make_node("w")
+    world.nodes = (*world.nodes, witness)
+    world.apply(AdmitNode(node=witness.id, name=witness.name, at_ms=world.at_ms, schema=SCHEMA))
+    world.set_witness(witness.name)
+    world.run()
+
+    (standby,) = world.group.standbys
+    world.lose(world.state.nodes[standby].name)
+    world.run(30)
+
+
 async def record():
     world = RecordingWorld.running(web("1"), app("db", "db", failover=None, env={"PASSWORD": "example"}))
     release_and_switch_over(world)
@@ -189,10 +266,13 @@ async def record():
     world.run()
     world.order(ForgetReplacedData, project="shop")
 
+    follow_tag(world)
     use_single_sign_on(world)
     world.record_snapshot("signed in")
     lose_owner(world)
     world.record_snapshot("taken over")
+    rely_on_witness(world)
+    world.record_snapshot("beside a witness")
     return world.pieces
 
 

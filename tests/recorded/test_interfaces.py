@@ -17,7 +17,7 @@ from tests.recorded import interfaces
 from tests.support.node.api.endpoints import ROUTES
 
 HERE = Path(__file__).parent
-RELEASES = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
+RELEASES = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0")
 APIS = {release: json.loads((HERE / "api" / f"{release}.json").read_text()) for release in RELEASES}
 EXPORTS = {release: json.loads((HERE / "exports" / f"{release}.json").read_text()) for release in RELEASES}
 MODULES = {name for path in (HERE / "exports").glob("*-modules.txt") for name in path.read_text().split()}

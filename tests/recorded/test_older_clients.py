@@ -22,7 +22,14 @@ from orca.model.spec import ServiceSpec
 from orca.version import VERSION
 from tests.support.node.api.endpoints import ROUTES
 
-RELEASES = {"0.1.0-first": FIRST_BUILD, "0.1.0": (0, 1), "0.2.0": (0, 2), "0.3.0": (0, 3), "0.4.0": (0, 4)}
+RELEASES = {
+    "0.1.0-first": FIRST_BUILD,
+    "0.1.0": (0, 1),
+    "0.2.0": (0, 2),
+    "0.3.0": (0, 3),
+    "0.4.0": (0, 4),
+    "0.5.0": (0, 5),
+}
 DATABASE = msgspec.convert(
     {
         "name": "db",

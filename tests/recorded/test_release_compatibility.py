@@ -6,7 +6,7 @@ Recorded messages still decode. Additions of a newer release are ignored or stop
 
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 import pytest
@@ -23,6 +23,7 @@ from node.cluster.membership.tags import mesh_of, node_of
 from node.cluster.pki.join_protocol import JoinParameters, request_join
 from node.cluster.pki.local_key_store import NodeKeys
 from node.cluster.pki.messages import JoinResponse, decode_message
+from node.ingress.gate.messages import DaemonMessage, GateMessage
 from node.mesh.session import Accepted, Ended, Established, Limits, Priority, Received, Writable
 from node.mesh.session.control_messages import Hello
 from orca.errors import PeerProtocolError
@@ -140,6 +141,32 @@ class Told:
 
     def __init__(self, tags: dict[str, str]) -> None:
         self.tags = tags
+
+
+@pytest.mark.parametrize("release", [release for release in RELEASES if ("node_fact", "witness") in RELEASES[release]])
+def test_witness_of_an_older_release_takes_no_work_and_is_not_taken_for_broken(release: str) -> None:
+    facts = READERS["node_fact"](RELEASES[release]["node_fact", "witness"].content)
+    assert facts.is_witness
+    assert not facts.accepts_work
+    assert not facts.refuses_unexpectedly
+
+
+# The gate
+
+
+@pytest.mark.parametrize(("kind", "messages"), [("to_gate", DaemonMessage), ("from_gate", GateMessage)])
+def test_every_message_of_the_gate_is_recorded(kind: str, messages: Any) -> None:
+    recorded = {piece.name for piece in RELEASES[VERSION].values() if piece.kind == kind}
+    assert recorded == {message.__name__ for message in get_args(messages)}, "add it to `gate_messages.py`"
+
+
+@pytest.mark.parametrize("release", [release for release in RELEASES if ("from_gate", "Hello") in RELEASES[release]])
+def test_table_of_an_older_gate_still_holds_output_and_bans_clients(release: str) -> None:
+    table = READERS["from_gate"](RELEASES[release]["from_gate", "Hello"].content).table
+    destination = table.destination_of(6379, "203.0.113.7")
+    assert destination.is_held
+    assert table.services[destination.service].hold.epoch == 5
+    assert table.destination_of(6379, "198.51.100.9") is None
 
 
 # The mesh

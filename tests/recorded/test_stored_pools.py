@@ -59,8 +59,10 @@ def test_pins_keep_their_snapshots_until_they_expire(recording, node):
     last_ms = history.entries[-1].at_ms
     assert history.before_release(1).snapshot == SnapshotId(1, 2)
 
-    # The first snapshot is pinned for an hour, the second for a week, and the newest always stays.
-    for age_ms, kept in ((0, [1, 2, 4]), (DAY_MS, [2, 4]), (8 * DAY_MS, [4])):
+    # The first snapshot is pinned for an hour, and the newest always stays.
+    # The second is pinned for a week, and so is an update's checkpoint in the releases that have one.
+    for_a_week = [2, 3] if "checkpoint" in contents_of(recording) else [2]
+    for age_ms, kept in ((0, [1, *for_a_week, 4]), (DAY_MS, [*for_a_week, 4]), (8 * DAY_MS, [4])):
         remaining = thinned(history, last_ms + age_ms, keep_s=0)
         assert [snapshot.number for snapshot in remaining.snapshots] == kept
 

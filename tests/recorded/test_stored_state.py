@@ -8,8 +8,13 @@ from consensus.state.apply import apply
 from consensus.state.cluster import ClusterState
 from consensus.state.commands import decode_command
 from consensus.state.commands.base import SCHEMA
+from consensus.state.commands.updates import ReportUpdate
+from consensus.state.following_queries import new_images, updater_limit
 from consensus.state.snapshot import decode_snapshot, encode_snapshot
 from consensus.state.sso_access import access_of
+from consensus.state.update_queries import checkpoint_of, is_rehearsal, is_shut, running_update
+from consensus.state.witnesses import relies_on_witness, witnesses
+from orca.model.image_pin import ImagePin, pin_of
 from tests.recorded.recordings import READERS, covers, load, meaning
 from tests.recorded.state_fields import stored_fields
 
@@ -20,6 +25,18 @@ LOGS = {path.stem: load(path) for path in sorted(STATE.glob("*.json"))}
 @pytest.fixture(params=LOGS)
 def log(request):
     return LOGS[request.param]
+
+
+def releases_with(snapshot):
+    return [release for release, log in LOGS.items() if ("state", snapshot) in log]
+
+
+def state_of(release, snapshot):
+    return decode_snapshot(LOGS[release]["state", snapshot].content)
+
+
+def digest(number):
+    return "sha256:" + str(number) * 64
 
 
 def replay(state, pieces):
@@ -44,15 +61,23 @@ def test_log_leads_to_the_state_that_the_release_reached(log):
     replay(ClusterState(), log.values())
 
 
-@pytest.mark.parametrize("name", ["restoring", "previewing"])
-def test_log_continues_from_a_snapshot(log, name):
+@pytest.mark.parametrize(
+    ("release", "name"),
+    [
+        (release, name)
+        for name in ("restoring", "previewing", "rehearsing", "updating")
+        for release in releases_with(name)
+    ],
+)
+def test_log_continues_from_a_snapshot(release, name):
+    log = LOGS[release]
     snapshot = log["state", name]
     pieces = list(log.values())
     state = decode_snapshot(snapshot.content)
 
     replay(state, pieces[pieces.index(snapshot) + 1 :])
 
-    assert decode_snapshot(encode_snapshot(state)) == decode_snapshot(log["state", "taken over"].content)
+    assert decode_snapshot(encode_snapshot(state)) == decode_snapshot(pieces[-1].content)
 
 
 def test_restore_in_progress_still_has_its_sources_and_the_data_to_go_back_to(log):
@@ -84,9 +109,9 @@ def test_group_still_knows_its_takeover_and_the_data_that_was_set_aside(log):
     assert (group.settings.history.keep_s, group.hold.timeout_s) == (7200, 20)
 
 
-@pytest.mark.parametrize("release", [release for release in LOGS if ("state", "signed in") in LOGS[release]])
+@pytest.mark.parametrize("release", releases_with("signed in"))
 def test_users_still_have_their_sessions_webhooks_and_tokens(release):
-    state = decode_snapshot(LOGS[release]["state", "signed in"].content)
+    state = state_of(release, "signed in")
     sessions = [token for token in state.api_tokens.values() if token.user]
     assert [session.role.value for session in sessions] == ["admin", "deployer", "viewer", "admin"]
     for session in sessions:
@@ -96,6 +121,79 @@ def test_users_still_have_their_sessions_webhooks_and_tokens(release):
     assert state.webhooks["deployer"].created_by == "sso:dev~d4735e3a265e"
     assert state.api_tokens["apiadmin"].created_by == "sso:admin@example.com"
     assert state.join_tokens["joinadmin"].created_by == "sso:admin@example.com"
+
+
+@pytest.mark.parametrize("release", releases_with("rehearsing"))
+def test_rehearsal_still_has_its_preview_and_baseline_and_leaves_production_alone(release):
+    state = state_of(release, "rehearsing")
+    update = running_update(state, "shop")
+    assert update.phase.value == "rehearsing"
+    assert is_rehearsal(state, update.preview)
+    assert (update.check, update.downtime_s) == (("/", "/login"), 120)
+    assert update.baseline.pages["shop.example/"].status == 200
+    assert update.baseline.databases["shop.sqlite"].filled_tables == ("orders",)
+    assert [pin_of(revision.spec).digest for revision in update.pending_revisions] == [digest(3)]
+
+    assert not is_shut(state, "shop")
+    assert pin_of(state.services["shop/web"].spec).digest == digest(1)
+
+
+@pytest.mark.parametrize("release", releases_with("updating"))
+def test_update_in_progress_still_keeps_clients_out_and_can_go_back_to_its_checkpoint(release):
+    state = state_of(release, "updating")
+    update = running_update(state, "shop")
+    assert update.phase.value == "applying"
+    assert is_shut(state, "shop")
+    assert pin_of(state.services["shop/web"].spec).digest == digest(3)
+
+    failure = ReportUpdate(at_ms=update.phase_at_ms, project="shop", update=update.id, phase=update.phase, failure="no")
+    assert not apply(state, state.revision + 1, failure).error
+
+    # A client that got in now would lose its writes when the data is put back.
+    assert is_shut(state, "shop")
+    checkpoint = checkpoint_of(state, update)
+    assert checkpoint.phase.value == "reverting"
+    assert [(source.volume, meaning(source.snapshot)) for source in checkpoint.pending] == [("shop/data", [9, 9])]
+    revisions = {revision.revision: revision.spec for revision in state.services["shop/web"].revisions}
+    assert pin_of(revisions[checkpoint.before["shop/web"].revision]).digest == digest(1)
+
+
+@pytest.mark.parametrize("release", releases_with("rehearsing"))
+def test_followed_tag_still_has_its_schedule_its_new_image_and_the_right_to_deploy(release):
+    state = state_of(release, "rehearsing")
+    setting = state.services["shop/web"].spec.updates
+    assert (setting.mode.value, setting.at, setting.wait_s) == ("auto", "0 4 * * *", 3600)
+
+    image = new_images(state, "shop")["shop/web"]
+    assert image.pin.digest == digest(3)
+    assert updater_limit(state, "shop", image.seen_at_ms) == ()
+
+
+@pytest.mark.parametrize("release", releases_with("updating"))
+def test_skipped_and_failed_images_stay_refused_and_the_last_update_can_be_undone(release):
+    state = state_of(release, "taken over")
+    refusals = [state.followed["shop"].refusal(ImagePin(digest=digest(number))) for number in (2, 3, 4)]
+    assert refusals == ["skipped by ann", "/login responds with 500", ""]
+    assert pin_of(state.services["shop/web"].spec).digest == digest(4)
+    assert not new_images(state, "shop")
+    assert not is_shut(state, "shop")
+
+    (replaced,) = state.restores["shop"].replaced
+    assert replaced.is_checkpoint
+    assert [source.volume for source in replaced.sources] == ["shop/data"]
+
+
+@pytest.mark.parametrize("release", releases_with("beside a witness"))
+def test_witness_still_stands_in_for_a_server_and_the_owner_goes_on_alone(release):
+    state = state_of(release, "beside a witness")
+    assert witnesses(state) == ["n-w"]
+    assert relies_on_witness(state)
+
+    group = state.failover["shop"]
+    assert "n-w" not in group.members
+    assert group.alone_since_ms > group.takeover.at_ms
+    # A former standby that still counted could be elected without the owner's later writes.
+    assert (group.synchronous, group.guarantors) == ((), ())
 
 
 @pytest.mark.parametrize("release", LOGS)

@@ -24,6 +24,13 @@ pytestmark = pytest.mark.skipif(
 )
 
 
+def contents_of(recording):
+    return json.loads((recording / "contents.json").read_text())
+
+
+WITH_UPDATE = [recording for recording in sorted(POOLS.iterdir()) if "checkpoint" in contents_of(recording)]
+
+
 @pytest.fixture(params=sorted(POOLS.iterdir()), ids=lambda path: path.name)
 def recording(request):
     return request.param
@@ -31,7 +38,7 @@ def recording(request):
 
 @pytest.fixture
 def versions(recording):
-    return json.loads((recording / "contents.json").read_text())["versions"]
+    return contents_of(recording)["versions"]
 
 
 @pytest.fixture
@@ -92,6 +99,24 @@ async def test_owner_finds_an_old_snapshot_and_sends_the_next_as_an_increment(di
     for store in (owner, standby):
         await store.collect_garbage()
         assert_has_history(store, versions)
+
+
+@pytest.mark.parametrize("recording", WITH_UPDATE, ids=lambda path: path.name)
+@pytest.mark.parametrize("node", NODES)
+async def test_checkpoint_has_the_data_from_before_its_update_and_the_reserves_can_be_released(
+    recording, directory, versions, node
+):
+    contents = contents_of(recording)
+    store = await open_store(directory / node)
+    await store.collect_garbage()
+    assert describe_files(store.path_of(SnapshotId(*contents["checkpoint"]))) == versions[2]["files"]
+
+    # A reserve that this release does not find would take its space for ever.
+    pool = store.pool
+    assert sorted(path.name for path in pool.root.glob("reserve-*")) == contents["reserves"]
+    await pool.undo_reserve.release()
+    await pool.history_reserve.release()
+    assert not list(pool.root.glob("reserve-*"))
 
 
 async def take_over(standby):
