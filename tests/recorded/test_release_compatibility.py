@@ -56,7 +56,7 @@ def pieces_of(*kinds: str) -> list[Any]:
 STRICT = {"command", "state", "facts", "status_fact"}
 """Kinds that are read by a rule of their own."""
 MESSAGES = [kind for kind in READERS if kind not in STRICT and not kind.endswith("Reply")]
-MAPS = {"failed_gpus", "labels", "tags"}
+MAPS = {"failed_gpus", "labels", "tags", "unheld_networks", "unready"}
 """In responses, the keys of these are data and not fields."""
 
 
