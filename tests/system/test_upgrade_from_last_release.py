@@ -1,8 +1,8 @@
 """A rolling upgrade from the last release, with a power cut halfway, while clients write to protected apps.
 
 Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that, a Redis at a
-held port, and a user's session and webhook. The longest run repeats the upgrade from 0.3.0, which has no journals, held
-ports or single sign-on.
+held port, and a user's session and webhook. The long run repeats the upgrade from 0.4.0, which has no gate and knows
+its users only by name, and from 0.3.0, which has no journals, held ports or single sign-on.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from tests.support.apps.writers import Redis
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
-from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, export_commit, working_tree
+from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, export_commit, working_tree
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
 from tests.support.oidc.provider import (
     AUTHORIZATION_PATH,
@@ -33,14 +33,18 @@ from tests.support.oidc.provider import (
 )
 
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
-only_from_last_release = pytest.mark.parametrize("commit", [LAST_RELEASE], indirect=True)
+# pytest groups tests by the position of their parameter. If a release had another position in one of these lists, its
+# steps would run out of order, and on a second cluster.
+RELEASES_SINCE_0_4 = [LAST_RELEASE, pytest.param(RELEASE_0_4, marks=pytest.mark.long)]
+RELEASES = [*RELEASES_SINCE_0_4, pytest.param(RELEASE_0_3, marks=pytest.mark.long)]
+only_since_0_4 = pytest.mark.parametrize("commit", RELEASES_SINCE_0_4, indirect=True)
 SWITCHOVERS_MAX = 3
 STORE = """services:
   store: { image: "redis:7", restart: always, ports: ["6379:6379"] }
 """
 
 
-@pytest.fixture(scope="module", params=[LAST_RELEASE, pytest.param(RELEASE_0_3, marks=pytest.mark.long)])
+@pytest.fixture(scope="module", params=RELEASES)
 def commit(request):
     return request.param
 
@@ -57,7 +61,7 @@ def cluster(commit):
 def comments(commit, cluster):
     site = Comments(cluster, cluster.hosts[0])
     set_failover(site)
-    if commit == LAST_RELEASE:
+    if commit != RELEASE_0_3:
         site.edit("compose.yaml", "services:\n", STORE)
     site.install()
     site.host.disk.sync()
@@ -72,7 +76,7 @@ def store(cluster):
 @pytest.fixture
 def writes_to_held_port(commit, cluster, comments, store):
     """Write through every node during a step. Afterwards each node must take a write, and none may be lost."""
-    hosts = cluster.hosts if commit == LAST_RELEASE else []
+    hosts = [] if commit == RELEASE_0_3 else cluster.hosts
     with store.writing(hosts):
         yield
     for host in hosts:
@@ -185,7 +189,7 @@ def test_last_release_protects_both_apps(comments, ledger):
     ledger.check()
 
 
-@only_from_last_release
+@only_since_0_4
 @pytest.mark.oidc
 def test_user_of_the_last_release_creates_a_webhook(comments, session):
     options = ("--domain", comments.domain, "--project", comments.name)
@@ -251,14 +255,14 @@ def test_history_of_the_last_release_is_restored_and_the_restore_is_undone(comme
 
 
 def test_unchanged_deploy_after_the_upgrade_replaces_no_container(cluster, comments, ledger):
-    """It makes a release, which holds clients' calls. So it follows the restore to before the last deploy."""
+    """It follows the restore to before the last deploy, because from before 0.5.0 it makes a release to hold calls."""
     containers = cluster.container_starts()
     comments.shell("orca deploy").good()
     ledger.deploy()
     assert cluster.container_starts() == containers
 
 
-@only_from_last_release
+@only_since_0_4
 @pytest.mark.oidc
 def test_session_and_webhook_still_work_and_belong_to_the_user_who_signs_in_again(cluster, session):
     host = cluster.hosts[0]

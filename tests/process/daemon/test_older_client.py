@@ -11,7 +11,7 @@ import pytest
 
 from tests.process.daemon import short_timers
 from tests.support.daemon import running_node
-from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, export_commit
+from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, export_commit
 from tests.support.images import WEB_IMAGE, ensure_image
 from tests.support.waiting import until
 
@@ -66,7 +66,7 @@ def check_write_backs(node):
         plain.putrequest("GET", "/v1/services/default/tick", skip_accept_encoding=True)
         plain.endheaders()
         assert json.load(plain.getresponse())["spec"] == before
-    for commit in ("dbbb153", "44ad23f", "ca2448c6", RELEASE_0_3, LAST_RELEASE):
+    for commit in ("dbbb153", "44ad23f", "ca2448c6", RELEASE_0_3, RELEASE_0_4, LAST_RELEASE):
         release = export_commit(commit)
         env = {**node.environ(), "PYTHONPATH": str(release)}
         subprocess.run([sys.executable, "-c", WRITE_BACK, commit], cwd=release, env=env, timeout=120, check=True)
