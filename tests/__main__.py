@@ -1,7 +1,10 @@
 """`python -m tests`: the one command that runs the checks and tests, here and in CI.
 
-A run has one of three lengths (`tests/support/lengths.py`). The stages that depend on real time run one after the
+A run has one of four lengths (`tests/support/lengths.py`). The stages that depend on real time run one after the
 other. The stages that only need CPU time run beside the last of them, at a low priority, in the time that it waits.
+
+A run with `--all` or `--nightly` continues an earlier one of the same code (`tests/support/results.py`). It skips the
+checks and files that have passed, and counts them in its summary.
 
 A failed stage does not stop the next. The last line is a summary in pytest's form, in which a static check counts as
 one test. The exit code is 0 only if nothing failed and the selection was not empty.
@@ -18,7 +21,7 @@ import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from tests.support import constraints, failure_logs, lengths
+from tests.support import constraints, failure_logs, lengths, results, schedule
 from tests.support.background import Background
 from tests.support.junit import Counts, failure_reasons, read_counts, slowest_files
 from tests.support.paths import ROOT
@@ -85,6 +88,7 @@ class Outcome:
     seconds: float
     note: str = ""
     failures: tuple[str, ...] = ()
+    earlier_failures: tuple[str, ...] = ()
 
 
 PYTHON = (sys.executable, "-m")
@@ -116,15 +120,26 @@ def names_paths(options):
 
 def run_length(options):
     """Return the longest length that `options` ask for."""
-    if options.all or options.nightly:
+    if options.nightly:
+        return lengths.NIGHTLY
+    if options.all:
         return lengths.LONG
     if options.ci:
         return lengths.MEDIUM
     if options.fast:
         return lengths.SHORT
     # Someone who asks for tests by name expects them to run, whatever their length.
-    is_selection = options.only or options.expression or names_paths(options)
-    return lengths.LONG if is_selection else lengths.SHORT
+    if options.expression or names_paths(options):
+        return lengths.NIGHTLY
+    return lengths.LONG if options.only else lengths.SHORT
+
+
+def results_directory(options):
+    """Return where the run keeps its results. One of the short length, or of only some tests, keeps none."""
+    has_whole_files = not (options.expression or options.extra)
+    if has_whole_files and (options.ci or options.all or options.nightly):
+        return results.DIRECTORY / run_length(options)
+    return None
 
 
 def select(options):
@@ -135,7 +150,7 @@ def select(options):
 
     is_whole_run = not (only or options.fast or options.expression or options.extra)
     for check in (NEWEST_DEMO, NEWEST_UNIT):
-        if check.name in only or (is_whole_run and run_length(options) == lengths.LONG):
+        if check.name in only or (is_whole_run and (options.all or options.nightly)):
             checks.append(check)
     if "lowest" in only or (is_whole_run and options.nightly):
         checks.append(LOWEST)
@@ -207,29 +222,60 @@ def run_check(check, run=run_in_foreground, say=print):
     return Outcome(check.name, Counts(passed=1), seconds)
 
 
-def run_tier(tier, options, run=run_in_foreground, say=print):
+def run_tier(tier, options, run=run_in_foreground, say=print, results_file=None, skipped_units=()):
     """Run pytest like a check, and take the counts from its report rather than from its output."""
     command = pytest_command(tier, options)
     began = time.monotonic()
     say(heading(tier.name, command))
     with tempfile.TemporaryDirectory(prefix="orca-tests-") as scratch:
         report = Path(scratch) / "report.xml"
-        code = run([*command, f"--junitxml={report}"], environ())
+        command.append(f"--junitxml={report}")
+        if results_file:
+            command.append(f"--results={results_file}")
+        command += [f"--ignore={unit}" for unit in skipped_units]
+        code = run(command, environ())
         counts = read_counts(report)
         failures = tuple(failure_reasons(report))
         for name, seconds in slowest_files(report, SLOWEST):
             say(f"{seconds:6.0f} s  {name}")
 
-    is_filtered_out = code == NOTHING_SELECTED and (options.expression or options.extra)
+    is_filtered_out = code == NOTHING_SELECTED and (options.expression or options.extra or skipped_units)
     if code and not is_filtered_out and not counts.has_failures:
         return Outcome(tier.name, counts + Counts(errors=1), time.monotonic() - began, f"pytest exited with {code}")
     return Outcome(tier.name, counts, time.monotonic() - began, failures=failures)
 
 
 def run_stage(stage, options, run=run_in_foreground, say=print):
-    if isinstance(stage, Check):
-        return run_check(stage, run, say)
-    return run_tier(stage, options, run, say)
+    """Run what has not passed in an earlier attempt, and return the outcome of the whole stage."""
+    directory = results_directory(options)
+    if directory is None:
+        return run_check(stage, run, say) if isinstance(stage, Check) else run_tier(stage, options, run, say)
+
+    results_file = directory / f"{stage.name}.jsonl"
+    earlier = results.read_results(results_file)
+    passed = {result.unit: result.passed for result in earlier if result.has_passed}
+
+    if isinstance(stage, Tier):
+        outcome = run_tier(stage, options, run, say, results_file, sorted(passed))
+    elif passed:
+        outcome = Outcome(stage.name, Counts(), 0)
+    else:
+        outcome = run_check(stage, run, say)
+        failed = [stage.name] if outcome.counts.has_failures else []
+        result = results.Result(stage.name, outcome.seconds, outcome.counts.passed, outcome.counts.skipped, failed)
+        results.append_result(results_file, result)
+
+    return with_earlier_attempts(outcome, sum(passed.values()), earlier)
+
+
+def with_earlier_attempts(outcome, passed, earlier):
+    """Count the tests that have `passed` before. Name the `earlier` failures, so that a later pass hides none."""
+    notes = [outcome.note] if outcome.note else []
+    if passed:
+        notes.append(f"{passed} in an earlier attempt")
+    failures = [f"failed in an earlier attempt: {name}" for result in earlier for name in result.failed[:1]]
+    counts = outcome.counts + Counts(passed=passed)
+    return replace(outcome, counts=counts, note="; ".join(notes), earlier_failures=tuple(failures))
 
 
 def run_stages(checks, tiers, options):
@@ -268,6 +314,12 @@ def run_all(options):
     """Run the selected stages, print a line for each and the summary, and return the exit code."""
     began = time.monotonic()
     checks, tiers = select(options)
+    if directory := results_directory(options):
+        # CI always starts from nothing, and keeps its results only for their durations.
+        if options.fresh or run_length(options) == lengths.MEDIUM:
+            shutil.rmtree(directory, ignore_errors=True)
+        results.open_results(directory, results.fingerprint(ROOT))
+
     outcomes = run_stages(checks, tiers, options)
     tier_counts = sum((outcome.counts for outcome in outcomes[len(checks) :]), Counts())
     if (tiers or not checks) and not (tier_counts.passed or tier_counts.has_failures):
@@ -278,11 +330,23 @@ def run_all(options):
         verdict = "FAILED" if outcome.counts.has_failures else "ok"
         note = f"  ({outcome.note})" if outcome.note else ""
         print(f"{outcome.name:<13}{verdict:<7}{outcome.seconds:7.1f} s  {outcome.counts}{note}")
-        for failure in outcome.failures[:FAILURES_SHOWN]:
+        for failure in (*outcome.failures[:FAILURES_SHOWN], *outcome.earlier_failures):
             print(f"  {failure}")
     total = sum((outcome.counts for outcome in outcomes), Counts())
     print(summary_line(total, time.monotonic() - began))
     return int(total.has_failures)
+
+
+def save_durations():
+    """Record the durations of the last runs with `--ci` and `--all`, and print how long each of their stages takes."""
+    for length in (lengths.MEDIUM, lengths.LONG):
+        for tier in TIERS:
+            found = results.read_results(results.DIRECTORY / length / f"{tier.name}.jsonl")
+            seconds = {result.unit: result.seconds for result in found if result.has_passed}
+            schedule.save_durations(length, seconds)
+            minutes = sum(seconds.values()) / 60
+            workers = max(1, tier.workers)
+            print(f"{length} {tier.name}: {len(seconds)} files, {minutes:.1f} min, {minutes / workers:.1f} per worker")
 
 
 def parse_arguments(arguments):
@@ -299,7 +363,9 @@ def parse_arguments(arguments):
     parser.add_argument("--fast", action="store_true", help="run only the static checks and the unit tests")
     parser.add_argument("--ci", action="store_true", help="add the process tier and the main scenarios on test hosts")
     parser.add_argument("--all", action="store_true", help="add every other scenario and the newest Python")
-    parser.add_argument("--nightly", action="store_true", help="like --all, for hours and with third-party suites")
+    parser.add_argument("--nightly", action="store_true", help="like --all, with repeated rounds and the real model")
+    parser.add_argument("--fresh", action="store_true", help="with --all or --nightly: also run what has passed before")
+    parser.add_argument("--save-durations", action="store_true", help="update tests/durations.json and exit")
     parser.add_argument("--only", action="append", default=[], choices=stages, help="run this stage; may be repeated")
     parser.add_argument("--constraints", action="store_true", help="regenerate .ci/constraints*.txt and exit")
     parser.add_argument("--upgrade", action="store_true", help="with --constraints: move to the newest versions")
@@ -317,6 +383,9 @@ def main(arguments):
     if options.constraints:
         constraints.regenerate(ROOT, upgrade=options.upgrade)
         return 0
+    if options.save_durations:
+        save_durations()
+        return 0
     skips = (
         "a skipped test fails" if os.environ.get("CI") == "true" else "tests without their prerequisites are skipped"
     )
@@ -328,7 +397,8 @@ def main(arguments):
     try:
         return run_all(options)
     except KeyboardInterrupt:
-        print("\nInterrupted.")
+        can_continue = results_directory(options) and run_length(options) != lengths.MEDIUM
+        print("\nInterrupted. The same command continues this run." if can_continue else "\nInterrupted.")
         return 130
 
 

@@ -21,6 +21,7 @@ from tests.support.images import engine_answers, ensure_image, why_no_docker
 from tests.support.llama_model import INSTALLED_MODEL, why_no_model
 from tests.support.oidc.provider import why_no_provider
 from tests.support.pebble import why_no_pebble
+from tests.support.results import ResultWriter
 from tests.support.schedule import rank, work_unit
 from tests.support.serf_agent import why_no_serf
 from tests.support.wasm_apps.build import machine_code, missing_toolchain
@@ -53,11 +54,12 @@ PREREQUISITES = {
 
 def pytest_addoption(parser):
     parser.addoption(
-        "--length", choices=lengths.LENGTHS, default=lengths.LONG, help="leave out the tests of longer runs"
+        "--length", choices=lengths.LENGTHS, default=lengths.NIGHTLY, help="leave out the tests of longer runs"
     )
+    parser.addoption("--results", type=Path, help="append the result of each test file to this file")
 
 
-def pytest_configure():
+def pytest_configure(config):
     """Hide the installed language model, or every node with an alert would load it.
 
     Also restore SIGINT, which a script ignores in its background jobs: the programs that tests start must receive it.
@@ -66,6 +68,8 @@ def pytest_configure():
     os.environ["ORCA_MODELS_DIR"] = os.devnull
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if results := config.getoption("results"):
+        config.pluginmanager.register(ResultWriter(results))
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -94,7 +98,7 @@ def pytest_collection_modifyitems(config, items):
         is_included = lengths.includes(run_length, lengths.length_of(item))
         (selected if is_included else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
-    items[:] = sorted(selected, key=lambda item: rank(item.nodeid))
+    items[:] = sorted(selected, key=lambda item: rank(item.nodeid, run_length))
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,4 +1,4 @@
-"""The three lengths of a test run. Each test belongs to one, and a run also includes the tests of the shorter ones.
+"""The four lengths of a test run. Each test belongs to one, and a run also includes the tests of the shorter ones.
 
 The marker closest to a test decides: its parameter's, then its function's, then its file's. A test without a marker
 gets the marker of its directory.
@@ -9,7 +9,8 @@ import pytest
 SHORT = "short"
 MEDIUM = "medium"
 LONG = "long"
-LENGTHS = (SHORT, MEDIUM, LONG)
+NIGHTLY = "nightly"
+LENGTHS = (SHORT, MEDIUM, LONG, NIGHTLY)
 DIRECTORY_DEFAULTS = {"tests/process/": MEDIUM, "tests/system/": LONG}
 """The other directories have unit tests, which are short."""
 
@@ -31,6 +32,12 @@ def length_of(item):
 def includes(run_length, test_length):
     """Return whether a run of `run_length` includes the tests of `test_length`."""
     return LENGTHS.index(test_length) <= LENGTHS.index(run_length)
+
+
+def first_only(values, count=1):
+    """Return `values` as parameters, of which only the nightly run has more than the first `count`."""
+    parameters = [value if isinstance(value, tuple) else (value,) for value in values]
+    return [*values[:count], *(pytest.param(*one, marks=pytest.mark.nightly) for one in parameters[count:])]
 
 
 def first_short(seeds):

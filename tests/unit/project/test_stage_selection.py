@@ -1,5 +1,6 @@
 """Which tests `python -m tests` runs, and for how long."""
 
+import json
 import re
 
 import pytest
@@ -43,10 +44,10 @@ def test_options_select_stages(arguments, has_checks, tiers):
         ("--ci --only system", "medium"),
         ("--all", "long"),
         ("--ci --all", "long"),
-        ("--nightly", "long"),
-        ("-k vote", "long"),
+        ("--nightly", "nightly"),
+        ("-k vote", "nightly"),
         ("--only system", "long"),
-        ("-- tests/system/test_postgres.py", "long"),
+        ("-- tests/system/test_postgres.py", "nightly"),
     ],
 )
 def test_options_select_the_length(arguments, length):
@@ -128,7 +129,29 @@ def test_nightly_run_sets_every_length_that_a_test_reads():
 
 
 def test_schedule_names_existing_files():
-    assert [path for path in (*schedule.SHARED_CLUSTERS, *schedule.LONGEST_FIRST) if not (ROOT / path).exists()] == []
+    timed = [path for durations in schedule.recorded_durations().values() for path in durations]
+    assert [path for path in (*schedule.SHARED_CLUSTERS, *timed) if not (ROOT / path).exists()] == []
+
+
+def test_longest_file_starts_first_and_a_file_without_a_duration_last(monkeypatch):
+    durations = {"medium": {"a.py": 20, "b.py": 10}, "long": {"a.py": 20, "b.py": 90}}
+    monkeypatch.setattr(schedule, "recorded_durations", lambda: durations)
+
+    def order(length):
+        return sorted(["c.py", "a.py", "b.py"], key=lambda file: schedule.rank(f"{file}::test_it", length))
+
+    assert order("medium") == ["a.py", "b.py", "c.py"]
+    assert order("long") == order("nightly") == ["b.py", "a.py", "c.py"]
+
+
+def test_saved_durations_keep_the_files_that_were_not_measured(monkeypatch, tmp_path):
+    file = tmp_path / "durations.json"
+    file.write_text(json.dumps({"long": {"tests/bed.py": 50, "tests/bench.py": 50, "tests/deleted.py": 50}}))
+    monkeypatch.setattr(schedule, "DURATIONS", file)
+
+    schedule.save_durations("long", {"tests/bench.py": 1.5, "tests/conftest.py": 70.4})
+
+    assert json.loads(file.read_text()) == {"long": {"tests/bed.py": 50, "tests/conftest.py": 70}}
 
 
 def test_list_of_failures_names_existing_tests():
