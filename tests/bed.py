@@ -5,9 +5,11 @@ printed directory to PATH. Their registry mirror serves postgres:15, redis:7, ng
 etcd:3. The script gets these commands:
 
     n1 COMMAND...           run on host n1, in /srv/project (likewise n2, n3)
+    laptop COMMAND...       run on the operator's workstation, whose context reaches the nodes over SSH
     client COMMAND...       run in a network namespace outside the cluster
     bed address n1          print the host's address
     bed disk n1             print the host's root directory, as this machine sees it
+    bed files laptop        print the directory in which its commands run, likewise
     bed log n1              print the daemon's log
     bed off|on n1           cut the power, which drops unsynced writes; boot and start the daemon
     bed shut-down n1        stop the daemon, the engine and the power in order, as a reboot does
@@ -61,7 +63,8 @@ class Bed:
         self.bin.mkdir()
         self._write("bed", CLIENT.format(python=sys.executable, path=str(directory / "control")))
         self._write_wrapper("client", cluster.client.command())
-        for host in cluster.hosts:
+        self.machines = {host.name: host for host in (*cluster.hosts, cluster.workstation)}
+        for host in self.machines.values():
             self._write_wrapper(host.name, host.inside())
         server = socketserver.ThreadingUnixStreamServer(str(directory / "control"), self._handle)
         server.daemon_threads = True
@@ -88,13 +91,13 @@ class Bed:
     def _perform(self, action="", name="", *words):
         if action == "push":
             return self.cluster.registry.push(name, *words)
-        hosts = {host.name: host for host in self.cluster.hosts}
-        if name not in hosts:
-            raise UsageError(f"no host {name}; choose from {', '.join(hosts)}")
-        host = hosts[name]
+        if name not in self.machines:
+            raise UsageError(f"no host {name}; choose from {', '.join(self.machines)}")
+        host = self.machines[name]
         actions = {
             "address": lambda: host.address,
             "disk": lambda: host.path("/"),
+            "files": lambda: host.path("."),
             "log": lambda: host.log,
             "off": host.cut_power,
             "shut-down": host.shut_down,
@@ -114,7 +117,8 @@ class Bed:
         host.boot()
         self._write_wrapper(host.name, host.inside())
         host.wait_engine()
-        host.spawn("up")
+        if host is not self.cluster.workstation:
+            host.spawn("up")
 
 
 def engine_directory(text):
@@ -132,7 +136,7 @@ def parse_arguments():
     parser.add_argument("script", nargs="?", metavar="SCRIPT")
     parser.add_argument("--hosts", type=int, default=3, metavar="N")
     parser.add_argument("--transport", default="wireguard")
-    parser.add_argument("--release", metavar="COMMIT", help="install this commit instead of the working tree")
+    parser.add_argument("--release", metavar="COMMIT", help="give the servers this commit instead of the working tree")
     parser.add_argument(
         "--engine",
         type=engine_directory,
@@ -153,14 +157,16 @@ def parse_arguments():
 def start_cluster(stack, arguments):
     release = export_commit(arguments.release) if arguments.release else working_tree()
     engines = [Docker(arguments.engine, arguments.containerd_store)] * arguments.hosts
-    cluster = stack.enter_context(powered_off_cluster(engines, has_registry=True, has_disks=True))
+    cluster = stack.enter_context(powered_off_cluster(engines, has_registry=True, has_disks=True, has_workstation=True))
     if arguments.apps:
         push_app_images(cluster.registry)
     cluster.provision(cluster.hosts, release)
     if arguments.transport != "wireguard":  # the default, and the first release rejects the key
         for host in cluster.hosts:
             host.use_transport(arguments.transport)
-    if not arguments.no_cluster:
+    if arguments.no_cluster:
+        cluster.workstation.use_cluster(cluster.hosts)
+    else:
         cluster.form()
     return cluster
 

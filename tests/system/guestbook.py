@@ -21,7 +21,7 @@ class Guestbook:
     web_replicas: int = 2
 
     def check_out(self, host):
-        """Copy the example to one host, with the edits made so far."""
+        """Copy the example to one machine, with the edits made so far."""
         shutil.copytree(EXAMPLE, host.path("."), dirs_exist_ok=True)
         host.edit("app/app.py", 'VERSION = "1"', f'VERSION = "{self.version}"')
         host.edit("nginx.conf", 'X-Site "guestbook"', f'X-Site "{self.site_header}"')
@@ -29,9 +29,9 @@ class Guestbook:
             host.edit("compose.yaml", "image: postgres:15", "image: postgres:15\n    pull_policy: always")
 
     def deploy(self, host):
-        """Deploy from `host` and return the services that changed."""
-        self.check_out(host)
-        changes = host.orca("deploy", ".", "--json").good().json()["changes"]
+        """Deploy through `host`, from its terminal, and return the services that changed."""
+        self.check_out(host.terminal)
+        changes = host.terminal.orca("deploy", ".", "--json").good().json()["changes"]
         return {change["service"] for change in changes if change["action"] != "nothing"}
 
     @property

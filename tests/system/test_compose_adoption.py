@@ -78,9 +78,10 @@ def test_two_nodes_join_and_serve_every_row(cluster, site):
 
 def test_new_database_container_stays_with_the_adopted_volume(cluster, site):
     first, second, _ = cluster.hosts
-    site.check_out(second)
-    second.path("compose.override.yaml").write_text(DATABASE_UPDATE)
-    second.orca("deploy").good()
+    terminal = second.terminal
+    site.check_out(terminal)
+    terminal.path("compose.override.yaml").write_text(DATABASE_UPDATE)
+    terminal.orca("deploy").good()
     site.check()
     (database,) = cluster.ready_replicas(DB)
     volumes = {mount["Destination"]: mount.get("Name") for mount in database.container["Mounts"]}

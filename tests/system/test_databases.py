@@ -18,11 +18,14 @@ from tests.support.hosts.databases import (
 )
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.volumes import disk_path, docker_volumes, owners, view, volume_of, wait_for_cleanup
+from tests.support.hosts.workstation import Workstation
 from tests.support.hosts.writer import assert_stored
 from tests.support.service_files import worker
 
 pytestmark = pytest.mark.steps
 UPDATES = int(os.environ.get("ORCA_DATABASE_UPDATES", "1"))
+BIND = f"{Workstation.project}/pg"
+"""A relative bind has the same path on the server as on the machine that deploys it."""
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +59,7 @@ def test_running_database_below_its_mount_is_backed_up_and_a_new_one_fails_verif
     cluster.create_recovery_key()
     host.path("/srv/restic").mkdir()
     manual = ("--every", "0", "--verify-every", "0", "--exclude", "nested-*")
-    cluster.orca("backup", "repository", "/srv/restic", *manual)
+    host.terminal.orca("backup", "repository", "/srv/restic", *manual).good()
     container = ("exec", "-e", "PGPASSWORD=secret", replica.container["Id"], "psql", "-U", "app", "-qAt")
     replica.host.docker(
         *container, "-c", "create unlogged table sessions as select 1", "-c", "create table orders as select 1"
@@ -89,17 +92,17 @@ def test_running_database_below_its_mount_is_backed_up_and_a_new_one_fails_verif
         cluster.orca("volume", "rm", volume["name"], "--yes")
 
 
-def test_first_deploy_creates_the_bind_directory_on_the_deploying_host_only(cluster, writers):
+def test_first_deploy_creates_the_bind_directory_only_on_the_host_that_receives_it(cluster, writers):
     host = cluster.hosts[1]
     deploy_databases(host, update=0)
     deploy_apps(host)
     assert check_databases(writers, update=0)["bind"].host is host
-    assert host.path("pg/PG_VERSION").exists()
-    assert not any(other.path("pg").exists() for other in cluster.others(host))
+    assert host.path(f"{BIND}/PG_VERSION").exists()
+    assert not any(other.path(BIND).exists() for other in cluster.others(host))
 
 
 @pytest.mark.parametrize("update", range(1, UPDATES + 1))
-def test_update_from_any_host_loses_no_acknowledged_row(cluster, writers, update):
+def test_update_through_any_host_loses_no_acknowledged_row(cluster, writers, update):
     with replaced_stop_first(cluster):
         deploy_databases(cluster.hosts[update % 3], update)
         check_databases(writers, update)
@@ -113,7 +116,7 @@ def test_move_transfers_the_database_and_loses_no_acknowledged_row(cluster, writ
             assert f"to {target.name}" in moved.out
     assert {replica.host.name for replica in check_databases(writers, UPDATES).values()} == {target.name}
     (aside,) = wait_for_cleanup(cluster, volume_of(cluster, "storage/bind"))
-    assert not cluster.hosts[1].path("pg").exists()
+    assert not cluster.hosts[1].path(BIND).exists()
     assert disk_path(cluster.hosts[1], aside["path"]).joinpath("PG_VERSION").exists()
 
 
@@ -133,7 +136,7 @@ def test_drain_with_volumes_empties_the_database_host_and_loses_no_acknowledged_
 
 def test_moved_databases_update_and_roll_back_on_their_new_host(cluster, writers):
     with replaced_stop_first(cluster):
-        deploy_databases(cluster.hosts[1], UPDATES + 1)  # from the host that had the bind directory first
+        deploy_databases(cluster.hosts[1], UPDATES + 1)  # through the host that had the bind directory first
         check_databases(writers, UPDATES + 1)
     for service in DATABASES:
         cluster.orca("rollback", service)
@@ -259,7 +262,7 @@ def test_removed_host_stops_its_replicas_for_good_and_sets_its_data_aside(cluste
     paths = boot_and_find_data()
     assert [disk_path(removed, one).joinpath("PG_VERSION").exists() for one in paths] == [True, True]  # named, bind
     assert all(one in removed.orca("status").out for one in paths)
-    assert not removed.path("pg/PG_VERSION").exists()
+    assert not removed.path(f"{BIND}/PG_VERSION").exists()
 
     removed.cut_power()
     removed.boot()

@@ -21,7 +21,7 @@ from tests.support.llama_model import INSTALLED_MODEL
 from tests.support.paths import ROOT
 from tests.support.waiting import WaitTimeoutError, pause, until
 
-pytestmark = [pytest.mark.steps, pytest.mark.alone]  # the model gets only the CPU time that is left over
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # on a busy machine, more services are rightly called slow
 INCIDENTS, IMAGES = load_set("everyday")
 TIMEOUT_S = 180
 MODEL_TIMEOUT_S = 600
@@ -181,6 +181,7 @@ def test_fix_starts_the_dependency_and_ends_the_errors(node):
     assert Project(node, "cart").request("api", "/items") == 200
 
 
+@pytest.mark.nightly
 @pytest.mark.model
 def test_real_model_summarizes_the_reports_without_a_network(traffic, recordings):
     installed = os.environ[INSTALLED_MODEL]

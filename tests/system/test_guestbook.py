@@ -44,7 +44,7 @@ def digests(cluster, service):
 def test_example_deploys_unedited(cluster, site):
     assert site.deploy(cluster.hosts[0]) == {WEB, APP, MIGRATION, DB, CACHE}
     site.check()
-    assert any(not replica.host.path("nginx.conf").exists() for replica in cluster.replicas(WEB))
+    assert not any(host.path(cluster.workstation.project).exists() for host in cluster.hosts)
 
 
 def test_nginx_conf_edit_rolls_out(cluster, site):
@@ -55,7 +55,7 @@ def test_nginx_conf_edit_rolls_out(cluster, site):
 
 
 def test_git_push_to_another_host_rolls_out_source_and_config(cluster, site):
-    host = cluster.hosts[1]
+    host = cluster.hosts[1].terminal
     site.version, site.site_header = "3", "pushed"
     site.check_out(host)
     host.run("sh", "-ec", "git init -b main; git add .; git commit -m 'Release version 3'").good()
@@ -68,14 +68,14 @@ def test_rollback_restores_the_previous_image_and_config(cluster, site):
     site.version, site.site_header = "1", "edited"
     with site.writer.without_errors():
         for service in (APP, WEB):
-            cluster.hosts[2].orca("rollback", service).good()
+            cluster.hosts[2].terminal.orca("rollback", service).good()
         site.check()
     current, pushed, previous, *_ = digests(cluster, APP)
     assert current == previous != pushed
 
 
 def test_renamed_database_never_runs_beside_the_old_one(cluster, site):
-    host = cluster.hosts[0]
+    host = cluster.hosts[0].terminal
     site.check_out(host)
     host.edit("compose.yaml", "  db:\n", "  database:\n    networks: { default: { aliases: [db] } }\n")
     host.edit("compose.yaml", "db: { condition", "database: { condition")
@@ -87,7 +87,7 @@ def test_renamed_database_never_runs_beside_the_old_one(cluster, site):
 
     cluster.orca("rm", "guestbook/database", "--yes", "--detach")
     site.writer.database = DB
-    site.deploy(host)
+    site.deploy(cluster.hosts[0])
     site.check()
 
 
@@ -130,9 +130,9 @@ def test_daemon_restart_keeps_the_database_running(cluster, site, index):
 def test_built_image_survives_a_power_cut_of_its_builder_and_the_database_waits(cluster, site):
     builder = site.database_host
     site.version = "4"
-    site.check_out(builder)
+    site.check_out(builder.terminal)
     with cluster.placing_on(builder):
-        deployed = builder.orca("deploy", ".").good()
+        deployed = builder.terminal.orca("deploy", ".").good()
     replicas = cluster.ready_replicas(APP)
     assert {replica.host.name for replica in replicas} == {builder.name}
     if "has not reached a second node yet" in deployed.out + deployed.err:  # the user is told to keep the builder up

@@ -20,6 +20,8 @@ client curl -s -o /dev/null "http://$(bed address n2)/"
 bed unplug n2; client curl -s -m 1 "http://$(bed address n2)/" && exit 1; bed plug n2
 bed kill n2; bed upgrade n2; bed start n2; bed restart-engine n2
 bed off n2; bed on n2; n2 test -e marker
+echo mine >"$(bed files laptop)/notes"; laptop grep -q mine notes; n1 test ! -e "$(laptop pwd)"
+laptop orca nodes | grep -q n2; laptop ssh n2 test -e /srv/project/marker
 bed log n2 | grep -q "node is up"
 bed push postgres:15 2 | grep -q sha256:
 bed off n9 2>&1 | grep -q "no host n9"

@@ -1,4 +1,4 @@
-"""WordPress behind another project's Caddy, and Isso behind `ssh -R`, while each host loses power.
+"""WordPress behind another project's Caddy, and Isso behind `ssh -R`, while their owner loses power.
 
 The first steps call an echo server in every way that a container can.
 """
@@ -14,16 +14,19 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.apps import port_server
-from tests.support.apps.failover import cut_power_after_last_writes, failover_view, wait_for_protection
-from tests.support.apps.fronted_sites import ProxiedBlog, TunnelledComments, deploy_compose
+from tests.support.apps.failover import cut_power_after_last_writes, failover_view, make_owner, wait_for_protection
+from tests.support.apps.fronted_sites import ProxiedBlog, TunnelledComments
 from tests.support.apps.images import push_app_image
+from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.port_clients import begin, receive
 from tests.support.apps.server_images import push_fronts
 from tests.support.hosts.cluster import Replica, running_cluster, wait_for
+from tests.support.hosts.compose_files import deploy_compose
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
+from tests.support.lengths import first_only
 
-pytestmark = [pytest.mark.steps, pytest.mark.long, pytest.mark.alone]
+pytestmark = pytest.mark.steps
 PROTECTED = {"level": "protected", "gaps": []}
 NETWORKS = {"web": {"name": "web"}}
 IDLE = {"image": "fronts:1", "command": "sleep infinity", "init": True, "restart": "always"}
@@ -42,7 +45,7 @@ def cluster():
 @pytest.fixture(scope="module")
 def echo(cluster):
     """A server on two networks, which does not hold its replies yet."""
-    project = SimpleNamespace(name="echo", cluster=cluster, host=cluster.hosts[0])
+    project = SimpleNamespace(name="echo", cluster=cluster, host=cluster.workstation)
     project.host.path("echo").mkdir()
     shutil.copy(port_server.__file__, project.host.path("echo/server.py"))
     deploy_echo(project, hold=False)
@@ -62,10 +65,15 @@ def clients(cluster, echo):
 
 
 @pytest.fixture(scope="module")
-def sites(cluster, tmp_path_factory):
-    comments = TunnelledComments(cluster, cluster.hosts[0])
+def neighbour(cluster):
+    return Neighbour(cluster).deploy()
+
+
+@pytest.fixture(scope="module")
+def sites(cluster, neighbour, tmp_path_factory):
+    comments = TunnelledComments(cluster)
     with comments.tunnel_server(tmp_path_factory.mktemp("sshd")):
-        yield [ProxiedBlog(cluster, cluster.hosts[0]), comments]
+        yield [ProxiedBlog(cluster), comments]
 
 
 def idle_everywhere(*networks):
@@ -125,9 +133,7 @@ def wait_for_write(site, host):
 
 
 def move_to(site, host):
-    if wait_for_protection(site) is not host:
-        site.cluster.orca("switchover", f"{site.name}/", "--to", host.name)
-        assert wait_for_protection(site) is host
+    make_owner(site, host)
     wait_for_write(site, host)
 
 
@@ -190,8 +196,8 @@ def test_sites_behind_a_proxy_and_a_tunnel_are_protected(sites):
         wait_for(lambda site=site: failover_view(site)["protection"] == PROTECTED, f"{site.name} is protected")
 
 
-@pytest.mark.parametrize("number", range(3))
-def test_power_cut_of_the_owner_loses_no_acknowledged_write(cluster, sites, number):
+@pytest.mark.parametrize("number", first_only(range(3)))
+def test_power_cut_of_the_owner_loses_no_acknowledged_write(cluster, sites, neighbour, number):
     host = cluster.hosts[number]
     for_each(sites, lambda site: move_to(site, host))
 
@@ -202,6 +208,7 @@ def test_power_cut_of_the_owner_loses_no_acknowledged_write(cluster, sites, numb
         for_each(sites, lambda site: site.visitors.wait_for_writes())
 
     assert for_each(sites, lambda site: site.lost_writes()) == [set(), set()]
+    neighbour.check()
     cluster.power_on(host)
 
 

@@ -27,7 +27,7 @@ def test_built_image_outlives_its_builder_and_a_cold_rebuild_changes_nothing(clu
     builds = []
 
     def check_out(host, version):
-        app = App(host.path("."), "shop")
+        app = App(host.terminal.path("."), "shop")
         app.source(version, more=UNREPEATABLE)
         app.service('build = "./src"', "[service.placement]", 'prefer = [{ match = "name == n3", weight = 100 }]')
 
@@ -37,15 +37,15 @@ def test_built_image_outlives_its_builder_and_a_cold_rebuild_changes_nothing(clu
 
     for version in ("one", "two"):
         check_out(builder, version)
-        assert "warning" not in builder.orca("deploy", "service.toml", "--project", "shop").good().err
+        assert "warning" not in builder.terminal.orca("deploy", "service.toml", "--project", "shop").good().err
         builds += served()
     assert [(name, text[:3]) for name, text in builds] == [("n3", "one"), ("n3", "two")]
     builder.cut_power()
     assert [text for _, text in wait_for(served, "the replica moves")] == [builds[1][1]]
 
     check_out(second, "two")
-    second.orca("plan", "service.toml", "--project", "shop", "--exit-code").good()
-    assert "unchanged" in second.orca("deploy", "service.toml", "--project", "shop").good().err
+    second.terminal.orca("plan", "service.toml", "--project", "shop", "--exit-code").good()
+    assert "unchanged" in second.terminal.orca("deploy", "service.toml", "--project", "shop").good().err
     first.orca("rollback", "shop/app").good()
     assert first.orca("exec", "shop/app", "--", "cat", "/version", "/build-id").good().out == builds[0][1]
 

@@ -12,6 +12,7 @@ from tests.support.llama_model import INSTALLED_MODEL
 from tests.support.paths import ROOT
 
 
+@pytest.mark.nightly
 @pytest.mark.alone
 @pytest.mark.model
 def test_without_a_network_the_model_finds_the_line_that_rules_miss_and_writes_a_cited_account(tmp_path):

@@ -62,7 +62,7 @@ def cluster(request):
     engine, others, programs = request.param
     if missing := [one for one in programs if shutil.which(one) is None]:
         pytest.skip(f"needs {', '.join(missing)}")
-    with running_cluster([engine, *[current_docker()] * others]) as running:
+    with running_cluster([engine, *[current_docker()] * others], has_workstation=False) as running:
         yield running
 
 

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from tests.support.apps.neighbour import Neighbour
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
@@ -20,7 +21,12 @@ def cluster():
 
 
 @pytest.fixture(scope="module")
-def ledger(cluster):
+def neighbour(cluster):
+    return Neighbour(cluster).deploy()
+
+
+@pytest.fixture(scope="module")
+def ledger(cluster, neighbour):
     return Ledger(cluster)
 
 
@@ -82,7 +88,7 @@ def test_restore_of_its_own_dump_stops_at_an_error_and_cuts_no_client_off(cluste
     assert (ledger.settle(), ledger.view()["epoch"]) == (primary, epoch)
 
 
-def test_cut_off_primary_without_its_daemon_acknowledges_nothing_and_rejoins(cluster, ledger):
+def test_cut_off_primary_without_its_daemon_acknowledges_nothing_and_rejoins(cluster, ledger, neighbour):
     old = ledger.settle()
     others = cluster.others(old)
     losses = cluster.live[0].json("doctor", "--if-lost")[
@@ -103,6 +109,7 @@ def test_cut_off_primary_without_its_daemon_acknowledges_nothing_and_rejoins(clu
         host.network.unblock()
     ledger.check(others)
     assert max(ledger.writes(old)) < cut_at
+    neighbour.check()
     cluster.heal()
     assert ledger.settle(host=others[0]) in others
     ledger.check()

@@ -24,7 +24,7 @@ def cluster():
     with running_cluster([None] * 3) as running:
         for number, network in enumerate([*(host.network for host in running.hosts), running.client], 1):
             network.run("ip", "address", "add", f"fd00::{number}/64", "dev", "eth0", "nodad")
-        running.hosts[0].path("hello.wat").write_text(HELLO_WAT)
+        running.workstation.path("hello.wat").write_text(HELLO_WAT)
         running.hosts[0].deploy(SERVICE)
         yield running
 

@@ -1,4 +1,4 @@
-"""WebDAV, socket.io, Redis, RabbitMQ and git, with default settings and only `ports`, while each host loses power.
+"""WebDAV, socket.io, Redis, RabbitMQ and git, with default settings and only `ports`, through a power cut.
 
 The first steps compare a held port with one that Docker publishes.
 """
@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.apps.failover import cut_power_after_last_writes, failover_view, set_failover, wait_for_protection
+from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.port_clients import begin, observe, receive, rest_of
 from tests.support.apps.port_server import GREETING
 from tests.support.apps.server_images import push_debian_servers, push_python_servers
@@ -19,12 +20,12 @@ from tests.support.apps.twin_ports import HELD_PORTS, PLAIN_PORT, TwinPorts
 from tests.support.apps.writers import Broker, Chat, Git, Shop, WebDav, collect_connections
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
+from tests.support.lengths import first_only
 from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.steps,
     pytest.mark.medium,
-    pytest.mark.alone,  # six servers and their clients need both cores
     pytest.mark.filterwarnings("ignore::ResourceWarning"),  # the client libraries do not close a broken connection
 ]
 COMPOSE_FILE = "office/compose.yaml"
@@ -51,7 +52,13 @@ def writers(cluster, git):
 
 
 @pytest.fixture(scope="module")
-def office(cluster, git):
+def neighbour(cluster):
+    return Neighbour(cluster).deploy()
+
+
+@pytest.fixture(scope="module")
+def office(cluster, git, neighbour):
+    """It is checked out on a server, because a service mounts the checkout itself and may write to it."""
     host = cluster.hosts[0]
     shutil.copytree(ROOT / "tests/support/apps/office", host.path("office"), ignore=shutil.ignore_patterns("__*"))
     host.path("office/.env").write_text(f"PUBLIC_KEY={git.public_key}\n")
@@ -127,6 +134,26 @@ def test_clients_cannot_tell_a_held_port_on_any_node_from_the_one_that_docker_pu
     for number, network in enumerate((owner.network, cluster.client), 1):
         network.run("ip", "address", "add", f"fd76::{number}/64", "dev", "eth0", "nodad")
     assert twins.greets("fd76::1", HELD_PORTS[0]) == twins.greets("fd76::1", PLAIN_PORT)
+
+
+def test_call_from_another_project_is_held_on_every_host(cluster, twins):
+    """Without the owner's daemon nothing is confirmed, so a reply that arrives meanwhile was not held."""
+    owner = twins.owner()
+    links = [begin(twins.caller_connector(caller), "echo") for caller in twins.deploy_callers()]
+    assert len(links) == len(cluster.hosts)
+
+    owner.kill()
+    for link in links:
+        link.sendall(GREETING)
+    readable, _, _ = select.select(links, [], [], 1)
+    owner.spawn("up")
+    assert readable == []
+    assert {receive(link, len(GREETING)) for link in links} == {GREETING}
+
+    for link in links:
+        link.close()
+    cluster.wait_for_members()
+    cluster.orca("down", "callers", "--yes")
 
 
 def test_connections_survive_their_daemons_and_output_waits_meanwhile(cluster, twins):
@@ -230,8 +257,9 @@ def test_servers_see_the_address_of_the_client_also_after_a_firewall_reload(clus
     assert seen_addresses(cluster) == {cluster.client.address}
 
 
-@pytest.mark.parametrize("number", [0, *(pytest.param(number, marks=pytest.mark.long) for number in (1, 2))])
-def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, number):
+@pytest.mark.parametrize("number", first_only(range(3)))
+def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, neighbour, number):
+    """The first host is the owner."""
     host = cluster.hosts[number]
     with contextlib.ExitStack() as traffic:
         for writer in writers:
@@ -242,6 +270,7 @@ def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, number)
 
     assert_nothing_lost(writers)
     assert failover_view(office)["owner_name"] != host.name
+    neighbour.check()
     cluster.power_on(host)
     wait_for_protection(office)
 

@@ -33,7 +33,7 @@ def listen_on_n2(host):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster([None] * 3, configure=listen_on_n2) as running:
+    with running_cluster([None] * 3, configure=listen_on_n2, has_workstation=False) as running:
         yield running
 
 

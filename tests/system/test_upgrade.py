@@ -43,7 +43,9 @@ UNTOUCHED = {"untouched-declared": REDIS, "untouched-bind": {**REDIS, "volumes":
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster([old_docker()] * 3, release=export_commit(OLD_COMMIT), has_registry=True) as running:
+    """That release cannot reach a node over SSH, so the commands run on the servers."""
+    release = export_commit(OLD_COMMIT)
+    with running_cluster([old_docker()] * 3, release=release, has_registry=True, has_workstation=False) as running:
         yield running
 
 

@@ -17,6 +17,7 @@ from tests.support.apps.failover import (
     wait_for_protection,
 )
 from tests.support.apps.images import push_app_image
+from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.sites import Comments
 from tests.support.apps.writers import Redis
 from tests.support.hosts.cluster import running_cluster, wait_for
@@ -58,13 +59,17 @@ def cluster(commit):
 
 
 @pytest.fixture(scope="module")
-def comments(commit, cluster):
-    site = Comments(cluster, cluster.hosts[0])
+def neighbour(cluster):
+    return Neighbour(cluster).deploy()
+
+
+@pytest.fixture(scope="module")
+def comments(commit, cluster, neighbour):
+    site = Comments(cluster)
     set_failover(site)
     if commit != RELEASE_0_3:
         site.edit("compose.yaml", "services:\n", STORE)
     site.install()
-    site.host.disk.sync()
     return site
 
 
@@ -101,7 +106,6 @@ def before_deploy(comments):
     saved = set(comments.visitors.acknowledged)
     comments.prepare(2)
     comments.shell("orca deploy").good()
-    comments.host.disk.sync()
     return saved
 
 
@@ -191,10 +195,11 @@ def test_last_release_protects_both_apps(comments, ledger):
 
 @only_since_0_4
 @pytest.mark.oidc
-def test_user_of_the_last_release_creates_a_webhook(comments, session):
+def test_user_of_the_last_release_creates_a_webhook(cluster, comments, session):
+    host = cluster.hosts[0]
     options = ("--domain", comments.domain, "--project", comments.name)
-    comments.host.orca("--token", session, "webhook", "create", "https://git.test/comments", *options).good()
-    assert webhook_of(comments.host)["created_by"] == "sso:admin@example.com"
+    host.orca("--token", session, "webhook", "create", "https://git.test/comments", *options).good()
+    assert webhook_of(host)["created_by"] == "sso:admin@example.com"
 
 
 @pytest.mark.usefixtures("writes_to_held_port")
@@ -203,7 +208,7 @@ def test_upgrade_of_a_standby_replaces_no_container(cluster, comments, ledger):
 
 
 @pytest.mark.usefixtures("writes_to_held_port")
-def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(cluster, comments, ledger):
+def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(cluster, comments, ledger, neighbour):
     owner = wait_for_protection(comments)
     if ledger.settle() is not owner:
         move_primary(cluster, ledger, owner)
@@ -216,12 +221,14 @@ def test_power_cut_of_the_owner_among_both_releases_loses_no_acknowledged_write(
         comments.visitors.wait_for_writes()
     comments.check_stored()
     ledger.check()
+    neighbour.check()
 
     cluster.power_on(owner)
     assert wait_for_protection(comments) is not owner
     assert ledger.settle() is not owner
     cluster.ready_replicas(SERVICE)
     cluster.ready_replicas("ledger/client")
+    neighbour.check()
 
 
 @pytest.mark.usefixtures("writes_to_held_port")
@@ -233,6 +240,7 @@ def test_upgrade_of_the_other_nodes_replaces_no_container(commit, cluster, comme
             if commit == RELEASE_0_3:
                 assert not any(map(has_journal, cluster.hosts)), "that release would not replay it"
             upgrade(cluster, host, comments, ledger)
+    cluster.workstation.install(working_tree())
 
     with comments.visitors:
         wait_for(lambda: any(map(has_journal, cluster.hosts)), "a standby confirms from its journal")

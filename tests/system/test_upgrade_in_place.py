@@ -31,7 +31,8 @@ secrets:
 
 @pytest.fixture(scope="module")
 def cluster():
-    with running_cluster([current_docker()] * 3, release=export_commit(OLD_COMMIT)) as running:
+    """That release cannot reach a node over SSH, so the commands run on the servers."""
+    with running_cluster([current_docker()] * 3, release=export_commit(OLD_COMMIT), has_workstation=False) as running:
         yield running
 
 

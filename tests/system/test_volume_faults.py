@@ -96,10 +96,10 @@ class Files:
                 },
             },
         }
-        host.path("compose.yaml").write_text(
+        host.terminal.path("compose.yaml").write_text(
             yaml.safe_dump({"name": "files", "services": services, "volumes": {"data": {}}})
         )
-        host.orca("deploy", "compose.yaml").good()
+        host.terminal.orca("deploy", "compose.yaml").good()
 
     @property
     def owner(self):

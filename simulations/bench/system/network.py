@@ -208,7 +208,10 @@ def main(transports):
     for transport in transports:
         print_progress(f"network: {transport} ...")
         with running_cluster(
-            [old_docker()] * 2, has_registry=True, configure=partial(Host.use_transport, transport=transport)
+            [old_docker()] * 2,
+            has_registry=True,
+            configure=partial(Host.use_transport, transport=transport),
+            has_workstation=False,
         ) as cluster:
             servers = {**SERVERS, "echo": {**CLIENT, "command": ["python3", "-c", ECHO]}}
             deploy(

@@ -101,7 +101,11 @@ def main():
         parser.error(f"needs {' and '.join(missing)}")
     for role in ("leader", "follower") * rounds:
         # A new cluster each time, since Orca holds back hosts that keep failing.
-        with running_cluster([None] * 3) as cluster, managed_zone(cluster) as zone, floating_ip(cluster) as floating:
+        with (
+            running_cluster([None] * 3, has_workstation=False) as cluster,
+            managed_zone(cluster) as zone,
+            floating_ip(cluster) as floating,
+        ):
             cluster.hosts[0].path("hello.wat").write_text(HELLO_WAT)
             cluster.hosts[0].deploy(SERVICE)
             leader = cluster.leader()

@@ -93,7 +93,7 @@ def restic_restore_s(owner):
 
 
 def main(megabytes):
-    with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True) as cluster:
+    with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True, has_workstation=False) as cluster:
         push_app_images(cluster.registry)
         site = Comments(cluster, cluster.hosts[0])
         set_failover(site)

@@ -445,7 +445,9 @@ def main(options):
     found = []
     failed = []
     configure = operator.methodcaller("use_transport", options.transport)
-    with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True, configure=configure) as cluster:
+    with running_cluster(
+        [current_docker()] * 3, has_registry=True, is_on_disk=True, configure=configure, has_workstation=False
+    ) as cluster:
         push_app_images(cluster.registry)
         posts = HeldPosts(cluster, options.files, options.samples)
         steps = {

@@ -142,7 +142,7 @@ def measure_pauses_s(cluster):
 
 
 def main(size_gb):
-    with running_cluster([old_docker()] * 2, has_registry=True, is_on_disk=True) as cluster:
+    with running_cluster([old_docker()] * 2, has_registry=True, is_on_disk=True, has_workstation=False) as cluster:
         hosts = cluster.live
         print_progress(f"volumes: filling a database of {size_gb:g} GB ...")
         create_database(cluster, size_gb)

@@ -50,7 +50,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=2 * ROUND_S, help="time with archiving (default: two rounds)")
     seconds = parser.parse_args().seconds
-    with running_cluster([current_docker()], has_registry=True, is_on_disk=True) as cluster:
+    with running_cluster([current_docker()], has_registry=True, is_on_disk=True, has_workstation=False) as cluster:
         results = compare(cluster, seconds)
     show(results)
 

@@ -58,6 +58,13 @@ def wait_for_protection(site):
         raise
 
 
+def make_owner(site, host):
+    """Switch the project over to `host`, unless that owns it already."""
+    if wait_for_protection(site) is not host:
+        site.cluster.orca("switchover", f"{site.name}/", "--to", host.name)
+        assert wait_for_protection(site) is host
+
+
 def digests_of_one_snapshot(site):
     """Return each host's digest of a snapshot that all have, or None if it was deleted before it could be read."""
     hosts = site.cluster.hosts

@@ -1,12 +1,12 @@
 """Reference apps without a route: one behind another project's proxy, and one behind a reverse tunnel."""
 
 import contextlib
-import json
 import subprocess
 from pathlib import Path
 
 from tests.support.apps.failover import set_failover
 from tests.support.apps.sites import Blog, Comments, Site
+from tests.support.hosts.compose_files import deploy_compose
 from tests.support.http_client import request
 from tests.support.loopback_sshd import SSHD
 
@@ -42,15 +42,9 @@ ClientAliveInterval 2
 """
 
 
-def deploy_compose(host, name, compose):
-    host.path(name).mkdir(exist_ok=True)
-    host.path(f"{name}/compose.yaml").write_text(json.dumps(compose))
-    return host.orca("deploy", f"{name}/compose.yaml").good()
-
-
 class FrontedSite(Site):
-    def __init__(self, cluster, host):
-        super().__init__(cluster, host)
+    def __init__(self, cluster):
+        super().__init__(cluster)
         self.edit("compose.yaml", "domain: .*", NO_SETTINGS)
         set_failover(self)
 

@@ -109,7 +109,7 @@ def rehearse_in_preview(docs):
     assert f"{NAME}/pgdata gets the data that {docs.name} had at" in deployed.err, deployed
     assert acknowledged <= preview.stored()
     assert (is_migrated(preview), is_migrated(docs)) == (True, False)
-    assert preview.write(docs.host, "only-in-the-preview")[1]
+    assert preview.write(cluster.live[0], "only-in-the-preview")[1]
     check_isolation(docs, preview)
     assert re.search(rf"{NAME}: preview of {docs.name};.*expires\s+in\s+[23]d", cluster.orca("status").out, re.DOTALL)
 
@@ -138,7 +138,7 @@ def rehearse_in_preview(docs):
 
 def preview_without_files(docs):
     """Start a preview as the dashboard does, with the built image and the credentials that production runs."""
-    host = docs.host
+    host = docs.cluster.live[0]
     request = {"name": NAME, "copies_secrets": True}
     plan = host.post(f"/v1/projects/{docs.name}/previews/plan", request)
     assert "digest" in plan, plan

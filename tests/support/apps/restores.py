@@ -72,7 +72,7 @@ def lose_posts_and_restore_through_a_power_cut(blog):
     """The owner loses power during the restore, so a standby finishes it from its own history."""
     cluster = blog.cluster
     owner = wait_for_protection(blog)
-    operator = cluster.others(owner)[0]
+    operator = cluster.others(owner)[0].terminal
     with blog.visitors:
         at, promised = erase_posts_and_uploads(blog)
         damaged = set(blog.visitors.acknowledged[-1:])

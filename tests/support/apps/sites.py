@@ -52,8 +52,9 @@ class Site:
     port = 80
     timeout_s = RESPONSE_TIMEOUT_S
 
-    def __init__(self, cluster, host, name=""):
-        """`name` replaces the project's usual one."""
+    def __init__(self, cluster, host=None, name=""):
+        """`host` is by default the operator's machine. `name` replaces the project's usual one."""
+        host = host or cluster.operator
         source, self.name = Path(__file__).with_name(self.name), name or self.name
         self.cluster, self.host, self.domain = cluster, host, f"{self.name}.test"
         self.visitors = Traffic(self, self.write, per_s=0.5)
@@ -168,7 +169,7 @@ class Migration(migrations.Migration):
     operations = [migrations.RunSQL("alter table {table} add column added_in_{release} text")]
 """
 
-    def __init__(self, cluster, host):
+    def __init__(self, cluster, host=None):
         super().__init__(cluster, host)
         self.api_clients = Traffic(self, self._read_api, per_s=4)
 
@@ -230,7 +231,7 @@ class Comments(Site):
 
     def releases(self):
         self.replicas("isso")
-        response, _ = self.write(self.host, "which release is this?")
+        response, _ = self.write(self.cluster.live[0], "which release is this?")
         return {int(re.search(r"Max-Age=(\d+)", response.headers["set-cookie"])[1]) // 60}
 
     def write(self, host, row):

@@ -1,10 +1,10 @@
 """Projects that fail over and deploy in seconds, because they need only the busybox image that every host has."""
 
-import json
 import shlex
 
-from tests.support.apps.failover import wait_for_protection
+from tests.support.apps.failover import make_owner, wait_for_protection
 from tests.support.hosts.cluster import wait_for
+from tests.support.hosts.compose_files import deploy_compose
 from tests.support.http_client import request
 from tests.support.images import WEB_IMAGE
 
@@ -44,17 +44,12 @@ class SmallProject:
             "services": {"app": self._service},
             "volumes": {"data": {}},
         }
-        host = self.cluster.live[0]
-        host.path(self.name).mkdir(exist_ok=True)
-        host.path(f"{self.name}/compose.yaml").write_text(json.dumps(compose, indent=2))
-        host.orca("deploy", f"{self.name}/compose.yaml").good()
+        deploy_compose(self.cluster.operator, self.name, compose)
         return wait_for_protection(self)
 
     def move_to(self, host):
         """Make `host` the owner."""
-        if wait_for_protection(self) is not host:
-            self.cluster.orca("switchover", self.name, "--to", host.name)
-            assert wait_for_protection(self) is host
+        make_owner(self, host)
         self.cluster.ready_replicas(f"{self.name}/app")
 
     def remove(self):

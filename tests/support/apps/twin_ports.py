@@ -1,15 +1,16 @@
 """One server behind a port that Docker publishes, and behind two held ports."""
 
-import json
 import shutil
 import socket
 
 from tests.support.apps import port_server
 from tests.support.apps.failover import wait_for_protection
+from tests.support.hosts.compose_files import deploy_compose
 from tests.support.hosts.network import entered
 
 PLAIN_PORT = 7001
 HELD_PORTS = (7002, 443)
+NETWORKS = {"default": {"name": "shared"}}
 
 
 class TwinPorts:
@@ -31,12 +32,34 @@ class TwinPorts:
             "healthcheck": {"test": "test -e /data/ready", "start_period": "10m", "start_interval": "1s"},
             "x-orca": {"ingress": {"unheld_ports": [PLAIN_PORT]}},
         }
-        host = self.cluster.hosts[0]
-        host.path(self.name).mkdir()
-        shutil.copy(port_server.__file__, host.path(f"{self.name}/server.py"))
-        compose = {"x-orca": {"failover": True}, "services": {"app": service}}
-        host.path(f"{self.name}/compose.yaml").write_text(json.dumps(compose))
-        host.orca("deploy", f"{self.name}/compose.yaml", "--detach").good()
+        operator = self.cluster.operator
+        operator.path(self.name).mkdir()
+        shutil.copy(port_server.__file__, operator.path(f"{self.name}/server.py"))
+        compose = {"x-orca": {"failover": True}, "services": {"app": service}, "networks": NETWORKS}
+        deploy_compose(operator, self.name, compose, "--detach")
+
+    def deploy_callers(self):
+        """Deploy another project that shares the server's network, and return its replica on each host."""
+        caller = {
+            "image": "python-servers:1",
+            "command": "sleep infinity",
+            "restart": "always",
+            "init": True,
+            "deploy": {"mode": "global"},
+        }
+        deploy_compose(self.cluster.operator, "callers", {"services": {"caller": caller}, "networks": NETWORKS})
+        return self.cluster.replicas("callers/caller")
+
+    def caller_connector(self, caller):
+        """Return a function that connects from the container `caller` to the server's name."""
+        host, container = caller.host, caller.container
+        address = host.docker("exec", container["Id"], "getent", "ahostsv4", "app").split()[0]
+
+        def connect():
+            with entered(f"/proc/{host.init}/root/proc/{container['State']['Pid']}/ns/net"):
+                return socket.create_connection((address, 7000), 60)
+
+        return connect
 
     def owner(self):
         return wait_for_protection(self)

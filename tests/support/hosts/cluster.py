@@ -1,4 +1,4 @@
-"""Hosts as one Orca cluster, and one more network namespace for clients and the registry."""
+"""Hosts as one Orca cluster, the operator's workstation, and a network namespace for clients and the registry."""
 
 import contextlib
 from dataclasses import dataclass
@@ -10,6 +10,7 @@ from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.network import Namespace, namespaces
 from tests.support.hosts.registry import Registry, running_registry
 from tests.support.hosts.releases import working_tree
+from tests.support.hosts.workstation import running_workstation
 from tests.support.http_client import request
 from tests.support.scratch import scratch_directory
 from tests.support.waiting import pause, until
@@ -52,6 +53,12 @@ class Cluster:
     hosts: list[Host]
     client: Namespace
     registry: Registry | None
+    workstation: Host | None = None
+
+    @property
+    def operator(self):
+        """The machine on which commands are typed: the workstation, or without one the first live host."""
+        return self.workstation or self.live[0]
 
     @property
     def live(self):
@@ -62,8 +69,8 @@ class Cluster:
         return [other for other in self.live if other is not host]
 
     def orca(self, *arguments):
-        """Run a command that must succeed, on any host."""
-        return self.live[0].orca(*arguments).good()
+        """Run a command that must succeed, as the operator."""
+        return self.operator.orca(*arguments).good()
 
     def request(self, host, domain, path, method="GET", port=80):
         """Send a request from outside the cluster to the ingress of `host`, or to a published port."""
@@ -73,6 +80,8 @@ class Cluster:
         """Boot the hosts with nothing on their disks but `release`, by default the working tree."""
         for host in hosts:
             host.format_disk()
+            if self.workstation:
+                self.workstation.install_key(host)
             host.install(release or working_tree())
             host.boot()
         for host in hosts:
@@ -84,6 +93,8 @@ class Cluster:
         first.spawn("up", *options)
         wait_for(lambda: first.get("/v1/status").get("leader"), "the first node leads")
         self.join(others)
+        if self.workstation:
+            self.workstation.use_cluster(self.live)
 
     def join(self, hosts):
         """Run `orca join` on booted hosts."""
@@ -187,21 +198,21 @@ class Cluster:
         assert not [one for one in self.service(service)["allocations"] if one["desired"] == "running"]
 
     def create_recovery_key(self):
-        """Create the backup key and keep it in the operator's environment on every host."""
+        """Create the backup key and keep it in the operator's environment on every machine."""
         key = self.orca("backup", "key", "--new").out.strip()
-        for host in self.hosts:
+        for host in (*self.hosts, self.operator):
             host.env = {**host.env, "ORCA_RECOVERY_KEY": key}
 
     def back_up(self, *arguments):
         """Run `orca backup ARGUMENTS FILE` and return the file's content."""
         self.orca("backup", *arguments, "/tmp/new.age")
-        file = self.live[0].path("/tmp/new.age")
+        file = self.operator.path("/tmp/new.age")
         content = file.read_bytes()
         file.unlink()
         return content
 
     def restore_volume(self, backup, target):
-        self.live[0].path("/tmp/volume.age").write_bytes(backup)
+        self.operator.path("/tmp/volume.age").write_bytes(backup)
         self.orca("backup", "restore", "/tmp/volume.age", "--on", target.name)
 
     def rebuild(self, backup, count):
@@ -223,14 +234,17 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def powered_off_cluster(engines, *, has_registry=False, has_disks=False, is_on_disk=False, kinds=None):
+def powered_off_cluster(
+    engines, *, has_registry=False, has_disks=False, is_on_disk=False, kinds=None, has_workstation=False
+):
     """Yield one host without files or power for each of `engines`, where None stands for a host without one.
 
-    `kinds` has the class of each host. With `has_disks`, each has its own `Disk`.
+    `kinds` has the class of each host. With `has_disks`, each has its own `Disk`. A workstation is running already,
+    and has the working tree installed.
     """
     kinds = kinds or [Host] * len(engines)
     with contextlib.ExitStack() as stack:
-        *networks, client = stack.enter_context(namespaces(len(engines) + 1))
+        *networks, client, office = stack.enter_context(namespaces(len(engines) + 2))
         directory = stack.enter_context(scratch_directory(is_on_disk=is_on_disk))
         registry = stack.enter_context(running_registry(client, directory, image_layers())) if has_registry else None
         hosts = [
@@ -242,17 +256,22 @@ def powered_off_cluster(engines, *, has_registry=False, has_disks=False, is_on_d
                 host.disk = stack.enter_context(Disk(host.directory).mounted())
             stack.callback(host.cut_power)
         cluster = Cluster(hosts, client, registry)
+        if has_workstation:
+            cluster.workstation = stack.enter_context(running_workstation(office, directory, hosts))
         with failure_logs.collecting(cluster.logs):
             yield cluster
 
 
 @contextlib.contextmanager
-def running_cluster(engines, *, size=None, release=None, configure=None, **settings):
+def running_cluster(engines, *, size=None, release=None, configure=None, has_workstation=True, **settings):
     """Yield a cluster of the first `size` hosts, by default all. The others have no power.
 
     `configure` is called with each booted host before its daemon starts. `settings` go to `powered_off_cluster`.
+    Benchmarks have no workstation, because its SSH logins would count in their times.
     """
-    with powered_off_cluster(engines, **settings) as cluster:
+    with powered_off_cluster(engines, has_workstation=has_workstation, **settings) as cluster:
+        if has_workstation and release:
+            cluster.workstation.install(release)
         cluster.provision(cluster.hosts[:size], release)
         for host in cluster.live if configure else ():
             configure(host)

@@ -19,8 +19,10 @@ DATABASES = [f"storage/{kind}" for kind in MOUNTS]
 
 
 def deploy(host, services, **top_level):
-    host.path("compose.yaml").write_text(yaml.safe_dump({"name": "storage", "services": services, **top_level}))
-    return host.orca("deploy", "compose.yaml").good()
+    """Send the project to the node on `host`, from its terminal."""
+    terminal = host.terminal
+    terminal.path("compose.yaml").write_text(yaml.safe_dump({"name": "storage", "services": services, **top_level}))
+    return terminal.orca("deploy", "compose.yaml").good()
 
 
 def example_database():
@@ -41,7 +43,7 @@ def deploy_databases(host, update):
 
 def deploy_apps(host, kinds=MOUNTS):
     """Run the apps on `host`. Their open connections would keep writing to a Postgres that is being replaced."""
-    shutil.copytree(EXAMPLE / "app", host.path("app"))
+    shutil.copytree(EXAMPLE / "app", host.terminal.path("app"))
     apps = {
         f"app-{kind}": {
             "build": "./app",

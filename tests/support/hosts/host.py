@@ -39,8 +39,10 @@ TIMED_OUT = 124
 INSTALLATION = "/opt/orca-release"
 """Also mounted at the path of the checkout, where the Python environment's editable install looks for Orca."""
 PROJECT = "/srv/project"
-"""The working directory of every command."""
 HOME = "/var/lib/test-host"
+NODE_LINK = f"{HOME}/node"
+"""A link to the node's data directory. A context expects the API's socket at the same path on every host."""
+START_SSHD = "if [ -e /etc/ssh/sshd_config ]; then mkdir /run/sshd; /usr/sbin/sshd; fi"
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 SHARED = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/alternatives", "/etc/apparmor.d", "/etc/ssl/certs")
 COPIED = ("passwd", "group", "nsswitch.conf", "ld.so.cache", "os-release", "protocols", "services")
@@ -65,6 +67,8 @@ class Host:
     env: dict[str, str] = field(default_factory=dict)
     program: tuple[str, ...] = ("-m", "orca")
     """The arguments with which Python starts the next daemon."""
+    workstation: "Host | None" = None
+    """The machine of the cluster's operator."""
     process: subprocess.Popen | None = None
     """The `nsenter` that runs the daemon."""
     init: int = 0
@@ -73,25 +77,34 @@ class Host:
     _shell: subprocess.Popen | None = None
     _engine_process: subprocess.Popen | None = None
 
+    project = PROJECT
+    """The working directory of every command."""
+
     @property
     def address(self):
         return self.network.address
+
+    @property
+    def terminal(self):
+        """The machine on which the operator types a command for this node: the workstation, or else this host."""
+        return self.workstation.through(self) if self.workstation else self
 
     # Disk
 
     def path(self, path):
         """Translate a path on this host, absolute or relative to the project directory, for the test process."""
-        return self.directory / "root" / Path(PROJECT, path).relative_to("/")
+        return self.directory / "root" / Path(self.project, path).relative_to("/")
 
     def format_disk(self):
         """Give the host, which must be powered off, an empty disk."""
         assert not self.init
         shutil.rmtree(self.directory, ignore_errors=True)
-        for name in ("/etc", "/root", "/home", HOME, "/tmp", "/var/tmp", "/run", "/proc", "/old-root", PROJECT):
+        for name in ("/etc", "/root", "/home", HOME, "/tmp", "/var/tmp", "/run", "/proc", "/old-root", self.project):
             self.path(name).mkdir(parents=True)
         for name in ("/tmp", "/var/tmp"):
             self.path(name).chmod(0o1777)
         self.path("/var/run").symlink_to("../run")
+        self.path(NODE_LINK).symlink_to(self.data)
         (self.directory / "resolv.conf").write_text(RESOLV_CONF)
         self.path("/etc/resolv.conf").symlink_to(self.directory / "resolv.conf")
         self.path("/etc/hosts").write_text(f"127.0.0.1 localhost {os.uname().nodename}\n")
@@ -156,8 +169,9 @@ class Host:
             ("umount", "--lazy", "/old-root"),
             ("mount", "-t", "tmpfs", "booted", "/run"),
         ]
+        lines = [shlex.join(map(str, command)) for command in commands]
         # Init ends with its input, so the host does not outlive an interrupted test process.
-        return "; ".join(shlex.join(map(str, command)) for command in commands) + "; cat; exit"
+        return "; ".join([*lines, START_SSHD, "cat", "exit"])
 
     # Power
 
@@ -268,7 +282,7 @@ class Host:
         """Return a command that runs `words` on this host, in the project directory. They may start with NAME=VALUE."""
         variables = [f"{name}={value}" for name, value in self.environ().items()]
         enter = ("nsenter", "-t", str(self.init), "-n", "-m", "-p")
-        return [*enter, "env", "--ignore-environment", f"--chdir={PROJECT}", *variables, *words]
+        return [*enter, "env", "--ignore-environment", f"--chdir={self.project}", *variables, *words]
 
     def run(self, *command, stdin=""):
         limited = self.inside("timeout", "--verbose", "--kill-after=5", str(WAIT_S), *command)
@@ -282,7 +296,7 @@ class Host:
             done = self.run(*command, stdin=stdin)
             return Finished(words, done.code, done.out, done.err)
 
-        place = {"cwd": PROJECT, "env": self.environ(), "host_init": self.init}
+        place = {"cwd": self.project, "env": self.environ(), "host_init": self.init}
         try:
             forked = fork_server.run(command, input=stdin.encode(), timeout=WAIT_S, **place)
         except subprocess.TimeoutExpired as timed_out:
@@ -295,9 +309,10 @@ class Host:
         return self.orca(*words, "--json").good().json()
 
     def deploy(self, text, *options):
-        """Deploy a service file with that text, which must succeed."""
-        self.path("service.toml").write_text(text)
-        return self.orca("deploy", "service.toml", *options).good()
+        """Send this node a service file with that text, from its `terminal`. The deploy must succeed."""
+        terminal = self.terminal
+        terminal.path("service.toml").write_text(text)
+        return terminal.orca("deploy", "service.toml", *options).good()
 
     # Engine
 

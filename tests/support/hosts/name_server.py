@@ -52,5 +52,5 @@ def managed_zone(cluster, *options):
         scratch_directory() as folder,
         running_knot(folder, host=client.address, network=lambda: entered(f"/run/netns/{client.name}")) as knot,
     ):
-        cluster.live[0].orca(*knot.add_command, "--allow-private", *options, stdin=knot.secret).good()
+        cluster.operator.orca(*knot.add_command, "--allow-private", *options, stdin=knot.secret).good()
         yield ManagedZone(cluster, knot)

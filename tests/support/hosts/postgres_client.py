@@ -17,9 +17,9 @@ def on(name, service):
 
 
 def deploy(cluster, project, services, **top_level):
-    host = cluster.hosts[0]
-    host.path(f"{project}.yaml").write_text(yaml.safe_dump({"name": project, "services": services, **top_level}))
-    host.orca("deploy", f"{project}.yaml").good()
+    operator = cluster.operator
+    operator.path(f"{project}.yaml").write_text(yaml.safe_dump({"name": project, "services": services, **top_level}))
+    operator.orca("deploy", f"{project}.yaml").good()
 
 
 def remove(cluster, *services):

@@ -35,10 +35,10 @@ class Ledger:
         """Deploy the database with `changes`, and return the result."""
         client = {**CLIENT, "command": ["sh", "-c", WRITER], "environment": LOGIN, "restart": "always"}
         services = {"db": self.database | changes, "client": {**client, "deploy": {"mode": "global"}}}
-        host = self.cluster.live[0]
+        operator = self.cluster.operator
         project = {"name": "ledger", "services": services, "volumes": {"data": {}}}
-        host.path("ledger.yaml").write_text(yaml.safe_dump(project))
-        return host.orca("deploy", "ledger.yaml", *options)
+        operator.path("ledger.yaml").write_text(yaml.safe_dump(project))
+        return operator.orca("deploy", "ledger.yaml", *options)
 
     def deploy(self, **changes):
         self.database |= changes

@@ -268,4 +268,4 @@ def fresh_servers(count, *, last_kind=Server, has_disks=False):
         for server in servers:
             server.wait_engine()
             server.run("chpasswd", "--crypt-method", "SHA512", stdin=f"{USER}:{PASSWORD}\n").good()
-        yield laptop, Cluster(servers, made.client, made.registry)
+        yield laptop, Cluster(servers, made.client, made.registry, laptop)

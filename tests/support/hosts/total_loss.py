@@ -16,9 +16,11 @@ def backed_up_to_s3(cluster, service):
     first, hosts = cluster.live[0], cluster.live
     with running_s3(cluster.client) as url:
         cluster.create_recovery_key()
-        first.env = first.env | CREDENTIALS
+        first.env = first.env | CREDENTIALS  # `orca up --restore` needs them too
+        terminal = first.terminal
+        terminal.env = terminal.env | CREDENTIALS
         starts = cluster.container_starts()
-        cluster.orca("backup", "repository", url, "--every", "0", "--verify-every", "0")
+        terminal.orca("backup", "repository", url, "--every", "0", "--verify-every", "0").good()
         parts = hosts[-1].json("backup", "now")["made"]["parts"]
         assert [one["method"] for one in parts].count("postgres") == 1, parts
         (trial,) = first.json("backup", "verify", service)["verifications"]

@@ -21,9 +21,10 @@ PATIENT = ("--timeout", "90s")
 
 
 class Operator:
-    """Works on `host`. `homes` has the host of each service at the start of the episode.
+    """Sends commands to the node on `host`, from its terminal.
 
-    `failed_deploys` are the services whose old revision has to keep serving.
+    `homes` has the host of each service at the start of the episode. `failed_deploys` are the services whose
+    old revision has to keep serving.
     """
 
     def __init__(self, cluster, workload, rows, job_runs, history):
@@ -105,7 +106,9 @@ class Operator:
         wait = f"until test -e /{gate}; do sleep 0.2; done"
         older = replace(service, release=service.release._replace(env="overtaken"), declared=set(), build_step=wait)
         with ThreadPoolExecutor(1) as pool:
-            slow = pool.submit(self.orca, "deploy", self._workload.write_files(host, [older]), *PATIENT, host=host)
+            slow = pool.submit(
+                self.orca, "deploy", self._workload.write_files(host.terminal, [older]), *PATIENT, host=host
+            )
             root = wait_for(lambda: slow.done() or _root_of_process(wait), "the older deploy is building")
             assert not slow.done(), "the older deploy ended before its build"
             try:
@@ -121,7 +124,7 @@ class Operator:
         if runs:
             assert self.orca("rm", "--yes", SEED_JOB, *PATIENT)
         assert all(self.orca("cordon", one.name) for one in others)
-        assert self.orca("deploy", self._workload.write_seed_job(self.host, runs + 1), *PATIENT)
+        assert self.orca("deploy", self._workload.write_seed_job(self.host.terminal, runs + 1), *PATIENT)
 
         def is_completed(host):
             found = host.get(f"/v1/allocations?service={SEED_JOB}").get("allocations", ())
@@ -202,7 +205,7 @@ class Operator:
 
     def switch_over(self, service, step):
         words = ("switchover", PRESS if service.role == PRESS else service.id, "--to", self.host_of(step).name)
-        self._report(self.host, "orca", words, self.host.run("timeout", "30", "orca", *words))
+        self._report(self.host, "orca", words, self.host.terminal.run("timeout", "30", "orca", *words))
 
     def prune_member(self, service, step):
         """Have Docker delete one member's volume. No command restores it."""
@@ -306,7 +309,7 @@ class Operator:
         return self.orca("stop", service.id, *TIMEOUT)
 
     def _back_up(self, service):
-        self.host.path(self._backup_of(service)).unlink(missing_ok=True)
+        self.host.terminal.path(self._backup_of(service)).unlink(missing_ok=True)
         return self.orca("backup", "volume", service.volume, self._backup_of(service))
 
     @staticmethod
@@ -333,7 +336,9 @@ class Operator:
         return is_done
 
     def _deploy(self, services, *options, has_client=False):
-        return self.orca("deploy", self._workload.write_files(self.host, services, has_client=has_client), *options)
+        return self.orca(
+            "deploy", self._workload.write_files(self.host.terminal, services, has_client=has_client), *options
+        )
 
     def _note_revision(self, service):
         if view := self._view(service):
@@ -352,7 +357,7 @@ class Operator:
         """Run a command, note its result, and return whether it succeeded."""
         self._history.check()
         host = host or self.host
-        return self._report(host, "orca", words, host.orca(*words, stdin=stdin))
+        return self._report(host, "orca", words, host.terminal.orca(*words, stdin=stdin))
 
     def _report(self, host, program, words, done):
         ending = " | ".join(line.strip() for line in (done.out + done.err).strip().splitlines()[-3:])

@@ -111,6 +111,8 @@ class Faults:
 
     def new_address(self, host, _):
         host.network.change_address()
+        if host.workstation:
+            host.workstation.write_names()
 
     def late_gossip(self, host, _):
         for protocol in ("tcp", "udp"):

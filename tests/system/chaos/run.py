@@ -45,9 +45,16 @@ SHOWS_WITHIN_S = 30
 @contextlib.contextmanager
 def chaos_cluster(commit="", *, is_on_disk=False):
     """Yield three hosts, each with a disk of its own, that run `commit` or else the working tree."""
+    has_workstation = _has_package(commit, "orca/client/ssh.py")
     with powered_off_cluster(
-        [current_docker()] * 3, has_registry=True, has_disks=True, is_on_disk=is_on_disk
+        [current_docker()] * 3,
+        has_registry=True,
+        has_disks=True,
+        is_on_disk=is_on_disk,
+        has_workstation=has_workstation,
     ) as cluster:
+        if commit and has_workstation:
+            cluster.workstation.install(export_commit(commit))
         cluster.provision(cluster.hosts, export_commit(commit) if commit else None)
         for host in cluster.hosts:
             install_wall_clock(host)

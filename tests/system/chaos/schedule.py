@@ -37,7 +37,7 @@ SICKNESSES = (
     ("large_packets", "outgoing"),
     ("clock_step", "-365"),
 )
-"""The faults of a host that keeps running."""
+"""The faults of a host that keeps running. Each kind occurs once before any is repeated in another direction."""
 FAULT_KINDS = (*FAULTS, "snapshot", "restored_disk")
 """The last two occur only together."""
 ACTIONS = {
@@ -113,10 +113,22 @@ class Episode:
 
 
 def episodes(seed, *, has_replication=True, has_failover=True, has_restores=True, has_updates=True, only=""):
-    """Yield episodes without end. Of every four, one has a sick host and one a restore or a preview.
+    """Yield episodes without end. The first are a takeover, a lost Postgres primary, an update and a restore.
 
-    Every twelfth has an update. `only` aims all at one of `REPLICATED`, `PRESS`, `RESTORES` and `UPDATES` instead.
+    After those, of every four, one has a sick host and one a restore or a preview. Every twelfth has an update.
+    `only` aims all at one of `REPLICATED`, `PRESS`, `RESTORES` and `UPDATES` instead.
     """
+    opening = {
+        _owner_is_lost: has_failover,
+        _primary_is_lost: has_replication,
+        _update_that_begins: has_updates,
+        _restore_that_begins: has_restores,
+    }
+    for pattern, is_possible in opening.items():
+        if is_possible and not only:
+            rng = random.Random(f"{seed}/{pattern.__name__}")
+            yield Episode(tuple(pattern(rng)), HOLDS_S[0])
+
     others = _other_episodes(seed, has_replication=has_replication, has_failover=has_failover, only=only)
     for number in itertools.count():
         if only == UPDATES or (has_updates and not only and number % 12 == 10):
@@ -138,8 +150,8 @@ def episodes(seed, *, has_replication=True, has_failover=True, has_restores=True
 def _other_episodes(seed, *, has_replication, has_failover, only):
     """Yield episodes without end. Every third from the fifth on is a recovery, so that 20 episodes have each one.
 
-    The episode after a recovery is about the replicated database. The first of those cuts its primary's power. Every
-    sixth from the tenth on is about the project that fails over.
+    The episode after a recovery is about the replicated database. Every sixth from the tenth on is about the
+    project that fails over.
     """
     for number in itertools.count():
         rng = random.Random(f"{seed}/{number}")
@@ -147,10 +159,7 @@ def _other_episodes(seed, *, has_replication, has_failover, only):
             patterns, weights = zip(*_PRESS_PATTERNS.items(), strict=True)
             yield Episode(tuple(rng.choices(patterns, weights)[0](rng)), rng.choice(HOLDS_S))
             continue
-        if has_replication and number == 5:
-            yield Episode((Step("power", REPLICATED, "off"), _WRITES), 0)
-            continue
-        if only == REPLICATED or (has_replication and number > 5 and number % 3 == 2):
+        if only == REPLICATED or (has_replication and number >= 5 and number % 3 == 2):
             patterns, weights = zip(*_REPLICATED_PATTERNS.items(), strict=True)
             yield Episode(tuple(rng.choices(patterns, weights)[0](rng)), rng.choice(HOLDS_S))
             continue
@@ -289,9 +298,13 @@ def _primary_fails_twice(rng):
     return [*_member_fails(rng, (0,)), Step("rejoins", REPLICATED), _fault(rng, REPLICATED, hosts=(0,))]
 
 
+def _primary_is_lost(rng):
+    """The fault lasts until the other hosts write, so a standby must take over."""
+    return [rng.choice((Step("power", REPLICATED, "off"), Step("partition", REPLICATED, "both ways"))), _WRITES]
+
+
 def _successor_fails_too(rng):
-    first = rng.choice((Step("power", REPLICATED, "off"), Step("partition", REPLICATED, "both ways")))
-    return [first, _WRITES, _fault(rng, REPLICATED, hosts=(0,))]
+    return [*_primary_is_lost(rng), _fault(rng, REPLICATED, hosts=(0,))]
 
 
 def _primary_fails_after_standby(rng):
@@ -326,9 +339,13 @@ def _copy_is_restored(rng):
     return [Step("snapshot", PRESS, host=host), *between, Step("restored_disk", PRESS, host=host), _UPLOADS]
 
 
+def _owner_is_lost(rng):
+    """The fault lasts until the other hosts accept uploads, so a standby must take over."""
+    return [rng.choice((Step("power", PRESS, "off"), Step("partition", PRESS, "both ways"))), _UPLOADS]
+
+
 def _next_owner_fails_too(rng):
-    first = rng.choice((Step("power", PRESS, "off"), Step("partition", PRESS, "both ways")))
-    return [first, _UPLOADS, _fault(rng, PRESS, hosts=(0,))]
+    return [*_owner_is_lost(rng), _fault(rng, PRESS, hosts=(0,))]
 
 
 def _press_action_and_fault(rng):
@@ -393,6 +410,15 @@ def _fault_during_update(rng):
 
 def _update_during_fault(rng):
     return [_fault(rng, PRESS), _update(rng)]
+
+
+def _update_that_begins(rng):
+    """A fault that comes first could have the update refused."""
+    return rng.choice((_update_without_faults, _fault_during_update))(rng)
+
+
+def _restore_that_begins(rng):
+    return rng.choice((_mistakes_and_restore, _fault_during_undo, _deleted_project_is_restored))(rng)
 
 
 _UPDATE_PATTERNS = {_update_without_faults: 2, _fault_during_update: 7, _update_during_fault: 1}

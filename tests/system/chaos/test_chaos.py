@@ -11,7 +11,8 @@ import pytest
 from tests.system.chaos.run import Run, chaos_cluster
 
 pytestmark = [pytest.mark.steps, pytest.mark.alone]  # beside another cluster, WordPress is rightly called slow
-EPISODES = int(os.environ.get("ORCA_CHAOS_EPISODES", "7"))
+EPISODES = int(os.environ.get("ORCA_CHAOS_EPISODES", "5"))
+"""The four that every seed begins with, and one of any other kind."""
 
 
 @pytest.fixture(scope="module")

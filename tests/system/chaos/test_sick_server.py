@@ -2,11 +2,12 @@
 
 import pytest
 
+from tests.support.lengths import first_only
 from tests.system.chaos.run import Run, chaos_cluster
 from tests.system.chaos.schedule import SICKNESSES, Episode, Step
 from tests.system.chaos.workload import PRESS
 
-pytestmark = [pytest.mark.steps, pytest.mark.alone]
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # beside another cluster, WordPress is rightly called slow
 
 
 @pytest.fixture(scope="module")
@@ -19,7 +20,7 @@ def test_workload_starts_and_responds_on_every_host(run):
     run.start()
 
 
-@pytest.mark.parametrize(("kind", "variant"), SICKNESSES)
+@pytest.mark.parametrize(("kind", "variant"), first_only(SICKNESSES, len(dict(SICKNESSES))))
 def test_writes_resume_without_a_command_and_none_is_lost(run, kind, variant):
     run.move_primary_to_owner()
     run.play_episode(Episode((Step(kind, PRESS, variant), Step("resumes", PRESS)), hold_s=0))

@@ -30,7 +30,7 @@ class Uploads:
         self.lineage = Lineage(history)
         self.acknowledged = []
         self._cluster = cluster
-        self.site = Blog(cluster, cluster.hosts[0], PRESS)
+        self.site = Blog(cluster, name=PRESS)
         self.site.visitors = Traffic(self.site, self._write, per_s=0.5)
         self._is_started = False
 
@@ -49,10 +49,10 @@ class Uploads:
                 host.docker("pull", image)
 
     def check_out(self, host, release=None):
-        """Write the files of `release`, by default the present one, on `host`. Return the Compose path."""
+        """Write the files of `release`, by default the present one, on `host.terminal`. Return the Compose path."""
         release, directory = release or self.release, f"checkout/{PRESS}"
-        shutil.rmtree(host.path(directory), ignore_errors=True)
-        files = Blog(self._cluster, host, directory)
+        shutil.rmtree(host.terminal.path(directory), ignore_errors=True)
+        files = Blog(self._cluster, host.terminal, directory)
         set_failover(files)
         files.prepare(release.build)
         files.edit(".env", "DOMAIN=.*", f"DOMAIN={self.site.domain}")

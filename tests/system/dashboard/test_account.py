@@ -16,7 +16,7 @@ from tests.support.hosts.network import entered
 from tests.support.llama_model import INSTALLED_MODEL
 from tests.system.dashboard.page import Page
 
-pytestmark = [pytest.mark.alone, pytest.mark.browser, pytest.mark.model]
+pytestmark = [pytest.mark.nightly, pytest.mark.alone, pytest.mark.browser, pytest.mark.model]
 
 ERROR = "unable to open database file"
 CHANGED_FILE = "isso.cfg"
@@ -47,7 +47,7 @@ def cluster(model):
 @pytest.fixture(scope="module")
 def alert(cluster):
     (host,) = cluster.hosts
-    site = Comments(cluster, host)
+    site = Comments(cluster)
     site.install()
     site.prepare(2, is_broken=True)
     assert site.shell("orca deploy").code == 1

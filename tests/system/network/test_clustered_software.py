@@ -13,9 +13,7 @@ def etcdctl(replica, *arguments):
 
 def test_documented_etcd_example_forms_across_three_hosts(cluster):
     manual = (ROOT / "orca/docs/dns.md").read_text()
-    host = cluster.hosts[0]
-    host.path("service.toml").write_text(manual.split("```toml\n")[1].split("```")[0])
-    host.orca("deploy", "service.toml").good()
+    cluster.hosts[0].deploy(manual.split("```toml\n")[1].split("```")[0])
     members = cluster.ready_replicas("default/etcd")
     assert len({one.host.name for one in members}) == 3
     wait_for(lambda: etcdctl(members[0], "endpoint", "health", "--cluster").code == 0, "every member is healthy")
@@ -37,11 +35,10 @@ def test_nginx_with_its_own_resolver_follows_a_redeploy_on_another_host(cluster)
     def deploy_nginx(name, node, location):
         config = f"events {{}} http {{ server {{ listen 80; location / {{ {location} }} }} }}"
         command = ["sh", "-c", f"echo '{config}' > /tmp/nginx.conf; exec nginx -c /tmp/nginx.conf -g 'daemon off;'"]
-        host.path("service.toml").write_text(
+        host.deploy(
             f'[[service]]\nname = "{name}"\nimage = "nginx:stable"\nport = 80\ndomain = "{name}.localhost"\n'
             f'command = {json.dumps(command)}\nplacement = {{ node = "{node}" }}\n'
         )
-        host.orca("deploy", "service.toml").good()
         return cluster.ready_replicas(f"default/{name}")[0]
 
     deploy_nginx("app", "n2", "return 200 one;")

@@ -42,12 +42,12 @@ def ask(cluster, action, **query):
 
 def test_component_reads_a_secret_and_calls_a_container_on_another_host(cluster):
     first, second, _ = cluster.live
-    shutil.copy(python_app(), first.path("app.wasm"))
+    shutil.copy(python_app(), cluster.workstation.path("app.wasm"))
     shutil.copytree(machine_code(), first.data / "wasm/aot", dirs_exist_ok=True)
-    first.path("service.toml").write_text(SERVICES)
-    first.path("secrets.env").write_text(f"token={SECRET}\n")
-    first.orca("secrets", "import", "secrets.env").good()
-    first.orca("deploy", "service.toml").good()
+    cluster.workstation.path("service.toml").write_text(SERVICES)
+    cluster.workstation.path("secrets.env").write_text(f"token={SECRET}\n")
+    cluster.orca("secrets", "import", "secrets.env")
+    cluster.orca("deploy", "service.toml")
     assert [replica.host for replica in cluster.ready_replicas("default/backend")] == [second]
 
     reply = ask(cluster, "fetch", url="http://backend/whoami", token_file="/run/secrets/token")

@@ -36,7 +36,7 @@ def cluster(size):
 
 @pytest.fixture
 def site(cluster):
-    site = Comments(cluster, cluster.hosts[0])
+    site = Comments(cluster)
     site.timeout_s = DOWNTIME_S
     protection = "failover" if len(cluster.hosts) > 1 else "history"
     set_failover(site, f"x-orca: {{ {protection}: true, updates: notify }}")

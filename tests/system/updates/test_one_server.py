@@ -38,7 +38,7 @@ def cluster():
 
 @pytest.fixture(scope="module")
 def site(cluster):
-    site = Comments(cluster, cluster.hosts[0])
+    site = Comments(cluster)
     site.port = 8081
     site.timeout_s = DOWNTIME_S
     site.edit("compose.yaml", r"x-orca:\n.*", 'ports: ["8081:8080"]')

@@ -1,4 +1,7 @@
-"""The leader, and then the owner of Isso's data, loses its power in each phase of an update."""
+"""The owner of Isso's data, or the leader, loses its power in those phases of an update that change real files.
+
+The simulator plays every phase with each victim.
+"""
 
 import itertools
 
@@ -6,10 +9,11 @@ import pytest
 
 from orca.model.updates.progress import UpdatePhase
 from tests.support.apps.failover import set_failover, wait_for_protection
-from tests.support.apps.images import push_app_image
+from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.sites import Comments
 from tests.support.apps.updates import (
-    FAILS_IN_PRODUCTION,
+    ERASE_COMMENTS,
+    IN_PRODUCTION,
     begin_update,
     build_of,
     latest_update,
@@ -25,18 +29,25 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.steps
 PHASES = [phase.value for phase in UpdatePhase if not phase.has_ended]
 BUILDS = itertools.count(1)
+STOPS_SLOWLY = f"""if {IN_PRODUCTION}; then "$@" & trap 'sleep 4; kill $!; wait; exit' TERM; wait $!; exit; fi"""
+"""The phases that stop Isso would otherwise be too short to hit."""
 
 
 @pytest.fixture(scope="module")
 def cluster():
     with running_cluster([current_docker()] * 3, has_registry=True, has_disks=True) as running:
-        push_app_image(running.registry, "isso:0.14")
+        push_isso(running, 0, STOPS_SLOWLY)
         yield running
 
 
 @pytest.fixture(scope="module")
-def site(cluster):
-    site = Comments(cluster, cluster.hosts[0])
+def neighbour(cluster):
+    return Neighbour(cluster).deploy()
+
+
+@pytest.fixture(scope="module")
+def site(cluster, neighbour):
+    site = Comments(cluster)
     set_failover(site, "x-orca: { failover: true, updates: notify }")
     site.install()
     with site.visitors:
@@ -56,25 +67,33 @@ def choose_victim(site, role):
     return cluster.leader()
 
 
-@pytest.mark.parametrize("role", ["leader", "owner"])
-@pytest.mark.parametrize("phase", PHASES)
-def test_project_ends_open_and_wholly_old_or_new(cluster, site, phase, role):
+@pytest.mark.parametrize(
+    ("role", "phase"), [("owner", "keeping"), ("owner", "applying"), ("owner", "undoing"), ("leader", "applying")]
+)
+def test_project_ends_open_and_wholly_old_or_new(cluster, site, neighbour, phase, role):
     victim = choose_victim(site, role)
     observer = cluster.others(victim)[0]
     old_build = build_of(site, "isso")
     build = str(next(BUILDS))
-    is_bad = phase in {"undoing", "returning"}
-    push_isso(cluster, build, f"touch /db/migrated-by-{build}\n{FAILS_IN_PRODUCTION if is_bad else ''}")
+    is_bad = phase == "undoing"
+    damage = f"if {IN_PRODUCTION}; then {ERASE_COMMENTS}; fi" if is_bad else ""
+    push_isso(cluster, build, f"touch /db/migrated-by-{build}\n{damage}\n{STOPS_SLOWLY}")
 
     begin_update(site, "orca updates check comments; orca updates apply comments --detach")
     earlier_phases = {None, *PHASES[: PHASES.index(phase)]}
     until(lambda: latest_update(site, observer).get("phase") not in earlier_phases, f"it has reached {phase}", WAIT_S)
+    # The others need seconds to go on without the victim, so the phase that they have now is the one that it left.
+    victim.network.unplug()
+    phase_at_cut = latest_update(site, observer)["phase"]
+    is_victim_leader = victim.ask("/v1/node")["is_leader"]
     victim.cut_power()
-    print(f"the {role} was cut off in {latest_update(site, observer)['phase']}")  # noqa: T201 - shown by `pytest -rP`
+    assert phase_at_cut == phase
+    assert is_victim_leader or role == "owner"
 
     # The others open the gate without the victim. They do not shut it while a server is missing.
     wait_for(lambda: latest_update(site).get("phase") not in {*PHASES} - {"preparing"}, "the others have gone on")
     site.visitors.wait_for_writes()
+    neighbour.check()
     cluster.power_on(victim)
     update = wait_for_end(site)
 

@@ -65,7 +65,7 @@ def cluster():
 
 @pytest.fixture(scope="module")
 def sites(cluster):
-    sites = [kind(cluster, host) for kind, host in zip((Docs, Blog, Comments), cluster.hosts, strict=True)]
+    sites = [Docs(cluster), Blog(cluster), Comments(cluster)]
     return {site.name: site for site in sites}
 
 

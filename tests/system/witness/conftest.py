@@ -17,9 +17,3 @@ def layout():
 @pytest.fixture(scope="module")
 def cluster(layout):
     return layout.cluster
-
-
-@pytest.fixture(scope="module")
-def outages_s():
-    """The longest outage of each power cut. The last step checks them, so that a slow machine hides no other result."""
-    return []

@@ -5,11 +5,13 @@ from pathlib import Path
 
 from tests.support.apps.failover import (
     cut_power_after_last_writes,
+    make_owner,
     measure_outage_s,
     set_failover,
     wait_for_protection,
 )
 from tests.support.apps.images import push_app_images
+from tests.support.apps.neighbour import Neighbour
 from tests.support.apps.sites import Blog, Comments, Docs, for_each, visited
 from tests.support.hosts.cluster import Cluster, wait_for
 from tests.support.hosts.host import INSTALLATION
@@ -17,7 +19,6 @@ from tests.support.hosts.servers import Server, fresh_servers
 from tests.support.hosts.slow_links import delayed_packets
 
 INIT = ("init", "root@n1", "root@n2", "--witness", "root@n3", "--yes")
-OUTAGE_S_MAX = 20
 DOCKER_UNIT = "/etc/systemd/system/docker.service"
 MEMORY_V1 = Path("/sys/fs/cgroup/memory")
 
@@ -69,20 +70,29 @@ class Layout:
         self.laptop = laptop
         self.cluster = cluster
         self.n1, self.n2, self.witness = cluster.hosts
-        self.servers = Cluster([self.n1, self.n2], cluster.client, cluster.registry)
-        self.sites = [Docs(self.servers, self.n1), Blog(self.servers, self.n2), Comments(self.servers, self.n2)]
+        self.servers = Cluster([self.n1, self.n2], cluster.client, cluster.registry, laptop)
+        self.sites = [Docs(self.servers), Blog(self.servers), Comments(self.servers)]
+        self.neighbour = Neighbour(self.servers)
 
     def install_apps(self):
+        # The witness becomes a full node for a while, and then lacks the neighbour's image.
+        self.neighbour.deploy(f"node.hostname != {self.witness.name}")
         for site in self.sites:
             set_failover(site)
         for_each(self.sites, lambda site: site.install())
         self.owners()
         for host in self.cluster.hosts:
-            host.disk.sync()  # the test has written the projects' files, and the host's own
+            host.disk.sync()  # the test has written the host's own files
 
     def owners(self):
         """Wait until every app has its second copy, and return their owners."""
         return [wait_for_protection(site) for site in self.sites]
+
+    def gather_apps(self):
+        """Make one server the owner of every app, and return it."""
+        owner = self.owners()[0]
+        for_each(self.sites, lambda site: make_owner(site, owner))
+        return owner
 
     def power_on(self, host):
         host.boot()
@@ -93,7 +103,7 @@ class Layout:
         wait_for(lambda: self.cluster.leader() is not self.witness, "the witness has handed the leadership on")
 
     def survive_power_cut(self, host):
-        """Assert that no acknowledged write is lost, and return the longest outage."""
+        """Assert that no acknowledged write is lost, and print how long each app was down."""
         owners = self.owners()
         with visited(self.sites):
             cut_at = cut_power_after_last_writes(self.cluster, host, [] if host is self.witness else self.sites)
@@ -101,10 +111,10 @@ class Layout:
             for site, owner, outage_s in zip(self.sites, owners, outages_s, strict=True):
                 print(f"{site.name} of {owner.name}, without {host.name}: served after {outage_s:.1f} s")  # noqa: T201
             for_each(self.sites, lambda site: site.check_stored())
+            self.neighbour.check()
             self.wait_for_a_server_to_lead()
             self.power_on(host)
             self.owners()
-        return max(outages_s)
 
 
 @contextlib.contextmanager

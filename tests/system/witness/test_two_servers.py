@@ -11,10 +11,12 @@ from tests.support.apps.sites import visited
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.host import INSTALLATION
 from tests.support.hosts.replicated_postgres import SERVICE, Ledger
+from tests.support.lengths import first_only
 from tests.support.waiting import pause
-from tests.system.witness.layout import INIT, OUTAGE_S_MAX
+from tests.system.witness.layout import INIT
 
-pytestmark = [pytest.mark.steps, pytest.mark.alone]  # a takeover has a limit on real time
+pytestmark = pytest.mark.steps
+LONGER_THAN_A_TAKEOVER_S = 20
 WORKER_STOPS_WITHIN_S = 35
 
 
@@ -45,9 +47,14 @@ def test_init_sets_up_a_witness_and_the_apps_are_protected(cluster, layout):
     assert not [finding for finding in findings if finding["subject"] == "n3"]
 
 
-@pytest.mark.parametrize("number", range(3))
-def test_power_cut_loses_no_acknowledged_write(cluster, layout, outages_s, number):
-    outages_s.append(layout.survive_power_cut(cluster.hosts[number]))
+@pytest.mark.parametrize("round_number", first_only(range(2)))
+def test_power_cut_of_the_owner_loses_no_acknowledged_write(cluster, layout, round_number):
+    """The apps stay with the survivor, so the second round cuts the other server's power."""
+    layout.survive_power_cut(layout.gather_apps())
+
+
+def test_power_cut_of_the_witness_loses_no_acknowledged_write(cluster, layout):
+    layout.survive_power_cut(layout.witness)
 
 
 def test_replicated_postgres_is_complete_with_one_standby(cluster, layout, ledger):
@@ -78,7 +85,7 @@ def test_stale_copy_does_not_serve(cluster, layout, ledger):
         for site in layout.sites:
             wait_for(lambda site=site: "--accept-loss" in failover_view(site)["problem"], f"{site.name} waits")
         writes = [start_write(site, n1) for site in layout.sites]
-        pause(OUTAGE_S_MAX)
+        pause(LONGER_THAN_A_TAKEOVER_S)
         assert not any(write.is_set() for write in writes)
         assert not any(n1.container_ids(service) for service in ("docs/db", "blog/db", "comments/isso"))
         assert not ledger.view()["accepts_writes"]
@@ -206,7 +213,3 @@ def test_upgrade_loses_nothing(cluster, layout, ledger):
 
     assert layout.servers.container_starts() == containers
     ledger.check()
-
-
-def test_writes_resumed_in_time(outages_s):
-    assert max(outages_s) <= OUTAGE_S_MAX

@@ -15,8 +15,10 @@ from tests.system.chaos.schedule import (
     GOING_BACK,
     REPLICATED_ACTIONS,
     UPDATING,
+    Step,
     episodes,
 )
+from tests.system.chaos.test_chaos import EPISODES
 from tests.system.chaos.traffic import Outcome
 from tests.system.chaos.workload import Release, Workload
 
@@ -38,6 +40,20 @@ def test_steps_follow_from_the_seed_and_include_every_action_and_fault():
     }
     aimed = {step.kind for one in first for step in one.steps if step.subject == "ledger"}
     assert aimed >= {*REPLICATED_ACTIONS, *FAULTS, "prune_member"}
+
+
+@pytest.mark.parametrize("seed", range(0, 300, 30))
+def test_every_run_loses_an_owner_and_a_primary_and_plays_an_update_and_a_restore(seed):
+    played = [episode.steps for episode in itertools.islice(episodes(seed), EPISODES)]
+
+    def survives_loss(subject, expectation):
+        losses = (Step("power", subject, "off"), Step("partition", subject, "both ways"))
+        return any((loss, Step(expectation, subject)) in played for loss in losses)
+
+    assert survives_loss("press", "accepts_uploads")
+    assert survives_loss("ledger", "accepts_writes")
+    assert any(steps[0].kind == "update" for steps in played)
+    assert any(step.kind == "go_back" for steps in played for step in steps)
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,7 @@ def measure_fault(site, name, rounds):
 def main():
     arguments, results = parse_arguments(), []
     parts = arguments.only or PARTS
-    with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True) as cluster:
+    with running_cluster([current_docker()] * 3, has_registry=True, is_on_disk=True, has_workstation=False) as cluster:
         if faults := [name for name in FAULTS if name in parts]:
             with contextlib.closing(Site(cluster)) as site:
                 results += [measure_fault(site, name, arguments.rounds) for name in faults]
