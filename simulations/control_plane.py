@@ -6,7 +6,7 @@ from msgspec.structs import asdict
 
 from consensus.scheduler.planner import Planner
 from consensus.state.apply import apply
-from consensus.state.cluster import ClusterState, NodeRecord
+from consensus.state.cluster import ClusterState, NodeRecord, Outcome
 from consensus.state.commands import AdmitNode, Command
 from consensus.state.commands.base import SCHEMA
 from node.core.observed_state import ObservedTable
@@ -18,7 +18,7 @@ from simulations.world import World
 
 
 class ControlPlane:
-    """A cluster of `size` nodes. `log` has the state after each entry."""
+    """A cluster of `size` nodes. `log` has the state after each entry, and `outcomes` its result by position."""
 
     def __init__(self, world: World, size: int) -> None:
         self.world = world
@@ -27,6 +27,7 @@ class ControlPlane:
         records = {one: NodeRecord(id=one, name=one, admitted_at_ms=WallMs(0), schema=SCHEMA) for one in nodes}
         self.state = ClusterState(schema=SCHEMA, nodes=records)
         self.log: list[ClusterState] = [_copy_of(self.state)]
+        self.outcomes: dict[int, Outcome] = {}
         self.observed = ObservedTable(self.wall)
         self.leads_since_ms = WallMs(0)
         self._planner = Planner()
@@ -45,6 +46,7 @@ class ControlPlane:
         """Apply a command, and return why it was rejected, if it was."""
         outcome = apply(self.state, LogIndex(len(self.log)), command)
         self.state.check_invariants()
+        self.outcomes[len(self.log)] = outcome
         self.log.append(_copy_of(self.state))
         self.world.note(f"commit {type(command).__name__} {outcome.message}", show=lambda: repr(command))
         return outcome.message
@@ -53,6 +55,12 @@ class ControlPlane:
         """Make a node that has no work yet a witness."""
         rejection = self.commit(AdmitNode(node=node, name=node, at_ms=self.wall(), is_witness=True))
         assert not rejection, rejection
+
+    def replace_leader(self) -> None:
+        """Forget what the scheduler had in memory, as a newly elected leader does not have it."""
+        self.leads_since_ms = self.wall()
+        self._planner = Planner()
+        self._planned = (0, 0)
 
     def plan(self) -> None:
         """Commit the scheduler's next plan, if its inputs have changed or it asked to be woken."""

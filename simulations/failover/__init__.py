@@ -7,4 +7,7 @@ reports in order, but late, and misses some.
 
 The project has a database with one volume, and a stateless frontend that keeps its connection to it. `clients` write to
 both through the ingress of any host, `nemesis` causes the faults, and `ledger` checks the promises about data.
+
+A host also runs the project's previews, and its ingress follows the gate of an update. The drivers of updates and
+restores need trio, so the unit tests add those.
 """

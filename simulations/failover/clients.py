@@ -3,6 +3,7 @@
 from collections.abc import Generator, Mapping
 from typing import Final
 
+from consensus.state.update_queries import is_shut
 from node.app_data.replication import lease
 from node.ingress.route_builder import hold_of
 from orca.model.allocation import DesiredStatus
@@ -37,6 +38,11 @@ class Clients:
         self.is_quiet = False
         self.reader: Host | None = None
 
+    @property
+    def is_drained(self) -> bool:
+        """Whether no request is in flight."""
+        return not self._requests
+
     def tick(self) -> None:
         """Begin a request, perhaps, and let each take a step."""
         if not self.is_quiet and self._rng.happens(self._rate):
@@ -62,6 +68,8 @@ class Clients:
                 self._ledger.on_outdated_read(hold.epoch)
 
     def _request(self, ingress: Machine, service: ServiceId) -> Steps:
+        if is_shut(ingress.state, PROJECT):
+            return  # a client that waits at the gate is like one that comes later
         record = ingress.state.services.get(service)
         if record is None or not ingress.has_daemon or (target := self._find(ingress, service)) is None:
             return
@@ -71,7 +79,7 @@ class Clients:
         database = target if service == DATABASE else self._connect(target)
         if database is None or not (write := self._write(database)):
             return
-        is_pooled = database.volume is not database.machine.plain
+        is_pooled = database.volume is not database.machine.places[PROJECT].plain
         while self._rng.happens(0.3):
             yield
         if hold is None or not is_pooled:  # a stale hold promises nothing once the volume has left the pool

@@ -8,7 +8,7 @@ from consensus.state.commands import Command, PutServices, SpecEntry
 from consensus.state.failover_records import FailoverGroup
 from orca.model.failover import FailoverSpec
 from orca.model.ids import NodeId, ServiceName
-from orca.model.spec import ContainerImage, MountSpec, ServiceSpec
+from orca.model.spec import ContainerImage, MountSpec, RouteSpec, ServiceSpec
 from simulations.control_plane import ControlPlane
 from simulations.failover.clients import Clients
 from simulations.failover.host import Host
@@ -61,10 +61,16 @@ class Cluster(ControlPlane):
 
     def deploy(self, settings: FailoverSpec | None) -> bool:
         """Deploy the project with this setting; return whether that was accepted."""
-        common: dict[str, Any] = {"project": PROJECT, "source": ContainerImage(image="shop:1"), "failover": settings}
+        return self.order(PutServices, entries=self.release(settings))
+
+    def release(self, settings: FailoverSpec | None, version: str = "1") -> tuple[SpecEntry, ...]:
+        """Return the project's services, whose image has the tag `version`."""
+        image = ContainerImage(image=f"shop:{version}")
+        common: dict[str, Any] = {"project": PROJECT, "source": image, "failover": settings}
         database = ServiceSpec(name=ServiceName("db"), mounts=(MountSpec(target="/data", source="data"),), **common)
-        frontend = ServiceSpec(name=ServiceName("web"), replicas=self.frontends, **common)
-        return self.order(PutServices, entries=tuple(SpecEntry(spec=one, template="1") for one in (database, frontend)))
+        route = RouteSpec(domain="shop.test", port=80)
+        frontend = ServiceSpec(name=ServiceName("web"), replicas=self.frontends, routes=(route,), **common)
+        return tuple(SpecEntry(spec=spec, template=version) for spec in (database, frontend))
 
     def tick(self) -> None:
         """Take a step on every host and on the leader, and schedule the next."""

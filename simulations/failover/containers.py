@@ -8,10 +8,11 @@ from typing import Final
 from consensus.state.commands import ConfirmVolume
 from node.core.permit import NO_PERMIT, Permit
 from orca.model.allocation import Allocation, AllocationStatus, DesiredStatus, Phase
-from orca.model.ids import AllocationId
+from orca.model.ids import AllocationId, ProjectName
+from orca.model.spec import ServiceSpec
 from orca.model.units import WallMs
 from simulations.failover.ledger import Ledger
-from simulations.failover.machine import DATABASE, VOLUME, Machine
+from simulations.failover.machine import PROJECT, Machine, volume_of
 from simulations.failover.pool import PRESENT, Volume
 
 STOP_S_MAX: Final = {True: 2.0, False: 10.0}
@@ -23,6 +24,7 @@ class Container:
     """A database has a `volume`. A frontend has a `connection` to a database instead."""
 
     machine: Machine
+    spec: ServiceSpec
     volume: Volume | None = None
     connection: "Container | None" = None
     stops_at: float | None = None
@@ -37,9 +39,9 @@ class Containers:
         self.running: dict[AllocationId, Container] = {}
         self.statuses: dict[AllocationId, AllocationStatus] = {}
 
-    def is_volume_in_use(self) -> bool:
-        """Return whether a database runs."""
-        return any(one.volume is not None for one in self.running.values())
+    def is_volume_in_use(self, project: ProjectName = PROJECT) -> bool:
+        """Return whether a database of `project` runs."""
+        return any(one.volume is not None and one.spec.project == project for one in self.running.values())
 
     def kill(self, allocation: AllocationId) -> None:
         """End a container at once."""
@@ -76,24 +78,28 @@ class Containers:
 
     def _start(self, one: Allocation) -> bool:
         machine, volume = self._machine, None
-        if one.service == DATABASE:
-            if self.is_volume_in_use() or (volume := self._open_volume()) is None:
+        spec = machine.state.spec_of(one)
+        if spec.mounts:
+            if self.is_volume_in_use(spec.project) or (volume := self._open_volume(spec.project)) is None:
                 return False
-            self._ledger.on_start(machine, volume)
+            if spec.project == PROJECT:
+                self._ledger.on_start(machine, volume)
         machine.plane.world.note(f"{machine.node} starts {one.service} {one.id}")
-        self.running[one.id] = Container(machine, volume)
+        self.running[one.id] = Container(machine, spec, volume)
         return True
 
-    def _open_volume(self) -> Volume | None:
+    def _open_volume(self, project: ProjectName) -> Volume | None:
         """Outside the pool, a volume's recorded identity keeps a replica from starting on an empty one."""
         machine = self._machine
-        if machine.bound is not None or machine.plain is not None:
-            return machine.bound or machine.plain
-        if any(VOLUME in group.volume_ids for group in machine.state.failover.values()):
+        place = machine.places[project]
+        volume = volume_of(project)
+        if place.bound is not None or place.plain is not None:
+            return place.bound or place.plain
+        if any(volume in group.volume_ids for group in machine.state.failover.values()):
             return Volume()
-        record = machine.state.volumes.get(VOLUME)
+        record = machine.state.volumes.get(volume)
         if machine.is_current and (record is None or not record.fingerprint(machine.node)):
-            machine.plain = Volume(PRESENT, PRESENT)
+            place.plain = Volume(PRESENT, PRESENT)
             at_ms, name = machine.plane.wall(), machine.plane.fresh()
-            machine.plane.commit(ConfirmVolume(at_ms=at_ms, volume=VOLUME, node=machine.node, fingerprint=name))
-        return machine.plain
+            machine.plane.commit(ConfirmVolume(at_ms=at_ms, volume=volume, node=machine.node, fingerprint=name))
+        return place.plain

@@ -2,6 +2,7 @@
 
 import math
 from collections import deque
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,7 +19,7 @@ from orca.model.node import NodeFacts
 from simulations.control_plane import facts_of
 from simulations.failover.containers import Containers
 from simulations.failover.ledger import Ledger
-from simulations.failover.machine import DATABASE, PROJECT, Machine
+from simulations.failover.machine import DATABASE, Machine
 from simulations.failover.member import Member
 from simulations.failover.pool import MemberDirectory
 from simulations.failover.sender import Peers
@@ -71,11 +72,13 @@ class Host:
         machine = self.machine
         for allocation in list(self.containers.running):
             self.containers.kill(allocation)
-        if machine.plain is not None:
-            machine.plain.lose_power()
+        for place in machine.places.values():
+            place.bound = None
+            if place.plain is not None:
+                place.plain.lose_power()
         for directory in machine.directories.values():
             directory.lose_power()
-        machine.mount, machine.bound = machine.plane.fresh(), None
+        machine.mount = machine.plane.fresh()
         self.restart_daemon()
 
     def tick(self) -> None:
@@ -125,14 +128,15 @@ class Host:
 
     def _run_members(self) -> None:
         machine = self.machine
-        group = machine.state.failover.get(PROJECT) if machine.is_current else None
-        if group is not None and machine.node in group.members and group.id not in machine.directories:
-            machine.directories[group.id] = MemberDirectory(MemberRecord(node=machine.node, group=group))
+        if machine.is_current:
+            for group in machine.state.failover.values():
+                if machine.node in group.members and group.id not in machine.directories:
+                    machine.directories[group.id] = MemberDirectory(MemberRecord(node=machine.node, group=group))
+
         for name, directory in list(machine.directories.items()):
             if name not in self.members:
-                self.members[name] = Member(
-                    machine, directory, self._peers, self._ledger, self.containers.is_volume_in_use
-                )
+                is_in_use = partial(self.containers.is_volume_in_use, directory.record.group.project)
+                self.members[name] = Member(machine, directory, self._peers, self._ledger, is_in_use)
             elif self.members[name].tick():
                 del self.members[name], machine.directories[name]
 
@@ -141,17 +145,19 @@ class Host:
         gate.mounted, gate.isolated = {}, set()
         for member in self.members.values():
             if member.ownership is not None and member.ownership.mounted is not None:
-                gate.mounted[PROJECT] = member.ownership.mounted
+                gate.mounted[member.project] = member.ownership.mounted
             silence_s = math.inf if member.sender is None else member.sender.shipping.silence_s(now)
             group = member.directory.record.group
             if member.ownership is not None and must_stop_writers(group, silence_s, now - self._quorum_at):
-                gate.isolated.add(PROJECT)
+                gate.isolated.add(member.project)
 
     def _publish(self, *, is_hung: bool) -> None:
-        group, reports = self.machine.state.failover.get(PROJECT), {}
+        reports = {}
         for name, member in self.members.items():
+            group = self.machine.state.failover.get(member.project)
             if group is None or group.id == name:
-                reports[PROJECT] = CopyReport(group=name, fault=CopyFault.UNAVAILABLE) if is_hung else member.report()
+                report = CopyReport(group=name, fault=CopyFault.UNAVAILABLE) if is_hung else member.report()
+                reports[member.project] = report
         facts = replace(
             self._facts,
             pool=PoolReport(room_bytes=2**34, copies=reports),

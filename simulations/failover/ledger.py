@@ -5,6 +5,7 @@ from typing import Final
 
 from consensus.state.cluster import ClusterState
 from consensus.state.failover_records import FailoverGroup
+from consensus.state.update_queries import is_shut
 from consensus.state.witnesses import witnesses
 from orca.model.failover import SnapshotId
 from orca.model.ids import NodeId
@@ -27,6 +28,8 @@ class Ledger:
         self._machines, self._fail = machines, fail
         self.acknowledged: Writes = 0
         self.weakened: Writes = 0
+        self.replaced: Writes = 0
+        """The writes that a restore is asked to take out of the data. Whoever asks checks that an undo has them."""
         self.is_rebuilding = False
         """Whether a guarantor may lack writes because its copy was destroyed, although none may be lost."""
         self.whole_copies: list[NodeId] = []
@@ -37,8 +40,13 @@ class Ledger:
         """Add a new write to a volume, and return it."""
         if volume.is_retired:
             self._fail("handover", f"a replica on {machine.node} writes to data that has been handed over")
+        write = self.next_write()
+        volume.writes |= write
+        return write
+
+    def next_write(self) -> Writes:
+        """Return a write that no volume has yet. It is greater than all earlier ones together."""
         self._last <<= 1
-        volume.writes |= self._last
         return self._last
 
     def on_confirmed(self, write: Writes, owner: NodeId, group: FailoverGroup) -> None:
@@ -48,7 +56,7 @@ class Ledger:
         is_stored = any(write & self._stored(node, group) for node in keepers)
         if not group.volumes:
             # Failover was turned off while the response waited, and a standby may have deleted its copy as ordered.
-            plain = self._machines[owner].plain
+            plain = self._machines[owner].places[PROJECT].plain
             is_stored |= plain is not None and bool(write & plain.synced)
         if not (is_stored or write & self.weakened or self.is_rebuilding):
             self._fail("durability", f"{owner} has confirmed a write that is not on the disk of {', '.join(keepers)}")
@@ -76,7 +84,8 @@ class Ledger:
         """Check an entry that makes another copy of the volume the current one."""
         if before is None or after is None:
             return
-        source, directory = self._machines[before.owner], self._directory(before.owner, before)
+        source = self._machines[before.owner].places[PROJECT]
+        directory = self._directory(before.owner, before)
         live = None if directory is None else directory.live
         if before.epoch != after.epoch:
             base = after.ancestors[-1]
@@ -95,13 +104,16 @@ class Ledger:
         for node in witnesses(state):
             if self._machines[node].directories or state.allocation_table.of_node(node):
                 self._fail("witness", f"the witness {node} has a replica or a copy")
+
+        # Behind the gate, a release may damage the data. All of it must be back in the entry that opens the gate.
+        promised = 0 if is_shut(state, PROJECT) else self.acknowledged & ~self.replaced
         if (served := self._current_data(state, group)) is not None:
-            self._require(self.acknowledged, served.writes, "the data that is served")
+            self._require(promised, served.writes, "the data that is served")
         if group is not None and group.volumes and group.is_protected and not self.is_rebuilding:
             held = 0
             for node in group.guarantors:
                 held |= self._stored(node, group)
-            self._require(self.acknowledged & ~self.weakened, held, f"every guarantor of version {group.version}")
+            self._require(promised & ~self.weakened, held, f"every guarantor of version {group.version}")
         for machine in self._machines.values():
             for directory in machine.directories.values():
                 self._historic.update(directory.record.history.snapshots[:-1])
@@ -119,7 +131,7 @@ class Ledger:
     def _current_data(self, state: ClusterState, group: FailoverGroup | None) -> Volume | None:
         if group is None or not group.volumes:
             homes = state.volumes[VOLUME].homes if VOLUME in state.volumes else ()
-            return self._machines[homes[0].node].plain if homes else None
+            return self._machines[homes[0].node].places[PROJECT].plain if homes else None
         directory = self._directory(group.owner, group)
         is_served = directory is not None and directory.record.may_serve(self._machines[group.owner].mount)
         return (

@@ -1,5 +1,6 @@
 """What a host is without its daemon: its disks, its faults, and its links to the others."""
 
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
 
@@ -7,7 +8,7 @@ from consensus.state.cluster import ClusterState
 from orca.model.ids import NodeId, ProjectName, ServiceId, StateRevision
 from orca.model.units import WallMs
 from simulations.control_plane import ControlPlane
-from simulations.failover.pool import MemberDirectory, Volume
+from simulations.failover.pool import MemberDirectory, Place
 
 PROJECT: Final = ProjectName("shop")
 DATABASE: Final = ServiceId("shop/db")
@@ -18,8 +19,13 @@ MESH_FAULTS: Final = ("large_packets", "rejected_certificate")
 """Gossip goes on during these."""
 
 
+def volume_of(project: ProjectName) -> str:
+    """Return the ID of the only volume of the project, or of one of its previews."""
+    return f"{project}/data"
+
+
 class Machine:
-    """`plain` is the volume's usual place, and `bound` the live data that is mounted over it.
+    """`places` has the volume of the project, and those of its previews.
 
     `faults` has the names of those that last; `nemesis` lists them. `unreachable` are the nodes that get none of its
     messages. `felt` is called with a fault's name whenever it changes what happens.
@@ -32,8 +38,7 @@ class Machine:
         self.unreachable: list[NodeId] = []
         self.mount = plane.fresh()
         self.directories: dict[str, MemberDirectory] = {}
-        self.plain: Volume | None = None
-        self.bound: Volume | None = None
+        self.places = defaultdict[ProjectName, Place](Place)
         self.applied = 0
         self.served_at = StateRevision(0)
         """The revision at which it last began to hand its data over. It is stored outside the pool."""

@@ -9,7 +9,7 @@ from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from orca.model.failover import NO_SNAPSHOT, CopyReport, WriteHold
 from orca.model.ids import NodeId
 from simulations.failover.ledger import Ledger
-from simulations.failover.machine import PROJECT, Machine
+from simulations.failover.machine import Machine
 from simulations.failover.ownership import Ownership, Steps
 from simulations.failover.pool import MemberDirectory, Volume
 from simulations.failover.receiver import Receiver
@@ -29,6 +29,7 @@ class Member:
     ) -> None:
         self._machine, self.directory, self._peers, self._ledger = machine, directory, peers, ledger
         self._is_in_use = is_in_use
+        self.project = directory.record.group.project
         self.receiver = Receiver(machine, directory)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
@@ -65,7 +66,7 @@ class Member:
     def tick(self) -> bool:
         """Take one step; return whether it has left the group."""
         machine, directory = self._machine, self.directory
-        group = machine.state.failover.get(PROJECT)
+        group = machine.state.failover.get(self.project)
         if group is not None and group.id != directory.record.group.id:
             group = None
         if group is not None and group.version > directory.record.group.version:
@@ -107,8 +108,9 @@ class Member:
 
     def _drop_live(self) -> None:
         """Containers that still run go on writing to the data where it is set aside."""
-        if self._machine.bound is self.directory.live:
-            self._machine.bound = None
+        place = self._machine.places[self.project]
+        if place.bound is self.directory.live:
+            place.bound = None
         self.directory.live = None
 
     def _start_tasks(self) -> None:
@@ -116,5 +118,5 @@ class Member:
         if self.sender is None and record.may_send(machine.mount):
             self.sender = Sender(machine, self.directory, self._peers, self._ledger)
         if self.ownership is None and record.may_serve(machine.mount):
-            hold = WriteHold(project=PROJECT, group=record.group.id, epoch=record.group.epoch, timeout_s=0.0)
+            hold = WriteHold(project=self.project, group=record.group.id, epoch=record.group.epoch, timeout_s=0.0)
             self.ownership = Ownership(machine, self.directory, partial(self.confirm, hold), self._is_in_use)

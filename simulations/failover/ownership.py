@@ -6,10 +6,11 @@ from msgspec.structs import replace
 
 from consensus.state.commands import ConfirmVolume
 from consensus.state.failover_records import UNATTACHED, FailoverGroup, FailoverPhase, VolumeChange
+from node.app_data.pool.member_record import is_current_epoch
 from node.app_data.pool_members.start_gate import MountedVolumes
 from orca.model.failover import ChangeReport, CopyReport
 from orca.model.ids import NodeId
-from simulations.failover.machine import PROJECT, VOLUME, Machine
+from simulations.failover.machine import Machine, volume_of
 from simulations.failover.pool import PRESENT, MemberDirectory, Volume
 
 Steps = Iterator[None]
@@ -29,6 +30,7 @@ class Ownership:
         assert directory.live is not None, "an owner has live data"
         self._machine, self._directory, self._live = machine, directory, directory.live
         self._confirm, self._is_in_use = confirm, is_in_use
+        self._place = machine.places[directory.record.group.project]
         self.mounted: MountedVolumes | None = None
         self._change: ChangeReport | None = None
         self._stepped_down_in = 0
@@ -53,20 +55,21 @@ class Ownership:
         machine, change = self._machine, group.change
         is_leaving = change is not None and change.is_switching and change.is_removal
         if group.volumes and not is_leaving and self._live.writes & PRESENT:
-            machine.plain, machine.bound = None, self._live
-            record = machine.state.volumes.get(VOLUME)
+            self._place.plain, self._place.bound = None, self._live
+            volume = volume_of(group.project)
+            record = machine.state.volumes.get(volume)
             is_unattached = record is not None and record.fingerprint(machine.node) == UNATTACHED
-            if is_unattached and machine.has_quorum and _is_same_epoch(machine.state.failover.get(PROJECT), group):
+            if is_unattached and machine.has_quorum and is_current_epoch(machine.state, group):
                 at_ms, name = machine.plane.wall(), machine.plane.fresh()
-                machine.plane.commit(ConfirmVolume(at_ms=at_ms, volume=VOLUME, node=machine.node, fingerprint=name))
-        volumes = group.volume_ids if machine.bound is self._live else frozenset()
+                machine.plane.commit(ConfirmVolume(at_ms=at_ms, volume=volume, node=machine.node, fingerprint=name))
+        volumes = group.volume_ids if self._place.bound is self._live else frozenset()
         self.mounted = MountedVolumes(group.id, group.epoch, volumes)
 
     def _perform(self, group: FailoverGroup) -> Steps:
         while not self._machine.is_current:
             yield
-        current = self._machine.state.failover.get(PROJECT)
-        if current is None or not _is_same_epoch(current, group) or current.change != group.change:
+        state = self._machine.state
+        if not is_current_epoch(state, group) or state.failover[group.project].change != group.change:
             return
         self._machine.served_at = self._machine.state.revision
         stops_writers = bool(group.volumes) if group.change is None else group.change.is_switching
@@ -80,12 +83,12 @@ class Ownership:
             yield from self._perform_change(group.change)
 
     def _perform_change(self, change: VolumeChange) -> Steps:
-        machine, directory, live = self._machine, self._directory, self._live
+        directory, live = self._directory, self._live
         if change.is_switching and directory.record.switched_change != change.id:
             if change.is_removal:
-                machine.plain, machine.bound = Volume(live.writes, live.writes), None
+                self._place.plain, self._place.bound = Volume(live.writes, live.writes), None
             else:
-                live.writes = PRESENT if machine.plain is None else machine.plain.writes
+                live.writes = PRESENT if self._place.plain is None else self._place.plain.writes
                 live.is_retired = False
             yield
             live.sync()
@@ -93,7 +96,3 @@ class Ownership:
         if not change.is_removal:
             yield from self._confirm(None)
         self._change = ChangeReport(change=change.id, is_switched=change.is_switching)
-
-
-def _is_same_epoch(current: FailoverGroup | None, group: FailoverGroup) -> bool:
-    return current is not None and (current.id, current.epoch) == (group.id, group.epoch)

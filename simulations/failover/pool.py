@@ -30,6 +30,14 @@ class Volume:
         self.writes = self.synced
 
 
+@dataclass
+class Place:
+    """A project's volume on a host: `plain` is its usual directory, and `bound` the live data mounted over it."""
+
+    plain: Volume | None = None
+    bound: Volume | None = None
+
+
 def as_stream(changed: Writes) -> bytes:
     """Return the stream of an increment that adds or removes the writes in `changed`."""
     return changed.to_bytes(changed.bit_length() // 8 + 1, "little")

@@ -41,6 +41,9 @@ class Receiver:
         self.interrupt()
         self._current = offer
         self._offered_at = self._machine.plane.world.now
+        record = record_changes.with_offered_pins(record, offer)
+        if record is not directory.record:
+            directory.store(record)
 
         if self.journal.is_open(record, has_room=True):
             added = self.journal.continuation(record, offer)
