@@ -1,7 +1,7 @@
 """Choose the pages of a project, and compare what the checks have found before and after a release. No I/O."""
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 from node.services.updates.postgres_images import COLLATION_ADVICE, DIRECTORY_ADVICE
@@ -85,6 +85,22 @@ def _describe_page(page: PageFinding) -> str:
     if not page.status:
         return "no response"
     return f"status {page.status} at {page.location}" if page.location else f"status {page.status}"
+
+
+def refreshed_databases(baseline: Findings, present: Mapping[str, DatabaseFinding]) -> dict[str, DatabaseFinding]:
+    """Return the `present` databases, with the finding of `baseline` for each that cannot be read at the moment.
+
+    A server may be restarting just then. Without a finding for it, a release could erase its tables and still pass.
+    A file that is gone was deleted by the app, so it is no longer expected.
+    """
+    databases = dict(present)
+    for name, earlier in baseline.databases.items():
+        database = present.get(name)
+        if database is None and earlier.service:
+            databases[name] = earlier
+        if database is not None and earlier.is_readable and not database.is_readable:
+            databases[name] = earlier
+    return databases
 
 
 def missing_databases(before: Findings, after: Findings, services: Collection[str]) -> Iterator[str]:

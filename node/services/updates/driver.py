@@ -158,7 +158,8 @@ class UpdateDriver:
         """Production has changed since it was copied, so the release is compared with what it has now."""
         await self.confirm_shut(update.project)
         specs = _running_specs(self.replica.state, update.project)
-        databases = await self.checks.read_databases(update.project, specs)
+        present = await self.checks.read_databases(update.project, specs)
+        databases = comparison.refreshed_databases(update.baseline, present)
         await self._report(update, baseline=replace(update.baseline, databases=databases))
 
     async def _check_production(self, update: UpdateRecord) -> None:

@@ -19,6 +19,17 @@ DATABASE = DatabaseFinding(
 )
 
 
+@pytest.mark.parametrize("present", [{}, {"db": DatabaseFinding(service="db")}], ids=["not_ready", "unreadable"])
+def test_server_that_restarts_as_the_gate_shuts_stays_in_the_baseline(present):
+    assert comparison.refreshed_databases(Findings(databases={"db": DATABASE}), present) == {"db": DATABASE}
+
+
+def test_baseline_follows_the_tables_and_files_that_production_has_now():
+    baseline = Findings(databases={"db": DATABASE, "old.sqlite": DatabaseFinding(is_readable=True)})
+    present = {"db": replace(DATABASE, filled_tables=("shop.orders",))}
+    assert comparison.refreshed_databases(baseline, present) == present
+
+
 def test_each_path_goes_to_the_service_that_the_ingress_would_choose():
     web = app("web", routes=(RouteSpec(domain="a.test", port=80),))
     api = app("api", routes=(RouteSpec(domain="a.test", path="/api", strip_path=True, port=81),))
