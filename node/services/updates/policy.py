@@ -212,6 +212,12 @@ def _stopping_step(situation: SchedulingContext, update: UpdateRecord) -> Step:
     if not running:
         return Step(Action.KEEP_DATA, "the data has not been kept")
 
+    # Nobody can stop a lost replica, or tell that it has ended. Clients must not wait for its node to return.
+    for record in running:
+        for replica in situation.allocations[record.id]:
+            if situation.places.is_lost(record, replica) and not is_terminal(situation.statuses.get(replica.id)):
+                return Step(Action.FAIL, f"{display_name(record.id)} cannot be stopped, because its node is lost")
+
     needed = {dependency.service for record in running for dependency in record.spec.depends_on}
     unneeded = [record for record in running if record.spec.name not in needed] or running
     # Many files do not declare who uses a database.
@@ -228,8 +234,17 @@ def _is_running(situation: SchedulingContext, record: ServiceRecord) -> bool:
 
 
 def wanted_replicas(situation: SchedulingContext, service: ServiceId) -> list[Allocation]:
-    """Return the replicas of `service` that are meant to run."""
-    return [replica for replica in situation.allocations[service] if replica.desired is DesiredStatus.RUNNING]
+    """Return the replicas of `service` that are meant to run, without the lost ones if it has others.
+
+    A lost replica stays in the state until its node returns, even once it is replaced. Waiting for it would keep the
+    gate shut in front of a service that works. But a service that has no other replica must not pass for healthy.
+    """
+    wanted = [replica for replica in situation.allocations[service] if replica.desired is DesiredStatus.RUNNING]
+    record = situation.state.services.get(service)
+    if record is None:
+        return wanted
+    remaining = [replica for replica in wanted if not situation.places.is_lost(record, replica)]
+    return remaining or wanted
 
 
 def _once_healthy(situation: SchedulingContext, update: UpdateRecord, project: ProjectName, check: Action) -> Step:

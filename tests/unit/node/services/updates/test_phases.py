@@ -146,6 +146,38 @@ def test_takeover_undoes_a_migration_that_it_may_have_cut_short(world):
     assert (world.update.phase, world.update.is_release_at_fault) == (UpdatePhase.UNDOING, False)
 
 
+def update_with_lost_frontend(phase):
+    """Return a world that has lost a node with a frontend, but not the owner, since the update entered `phase`."""
+    specs = {number: (version(number, "db"), version(number, volume="", replicas=3)) for number in (1, 2)}
+    world = UpdateWorld.running(*specs[1])
+    world.begin_update(*specs[2])
+    world.go_to(phase)
+
+    nodes = {replica.node for replica in world.state.allocations_of("shop/web")}
+    lost = min(nodes - {world.group.owner})
+    world.lose(world.state.nodes[lost].name)
+    world.run(20)
+    return world
+
+
+def test_gate_opens_without_a_lost_replica_that_was_replaced():
+    world = update_with_lost_frontend(UpdatePhase.APPLYING)
+    assert world.step().action is Action.CHECK_PRODUCTION
+
+
+def test_update_ends_at_once_if_a_replica_that_must_stop_is_lost():
+    step = update_with_lost_frontend(UpdatePhase.KEEPING).step()
+    assert (step.action, step.is_release_at_fault) == (Action.FAIL, False)
+    assert "its node is lost" in step.reason
+
+
+def test_service_whose_only_replica_is_lost_is_not_healthy(world):
+    world.go_to(UpdatePhase.APPLYING)
+    world.lose(world.state.nodes[world.group.owner].name)
+    world.at_ms += 30_000
+    assert world.step().action is Action.WAIT
+
+
 def test_switchover_waits_for_the_gate_to_open(world):
     world.go_to(UpdatePhase.APPLYING)
     successor = world.group.standbys[0]
