@@ -14,6 +14,7 @@ from consensus.state.cluster import ClusterState
 from consensus.state.commands.restores import ReportRestore
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.volume_groups import outermost
+from node.app_data.history.stopping_replicas import wait_for_stopping_replicas
 from node.app_data.pool import btrfs
 from node.app_data.pool.context import PoolContext
 from node.app_data.pool.member_record import Restored, is_current_epoch
@@ -108,6 +109,7 @@ class SnapshotRestore:
             await trio.sleep(RETRY_S)
 
     async def _attempt(self, group: FailoverGroup, work: PoolWork) -> _Outcome:
+        context = self.shared.transfers
         reserve = self.store.pool.undo_reserve
         try:
             await wait_until_unused(self.shared, group.volumes)
@@ -119,10 +121,11 @@ class SnapshotRestore:
                 await reserve.release()  # not earlier, or the failed release would take this space too
             if work.keeps_failed_update:  # clients are waiting, so a standby that has no room for it must not matter
                 return _Outcome(kept=await self._keep(group, work))
+            await wait_for_stopping_replicas(lambda: context.state, context.observed, group.project)
             await self._replace(group, work)
             await self.confirm()
         except OrcaError as error:
-            return _Outcome(failure=f"on {self.shared.transfers.name}: {failure_text(error)}")
+            return _Outcome(failure=f"on {context.name}: {failure_text(error)}")
 
         with suppress(OrcaError):  # it only takes space, until the next restore or takeover
             await self.store.delete_replacement()

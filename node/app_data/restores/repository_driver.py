@@ -13,6 +13,7 @@ from consensus.state.releases import services_of
 from consensus.state.restore_records import ProjectRestore
 from consensus.state.volume_groups import allocations_using
 from node.app_data.backups.repository.runner import RepositoryRunner
+from node.app_data.history.stopping_replicas import wait_for_stopping_replicas
 from node.app_data.restores.repository_sources import RepositorySources
 from node.core.observed_state import ObservedTable
 from node.core.wakeup import Wakeup
@@ -123,6 +124,9 @@ class RepositoryDriver:
     async def _attempt(self, work: RepositoryWork) -> ReportRestore:
         """Keep or write the volume, and return the report of that."""
         await self._wait_until_stopped(work.source.volume)
+        if work.phase is not RestorePhase.KEEPING:
+            await wait_for_stopping_replicas(lambda: self.runner.proposer.state, self.observed, work.project)
+
         async with self.runner.session() as session:
             # The session has brought the state up to date. Outdated work could overwrite a volume that is in use again.
             if self._own_work() != work:
