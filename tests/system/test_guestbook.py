@@ -7,6 +7,7 @@ import pytest
 from tests.support.hosts.cluster import running_cluster, wait_for
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.writer import Writer
+from tests.support.lengths import first_only
 from tests.system.guestbook import APP, CACHE, DB, DOMAIN, WEB, Guestbook
 
 pytestmark = pytest.mark.steps
@@ -115,10 +116,11 @@ def test_drain_moves_everything_but_the_database(cluster, site):
         cluster.orca("undrain", database_host.name)
 
 
-@pytest.mark.parametrize("index", range(3))
+@pytest.mark.parametrize("index", first_only(range(3)))
 def test_daemon_restart_keeps_the_database_running(cluster, site, index):
-    host = cluster.hosts[index]
+    """The first round restarts the daemon on the database's own host."""
     (before,) = cluster.replicas(DB)
+    host = [before.host, *cluster.others(before.host)][index]
     host.stop_daemon()
     host.spawn("up")
     cluster.wait_for_members()

@@ -2,7 +2,7 @@
 
 Isso has `failover` and a history, and Postgres has two standbys. The last release creates all of that, a Redis at a
 held port, and a user's session and webhook. The long run repeats the upgrade from 0.4.0, which has no gate and knows
-its users only by name, and from 0.3.0, which has no journals, held ports or single sign-on.
+its users only by name. The nightly run adds 0.3.0, which has no journals, held ports or single sign-on.
 """
 
 import contextlib
@@ -37,7 +37,7 @@ pytestmark = [pytest.mark.steps, pytest.mark.medium]
 # pytest groups tests by the position of their parameter. If a release had another position in one of these lists, its
 # steps would run out of order, and on a second cluster.
 RELEASES_SINCE_0_4 = [LAST_RELEASE, pytest.param(RELEASE_0_4, marks=pytest.mark.long)]
-RELEASES = [*RELEASES_SINCE_0_4, pytest.param(RELEASE_0_3, marks=pytest.mark.long)]
+RELEASES = [*RELEASES_SINCE_0_4, pytest.param(RELEASE_0_3, marks=pytest.mark.nightly)]
 only_since_0_4 = pytest.mark.parametrize("commit", RELEASES_SINCE_0_4, indirect=True)
 SWITCHOVERS_MAX = 3
 STORE = """services:

@@ -8,6 +8,7 @@ from tests.support.apps.sites import Comments
 from tests.support.apps.updates import DOWNTIME_S, IN_PRODUCTION, begin_update, push_isso, wait_for_end
 from tests.support.hosts.cluster import running_cluster
 from tests.support.hosts.engines import current_docker
+from tests.support.lengths import first_only
 
 POOL_BYTES = 2**29
 WRITE_ALL = "cat /dev/zero >> /db/filler"
@@ -19,6 +20,8 @@ FILLS = {
     "reserved": f"while fallocate -l 8M $(mktemp /db/filler-XXXXXX); do :; done; {WRITE_ALL}",
     "metadata": f"{WRITE_ALL}; python3 -c '{LINK_UNTIL_FULL}'",
 }
+CASES = [(1, "reserved"), (3, "metadata"), (1, "metadata"), (3, "data")]
+"""The number of servers, and how the pool is filled. Each of the first two also writes data until none fits."""
 
 
 def limit_pool(host):
@@ -46,7 +49,7 @@ def site(cluster):
     return site
 
 
-@pytest.mark.parametrize(("size", "kind"), [(1, "reserved"), (1, "metadata"), (3, "data"), (3, "metadata")])
+@pytest.mark.parametrize(("size", "kind"), first_only(CASES, 2))
 def test_release_that_fills_the_pool_is_undone_and_no_write_fails(cluster, site, kind):
     with site.visitors, site.visitors.without_errors():
         push_isso(cluster, kind, f"if {IN_PRODUCTION}; then {FILLS[kind]}; exit 1; fi")
