@@ -292,7 +292,8 @@ class Update(Story):
         daemon = self.daemons[self.leader]
         release = PutServices(**daemon.proposer.stamp(OPERATOR), entries=self.cluster.release(SETTINGS, NEW))
         asked = RehearsalRequest(downtime_s=DOWNTIME_S)
-        await self._command(daemon.proposer.commit, begin_command(daemon.situation(), release, asked, "trial"))
+        # Nothing waits for the response, because this server may lose its power first.
+        self._nursery.start_soon(daemon.proposer.commit, begin_command(daemon.situation(), release, asked, "trial"))
         await self._until_recovered()
 
         update = self.outcome
