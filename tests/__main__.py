@@ -1,7 +1,7 @@
 """`python -m tests`: the one command that runs the checks and tests, here and in CI.
 
 A run has one of four lengths (`tests/support/lengths.py`). The stages that depend on real time run one after the
-other. The stages that only need CPU time run beside the last of them, at a low priority, in the time that it waits.
+other. The stages that only need CPU time run beside the `alone` stage, at a low priority, in the time that it waits.
 
 A run with `--all` or `--nightly` continues an earlier one of the same code (`tests/support/results.py`). It skips the
 checks and files that have passed, and counts them in its summary.
@@ -107,7 +107,7 @@ UNIT = Tier("unit", "tests/unit tests/recorded", 2)
 PROCESS = Tier("process", "tests/process", 6)
 # Two clusters use up two cores. With a third, a deploy that takes a minute can reach its deadline.
 SYSTEM = Tier("system", "tests/system", 2)
-# These scenarios measure how long an outage lasts, which a second cluster on the same cores would prolong.
+# In these scenarios, the product itself would react to a second cluster on the same cores.
 ALONE = Tier("alone", "tests/system", 0, "alone")
 TIERS = (UNIT, PROCESS, SYSTEM, ALONE)
 GUESTS = Tier("guests", "tests/system/guests", 0, "guests")
@@ -160,6 +160,8 @@ def select(options):
     elif run_length(options) == lengths.SHORT:
         # Test hosts need root. The few short process tests are not worth starting workers for.
         tiers = [UNIT, replace(PROCESS, workers=0)]
+    elif run_length(options) == lengths.MEDIUM:
+        tiers = [tier for tier in tiers if tier is not ALONE]  # CI has no time for such scenarios
 
     if "guests" in only:
         tiers.append(GUESTS)

@@ -22,7 +22,7 @@ from tests.support.s3_server import needs_s3
 from tests.support.waiting import pause
 from tests.system.guestbook import DB
 
-pytestmark = [pytest.mark.steps, pytest.mark.medium, needs_knot]
+pytestmark = [pytest.mark.steps, needs_knot]
 DOMAIN = f"guestbook.{ZONE}"
 PREDICTED_OUTAGE_S_MAX = 30
 STREAK = 6
@@ -166,7 +166,6 @@ def test_site_and_rows_survive_the_leader_primary_and_floating_ip(
         cluster.power_on(host)
 
 
-@pytest.mark.long
 def test_shutdown_hands_over_the_primary_the_leadership_and_the_address(cluster, zone, visitor, floating):
     host = cluster.leader()
     others = cluster.others(host)
@@ -190,7 +189,6 @@ def test_shutdown_hands_over_the_primary_the_leadership_and_the_address(cluster,
     cluster.power_on(host)
 
 
-@pytest.mark.long
 def test_restart_of_the_daemon_moves_no_database(cluster, visitor):
     primary = wait_for_primary(cluster)
     epoch = cluster.service(DB)["postgres"]["epoch"]

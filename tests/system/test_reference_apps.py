@@ -70,8 +70,8 @@ def django_containers(docs):
 
 def test_apps_deploy_unedited(cluster, sites, docs, traffic):
     for_each(sites, lambda site: site.install())
-    for clients in (docs.api_clients, *(site.visitors for site in sites)):
-        traffic.enter_context(clients)
+    for site in sites:
+        traffic.enter_context(site.visitors)
     for_each(sites, lambda site: site.check(1))
 
 
@@ -81,13 +81,14 @@ def test_deploying_unchanged_files_replaces_nothing(cluster, sites):
     assert cluster.container_starts() == before
 
 
+@pytest.mark.long
 def test_update_loses_no_write_and_fails_no_stateless_request(cluster, sites, docs):
     def update(site):
         site.prepare(2)
         site.shell("orca plan; orca deploy").good()
         site.check(2)
 
-    with docs.api_clients.without_errors():
+    with docs.api_clients, docs.api_clients.without_errors():
         for_each(sites, update)
 
 
@@ -95,7 +96,7 @@ def test_update_loses_no_write_and_fails_no_stateless_request(cluster, sites, do
 def test_failed_migration_replaces_no_container(cluster, docs):
     before = django_containers(docs)
     docs.prepare(3, is_broken=True)
-    with docs.api_clients.without_errors(), docs.visitors.without_errors():
+    with docs.api_clients, docs.api_clients.without_errors(), docs.visitors.without_errors():
         failed = docs.shell("orca deploy")
         assert (failed.code, "no_such_table" in failed.err) == (1, True), failed
         docs.check(2)
@@ -115,14 +116,14 @@ def test_release_that_does_not_start_is_rolled_back_whole(cluster, sites, docs):
             site.prepare(2)
         site.check(2)
 
-    with docs.api_clients.without_errors():
+    with docs.api_clients, docs.api_clients.without_errors():
         for_each(sites, fail)
 
 
 @pytest.mark.long
 def test_rollback_of_a_project_undoes_a_release_that_succeeded(cluster, docs):
     docs.edit("config/wsgi.py", "app =", "application =")
-    with docs.api_clients.without_errors():
+    with docs.api_clients, docs.api_clients.without_errors():
         docs.shell("orca deploy").good()
         docs.check(3)
         cluster.hosts[2].terminal.orca("rollback", "docs").good()
@@ -356,11 +357,13 @@ def test_restore_brings_back_a_column_that_a_migration_destroyed_and_is_undone(c
     docs.check_integrity()
 
 
+@pytest.mark.long
 def test_preview_migrates_a_copy_of_production_and_expires(cluster, sites, docs):
     with docs.visitors:
         rehearse_in_preview(docs)
 
 
+@pytest.mark.long
 def test_restore_brings_back_posts_and_uploads_through_a_power_cut_and_is_undone(cluster, sites):
     _, blog, _ = sites
     lose_posts_and_restore_through_a_power_cut(blog)

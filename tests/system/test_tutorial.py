@@ -348,6 +348,7 @@ def test_restore_brings_deleted_comments_back(laptop):
     assert "Last!" in restored
 
 
+@pytest.mark.long
 def test_backup_is_verified_and_the_app_is_removed(cluster, laptop, bucket):
     (commands,) = tutorial("Back up off-site")
     repository = f"{bucket}-tutorial --verify-every 0"  # a scheduled verification would repeat the tutorial's
@@ -361,6 +362,7 @@ def test_backup_is_verified_and_the_app_is_removed(cluster, laptop, bucket):
     wait_for(lambda: not cluster.replicas(), "the containers are gone")
 
 
+@pytest.mark.long
 def test_guestbook_has_https_a_secret_and_a_migration(cluster, laptop):
     laptop.run("cp", "-r", f"{INSTALLATION}/orca/examples/guestbook", HOME).good()
     settings = f"DOMAIN={DOMAIN}\nREPLICATE=true\nPOSTGRES_PASSWORD={os.urandom(16).hex()}\n"
@@ -392,6 +394,7 @@ def test_backup_is_verified_and_restores_the_database(cluster, laptop):
     wait_for(lambda: '"guests":["ada"]' in https(cluster, laptop, n1, "/").text, "the site has the earlier rows")
 
 
+@pytest.mark.long
 def test_ci_deploys_without_a_context(cluster, laptop):
     laptop.edit(f"{HOME}/guestbook/nginx.conf", 'X-Site "guestbook"', 'X-Site "from-ci"')
     (deploy,) = blocks(section((DOCS / "production.md").read_text(), "Deploy from CI"), "sh")
@@ -431,6 +434,7 @@ def test_release_that_crashes_is_put_back_without_a_failed_request(cluster, lapt
 
 
 @pytest.mark.usefixtures("second_build")
+@pytest.mark.long
 def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, laptop):
     for service in (WEB, APP, CACHE, DB):
         cluster.ready_replicas(service)
@@ -476,6 +480,7 @@ def test_rebooted_host_hands_over_and_returns_as_a_standby(cluster, laptop):
     assert f"node:{n1.ask('/v1/node')['facts']['id']}" in {record["actor"] for record in switchovers}
 
 
+@pytest.mark.long
 def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
     n1, n2, n3 = cluster.hosts
     laptop.orca("switchover", DB, "--to", "n1").good()  # the worst case
@@ -488,6 +493,7 @@ def test_commands_and_site_work_with_the_first_host_off(cluster, laptop):
     assert "cannot connect to root@n1" in failure(laptop, "upgrade", "--yes")
 
 
+@pytest.mark.long
 def test_teardown_removes_the_project(cluster, laptop):
     done = in_terminal(laptop, "orca down guestbook --volumes")
 

@@ -16,7 +16,7 @@ from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
 KEY = base64.b64encode(bytes(range(32))).decode()
-pytestmark = pytest.mark.serf
+pytestmark = [pytest.mark.long, pytest.mark.serf]
 
 
 UNENCRYPTED = 'host = "127.0.0.1"\nencrypt = false\n'

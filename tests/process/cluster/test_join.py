@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import pytest
+
 from tests.process.cluster.relay import JOIN, relay_to
 from tests.support import fork_server
 from tests.support.local_cluster import SETTLE_S, Cluster, Peer, allow_more_time, running_cluster
@@ -104,6 +106,7 @@ def is_one_node_with_one_use(founder: Peer, peer: Peer, token: str) -> None:
     assert token.split("-")[3] not in peer.log + founder.log
 
 
+@pytest.mark.long
 def test_joiner_killed_at_every_step_joins_once_and_uses_the_token_once(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, relay_to("127.0.0.1", cluster.nodes[0].mesh) as relay:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)
@@ -128,6 +131,7 @@ def test_joiner_killed_at_every_step_joins_once_and_uses_the_token_once(tmp_path
                 peer.kill()
 
 
+@pytest.mark.long
 def test_join_succeeds_after_the_member_is_killed_at_every_step(tmp_path: Path) -> None:
     with running_cluster(1) as cluster, relay_to("127.0.0.1", cluster.nodes[0].mesh) as relay:
         founder, peer = cluster.nodes[0], newcomer(tmp_path)

@@ -12,8 +12,10 @@ import pytest
 
 from tests.process.cluster.availability import assert_writable, wait_leadership
 from tests.process.cluster.clients import Clients, fault_rounds
+from tests.support.lengths import first_only
 from tests.support.local_cluster import Peer, running_cluster
 
+pytestmark = pytest.mark.long
 BUDGET_S = int(os.environ.get("ORCA_KILL_S", "0"))
 SEED = int(os.environ.get("ORCA_KILL_SEED", str(time.time_ns() % 1_000_000)))
 FAULTS = (
@@ -44,7 +46,7 @@ def inject_and_check(cluster, rng, fault, target):
     cluster.restart_dead()
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", first_only([3, 5]))
 def test_random_kills_keep_the_majority_writable_and_lose_no_acknowledged_write(count):
     print(f"seed {SEED}")  # noqa: T201
     with running_cluster(count, config="[cluster]\nvoters = 3\nvoter_replace_after_s = 600\n") as cluster:

@@ -132,6 +132,7 @@ def do_all(cluster: Cluster) -> None:
 
 
 @pytest.mark.skipif(shutil.which("wrk") is None, reason="wrk is missing (apt install wrk)")
+@pytest.mark.long
 def test_operator_actions_fail_no_request(cluster: Cluster) -> None:
     first, second, _ = cluster.nodes
     assert first.stop() == 0

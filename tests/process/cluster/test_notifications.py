@@ -1,5 +1,7 @@
 """The leader sends one notification for each change, also across leader failures."""
 
+import pytest
+
 from tests.process.daemon import short_timers
 from tests.process.node.alerts.notifications.receiver import Receiver, receiving
 from tests.support.http_client import fetch
@@ -7,6 +9,7 @@ from tests.support.local_cluster import Cluster, running_cluster
 from tests.support.service_files import module
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
 PATIENCE_S = 90.0
 CHECKOUT_WAT = """(module
   (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))

@@ -15,6 +15,7 @@ import pytest
 from tests.process.cluster.availability import assert_writable, wait_leadership
 from tests.process.cluster.clients import Clients, fault_rounds
 from tests.process.cluster.firewall import firewall
+from tests.support.lengths import first_only
 from tests.support.local_cluster import CHANGED, SETTLE_S, running_cluster
 from tests.support.waiting import until
 
@@ -62,7 +63,7 @@ def cut(wall, victims, direction):
         wall.cut(itertools.product(others, isolated))
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", first_only([3, 5]))
 def test_random_partitions_keep_the_majority_writable_and_stay_linearizable(count):
     print(f"seed {SEED}")  # noqa: T201
     with firewall(count) as wall, running_cluster(count, config=CONFIG, hosts=wall.hosts) as cluster:

@@ -18,7 +18,7 @@ from tests.support.ports import free_port
 from tests.support.serf_agent import HOST, environ
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.serf
+pytestmark = [pytest.mark.long, pytest.mark.serf]
 KEY = base64.b64encode(bytes(range(32))).decode()
 RPC_KEY = "for tests only"
 

@@ -14,6 +14,7 @@ from tests.support.images import WEB_IMAGE, docker, remove_by_label
 from tests.support.waiting import until
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.docker,
     pytest.mark.skipif(not shutil.which("restic") or os.geteuid(), reason="needs restic and root"),
 ]

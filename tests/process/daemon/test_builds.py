@@ -77,6 +77,7 @@ def leftovers(node):
     return found
 
 
+@pytest.mark.long
 def test_buildkit_syntax_and_options_take_effect_and_only_a_change_is_deployed(node, project):
     dockerfile = f"""FROM --platform=$BUILDPLATFORM {WEB_IMAGE} AS wanted
 ARG TARGETARCH
@@ -173,6 +174,7 @@ def test_failed_or_interrupted_build_leaves_nothing_behind(node, project):
 
 
 @needs_registry
+@pytest.mark.long
 def test_private_base_image_needs_the_login_and_a_newer_one_is_deployed(node, project):
     with running_registries() as registries:
         try:
@@ -306,6 +308,7 @@ def test_later_deploy_runs_its_own_build_whichever_ends_last(node, project):
     assert project.shell(node, "echo $TICKET") == [str(newer)]
 
 
+@pytest.mark.long
 def test_targets_of_one_context_wait_for_its_migration_and_roll_back_as_hinted(node, project):
     def releases():
         return [node.cli("exec", f"{project.name}/{name}", "--", "cat", f"/{name}").good().out for name in names]

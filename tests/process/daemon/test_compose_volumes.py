@@ -72,6 +72,7 @@ def with_every_kind_of_volume(project, **settings):
     return "/plain", "/named", "/anonymous", "/data"
 
 
+@pytest.mark.long
 def test_project_is_listed_logged_and_removed_as_a_whole_and_keeps_its_data(project):
     name = project.name
     others = {
@@ -297,6 +298,7 @@ def test_deployed_project_is_not_renamed_onto_empty_volumes(project):
     project.orca("rm", "--yes", f"{project.name}/a", f"{project.name}-new/a").good()
 
 
+@pytest.mark.long
 def test_mount_options_reach_the_container(project):
     write_files(project.directory, {"host/file": "bound\n", "relabeled/file": "labeled\n"})
     bound = {"driver_opts": {"type": "none", "o": "bind", "device": str(project.directory / "host")}}
@@ -316,6 +318,7 @@ def test_mount_options_reach_the_container(project):
     project.orca("rm", "--yes", f"{project.name}/a", f"{project.name}/store").good()
 
 
+@pytest.mark.long
 def test_accented_text_survives_an_ascii_locale(project):
     project.write(environment={"FILE": "é", "SHELL_": "${WORD}"})
     ascii_only = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0", "WORD": "ñ"}

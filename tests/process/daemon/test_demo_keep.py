@@ -23,6 +23,8 @@ from tests.support.images import docker
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 
 class Kept:
     """The shell of a user who runs the demo."""

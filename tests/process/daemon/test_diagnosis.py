@@ -13,7 +13,7 @@ from tests.process.node.alerts.notifications.receiver import receiving
 from tests.support.daemon import running_node
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.long, pytest.mark.docker]
 TRAFFIC = {"front": "/orders", "api": "/orders"}
 
 

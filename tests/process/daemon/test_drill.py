@@ -15,7 +15,7 @@ from tests.support.local_cluster import Peer
 from tests.support.service_files import HELLO_WAT, container, module, worker
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")]
 SERVICES = (
     module("hello", more='volumes = ["notes:/notes"]\nallowed_hosts = ["example.com"]')
     + """

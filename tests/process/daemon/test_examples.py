@@ -13,6 +13,7 @@ from tests.support.images import ensure_image
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 
+pytestmark = pytest.mark.long
 PLAIN_COMPOSE = """\
 name: plain
 services:

@@ -44,6 +44,7 @@ def digest(node, app):
     return node.service(app.id)["image_digest"]
 
 
+@pytest.mark.long
 def test_preview_of_a_running_project_gets_its_image_although_the_tag_has_moved(node, app):
     app.source("one")
     app.build(app.image)
@@ -61,6 +62,7 @@ def test_preview_of_a_running_project_gets_its_image_although_the_tag_has_moved(
     node.cli("down", preview.project, "--volumes", "--yes").good()
 
 
+@pytest.mark.long
 def test_changed_source_is_deployed_and_unchanged_source_is_not(node, app):
     repository = Repository(app.path)
     app.source("one")
@@ -95,6 +97,7 @@ def test_changed_source_is_deployed_and_unchanged_source_is_not(node, app):
     assert versions(node, app) == ["two"]
 
 
+@pytest.mark.long
 def test_changed_base_image_is_deployed(node, app):
     base = f"{app.project}-base:1"
     for word in ("old", "new"):
@@ -161,6 +164,7 @@ def test_image_that_appears_after_the_deploy_is_pinned_in_place(node, app):
 
 
 @needs_registry
+@pytest.mark.long
 def test_repushed_tag_is_deployed_and_rollback_pulls_the_old_digest(node, app):
     with running_registries() as registries:
         tag = f"{registries.open}/{app.project}:latest"
@@ -187,6 +191,7 @@ def test_repushed_tag_is_deployed_and_rollback_pulls_the_old_digest(node, app):
 
 
 @needs_registry
+@pytest.mark.long
 def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry, monkeypatch):
     monkeypatch.setenv("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")  # or the containerd store pushes an index for each image
     port, media = int(registry.rpartition(":")[2]), "application/vnd.docker.distribution.manifest"
@@ -220,6 +225,7 @@ def test_multi_platform_image_is_pinned_to_its_manifest_list(node, app, registry
 
 
 @needs_registry
+@pytest.mark.long
 def test_collection_removes_only_orcas_images_that_no_cluster_needs(app, registry):
     pulled, users = f"{registry}/{app.project}:1", f"{app.project}-users:1"
     app.source("pulled")
@@ -308,6 +314,7 @@ def tag_manifest_list(registry, app, digests):
 
 
 @needs_registry
+@pytest.mark.long
 def test_followed_tag_costs_one_head_and_only_the_clusters_platform_counts(node, app, registry, monkeypatch):
     monkeypatch.setenv("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
     own = docker("version", "--format", "{{.Server.Arch}}").strip()

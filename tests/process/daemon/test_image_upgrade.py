@@ -13,7 +13,7 @@ from tests.support.images import ensure_image, remove_by_label
 from tests.support.loopback_registry import needs_registry, running_registries
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.docker, needs_registry]
+pytestmark = [pytest.mark.long, pytest.mark.docker, needs_registry]
 ON_OLD_NODE = ("[service.placement]", 'node = "old"')
 
 

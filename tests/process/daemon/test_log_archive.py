@@ -11,7 +11,7 @@ from tests.support.daemon import Node, running_node
 from tests.support.service_files import worker
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.long, pytest.mark.docker]
 
 
 def previous(node: Node, query: str = "", **settings):

@@ -9,7 +9,7 @@ from tests.support.ports import free_port
 from tests.support.service_files import HELLO_WAT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.pebble, needs_knot]
+pytestmark = [pytest.mark.long, pytest.mark.pebble, needs_knot]
 PUBLIC, FORMER = "192.0.2.1", "192.0.2.99"
 
 

@@ -13,6 +13,7 @@ from tests.support.daemon import Node, running_node
 from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import pause, until
 
+pytestmark = pytest.mark.long
 EVENTS = int(os.environ.get("ORCA_MANY_EVENTS", "1500"))
 """More than a page of 1,000, and at most the 10,000 that `orca events` prints."""
 REPLICAS = 25

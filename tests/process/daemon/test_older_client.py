@@ -15,7 +15,7 @@ from tests.support.hosts.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4,
 from tests.support.images import WEB_IMAGE, ensure_image
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.long, pytest.mark.docker]
 SPEC = f"""
 [[service]]
 name = "tick"

@@ -20,6 +20,7 @@ from tests.support.service_files import ENVIRONMENT_WAT, container, module
 from tests.support.waiting import PATIENCE_S, until
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.skipif(not shutil.which("systemd-socket-activate"), reason="needs systemd-socket-activate"),
     pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="needs IPv6"),
 ]

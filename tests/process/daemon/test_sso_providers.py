@@ -6,6 +6,8 @@ from tests.support.daemon import running_node
 from tests.support.oidc.django_provider import running_django_provider
 from tests.support.oidc.provider import AUTHORIZATION_PATH, CLIENT_SECRET, running_provider, session_request
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def node():

@@ -67,6 +67,7 @@ def test_bind_is_created_and_never_has_two_writers(node, tmp_path):
     assert (mount["handling"], mount["nodes"]) == ("pinned", [node.get("/v1/node").json()["facts"]["name"]])
 
 
+@pytest.mark.long
 def test_image_volume_survives_restart_update_and_removal_and_is_per_replica(node, tmp_path):
     image = ensure_image("orca-test-declared:1", changes=["VOLUME /data"])
     app = App(node, tmp_path, "declared", image=image)
@@ -142,6 +143,7 @@ def test_application_saves_its_settings_to_the_host(node, tmp_path):
     assert app.run("cat /app/settings.yaml") == ["edited"]
 
 
+@pytest.mark.long
 def test_config_edit_rolls_out_and_back(node, tmp_path):
     app = App(node, tmp_path, "config", "./app.conf:/app.conf", "./site:/site:ro")
     (tmp_path / "site").mkdir()

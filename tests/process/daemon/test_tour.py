@@ -12,6 +12,8 @@ from tests.support.screen import screen
 from tests.support.tour import DOCKERFILE, IMAGE, PROMPT, SHOWN, commands, lay_out, take
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def _image() -> Iterator[None]:

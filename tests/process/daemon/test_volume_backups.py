@@ -12,7 +12,7 @@ from tests.support.daemon import Node, running_node
 from tests.support.images import WEB_IMAGE
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.long, pytest.mark.docker]
 SERVICE = f"""
 [[service]]
 name = "ledger"

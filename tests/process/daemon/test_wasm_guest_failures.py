@@ -26,6 +26,7 @@ from tests.support.daemon import Node, running_node
 from tests.support.service_files import HELLO_WAT, module
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
 MEGABYTES = 100
 GROWTH_BYTES_MAX = 64 * 2**20
 """The limit on the node's growth while guests write 100 MB at a time."""

@@ -19,6 +19,7 @@ from tests.support.paths import ROOT
 from tests.unit.project.tidy import TOP_LEVEL
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.docker,
     pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze"),
 ]

@@ -98,6 +98,7 @@ def test_interrupted_run_repeats_the_unfinished_file_whole_and_ends_with_one_tot
 
 
 @pytest.mark.parametrize("workers", [2])
+@pytest.mark.long
 def test_file_that_failed_or_skipped_a_test_runs_again_and_the_failure_is_still_named(project):
     assert project.run("--all", a="fail", b="skip")[0] == 1
 

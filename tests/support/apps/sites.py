@@ -171,7 +171,7 @@ class Migration(migrations.Migration):
 
     def __init__(self, cluster, host=None):
         super().__init__(cluster, host)
-        self.api_clients = Traffic(self, self._read_api, per_s=4)
+        self.api_clients = Traffic(self, self._read_api, per_s=1)
 
     def prepare(self, release, *, is_broken=False):
         self.edit("config/settings.py", r"RELEASE = \d+", f"RELEASE = {release}")

@@ -8,7 +8,7 @@ import time
 
 from tests.support.hosts.cluster import wait_for
 
-WRITES_PER_S = int(os.environ.get("ORCA_WRITES_PER_S", "5"))
+WRITES_PER_S = int(os.environ.get("ORCA_WRITES_PER_S", "2"))
 """Through each ingress host."""
 INTERVAL_AFTER_ERROR_S = 0.25
 

@@ -26,7 +26,7 @@ from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
 from tests.system.dashboard.page import Page
 
-pytestmark = [pytest.mark.steps, pytest.mark.medium]
+pytestmark = pytest.mark.steps
 
 
 @pytest.fixture(scope="module")
@@ -123,7 +123,6 @@ def test_user_can_undo_an_update_and_then_that_undo(site):
     site.check_stored()
 
 
-@pytest.mark.long
 def test_file_that_an_undone_release_has_fetched_can_be_read_in_a_preview(cluster, site):
     push_isso(cluster, 3, f"if {IN_PRODUCTION}; then echo mail > /db/fetched; exit 1; fi")
     failed = site.shell("orca updates check comments; orca updates apply comments")
@@ -138,7 +137,6 @@ def test_file_that_an_undone_release_has_fetched_can_be_read_in_a_preview(cluste
     site.shell("orca down rescue --volumes --yes").good()
 
 
-@pytest.mark.long
 @pytest.mark.browser
 def test_project_page_skips_one_image_and_applies_the_next(cluster, site):
     (host,) = cluster.hosts

@@ -18,7 +18,7 @@ ALL = ["unit", "process", "system", "alone"]
     ("arguments", "has_checks", "tiers"),
     [
         ("", True, ["unit", "process"]),
-        ("--ci", True, ALL),
+        ("--ci", True, ["unit", "process", "system"]),
         ("--all", True, ALL),
         ("--nightly", True, ALL),
         ("--fast", True, ["unit"]),
@@ -64,7 +64,7 @@ def test_only_the_long_run_has_the_newest_python(arguments, is_included):
     ("arguments", "background"),
     [
         ("", ["format", "lint", "javascript", "types", "imports", "simulation"]),
-        ("--ci", ["format", "lint", "javascript", "types", "imports", "simulation", "unit"]),
+        ("--ci", ["format", "lint", "javascript", "types", "imports", "simulation"]),
         ("--nightly", ["format", "lint", "javascript", "types", "imports", "simulation", "newest-unit", "unit"]),
         ("--only lint --only process", []),
     ],

@@ -11,7 +11,7 @@ from simulations.scenarios import services
 from simulations.scenarios.services import ServicesPlan
 from tests.unit.simulations.test_mutations import search
 
-pytestmark = pytest.mark.medium
+pytestmark = pytest.mark.long
 
 
 def small_plan(*, chaos_s, requests_per_s, node_count=3, service_count=2, **faults):

@@ -10,7 +10,7 @@ import trio
 
 from tests.support.gossip.live.churn import Churn
 
-pytestmark = pytest.mark.serf
+pytestmark = [pytest.mark.long, pytest.mark.serf]
 CHURN_S = float(os.environ.get("ORCA_CHURN_S", "20"))
 SEED = int(os.environ.get("ORCA_CHURN_SEED", "1"))
 

@@ -25,7 +25,7 @@ from tests.support.gossip.live.member import LiveMember, live_member
 from tests.support.ports import free_port
 from tests.support.serf_agent import HOST, SEEN_S, Agent, join_local, running_agent
 
-pytestmark = pytest.mark.serf
+pytestmark = [pytest.mark.long, pytest.mark.serf]
 KEY = bytes(range(32))
 NEW_KEY = bytes(range(1, 33))
 MISSED = ("nodes reported success", "Missing acks from")

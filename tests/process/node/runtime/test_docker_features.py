@@ -36,6 +36,7 @@ from tests.support.images import docker, ensure_image, why_no_docker
 from tests.support.ports import free_port
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.docker,
     pytest.mark.skipif(bool(why_no_docker()), reason=why_no_docker() or "an engine answers"),
 ]

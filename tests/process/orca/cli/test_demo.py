@@ -23,6 +23,8 @@ from orca.errors import AddressInUseError
 from tests.support.orca.commands.views import allocation_view, service, status
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="no program for this processor")
 async def test_program_answers_every_request_and_ends_on_sigterm(tmp_path: Path) -> None:

@@ -12,7 +12,10 @@ from orca.errors import ConflictError
 from tests.support.postgres_members import members, why_no_members
 from tests.support.wal_archive import Archive, now_ms
 
-pytestmark = pytest.mark.skipif(bool(why_no_members()) or not shutil.which("restic"), reason="needs members and restic")
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(bool(why_no_members()) or not shutil.which("restic"), reason="needs members and restic"),
+]
 ROWS = "select string_agg(name, ' ' order by name) from rows"
 
 

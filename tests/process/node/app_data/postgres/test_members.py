@@ -14,6 +14,7 @@ from node.app_data.postgres.container import SESSION_FILES, SUPERVISOR_FILES
 from orca.model.postgres import MemberFault, PrimaryState
 from tests.support.postgres_members import PGDATA, members, why_no_members
 
+pytestmark = pytest.mark.long
 needs_members = pytest.mark.skipif(bool(why_no_members()), reason=why_no_members())
 UNNAMED_USER = 4321
 AWAIT_THIRD_ROW = "do $$ begin while (select count(*) from rows) < 3 loop perform pg_sleep(0.1); end loop; end $$"
