@@ -25,8 +25,11 @@ def recorded_durations():
 def rank(nodeid, length):
     """Return the key by which a run of `length` sorts its tests. A file without a duration is taken to be fast."""
     durations = recorded_durations()
-    seconds = durations.get(length) or durations["long"]
-    return -seconds.get(work_unit(nodeid), 0)
+    unit = work_unit(nodeid)
+    seconds = durations["medium"].get(unit, 0)
+    if length != "medium":
+        seconds = durations["long"].get(unit, seconds)
+    return -seconds
 
 
 def save_durations(length, measured):

@@ -133,15 +133,17 @@ def test_built_image_survives_a_power_cut_of_its_builder_and_the_database_waits(
     builder = site.database_host
     site.version = "4"
     site.check_out(builder.terminal)
+    # The other hosts stay cordoned until the cut, or Orca would spread the replicas over them again.
     with cluster.placing_on(builder):
         deployed = builder.terminal.orca("deploy", ".").good()
-    replicas = cluster.ready_replicas(APP)
-    assert {replica.host.name for replica in replicas} == {builder.name}
-    if "has not reached a second node yet" in deployed.out + deployed.err:  # the user is told to keep the builder up
-        image, others = replicas[0].container["Image"], cluster.others(builder)
-        wait_for(lambda: any(image in one.docker("images", "-q", "--no-trunc") for one in others), "it is copied")
-    builder.cut_power()
-    cluster.wait_for_members()
+        replicas = cluster.ready_replicas(APP)
+        assert {replica.host.name for replica in replicas} == {builder.name}
+        is_told_to_keep_builder = "has not reached a second node yet" in deployed.out + deployed.err
+        if is_told_to_keep_builder:
+            image, others = replicas[0].container["Image"], cluster.others(builder)
+            wait_for(lambda: any(image in one.docker("images", "-q", "--no-trunc") for one in others), "it is copied")
+        builder.cut_power()
+        cluster.wait_for_members()
     site.check_app()
     assert not cluster.replicas(DB)
     cluster.power_on(builder)

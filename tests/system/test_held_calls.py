@@ -26,7 +26,7 @@ from tests.support.hosts.engines import current_docker
 from tests.support.hosts.network import entered
 from tests.support.lengths import first_only
 
-pytestmark = pytest.mark.steps
+pytestmark = [pytest.mark.steps, pytest.mark.alone]  # on a busy machine, a hold can outlast the keep-alive of Apache
 PROTECTED = {"level": "protected", "gaps": []}
 NETWORKS = {"web": {"name": "web"}}
 IDLE = {"image": "fronts:1", "command": "sleep infinity", "init": True, "restart": "always"}

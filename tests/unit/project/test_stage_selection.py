@@ -134,7 +134,7 @@ def test_schedule_names_existing_files():
 
 
 def test_longest_file_starts_first_and_a_file_without_a_duration_last(monkeypatch):
-    durations = {"medium": {"a.py": 20, "b.py": 10}, "long": {"a.py": 20, "b.py": 90}}
+    durations = {"medium": {"a.py": 20, "b.py": 10}, "long": {"b.py": 90}}
     monkeypatch.setattr(schedule, "recorded_durations", lambda: durations)
 
     def order(length):
