@@ -5,15 +5,16 @@ import dataclasses
 import shutil
 import subprocess
 from dataclasses import dataclass
+from pathlib import Path
 
 from tests.support.hosts.host import NODE_LINK, Host
 from tests.support.hosts.releases import working_tree
 
 CONTEXT = "test"
+KEY = Path("~root/.ssh/id_ed25519").expanduser()
+"""Test hosts have this machine's users. `ssh` takes the home directory from there, and not from $HOME."""
 SSH_CONFIG = """\
 User root
-IdentityFile /root/.ssh/key
-UserKnownHostsFile /root/.ssh/known_hosts
 # The default exchange takes several times the CPU time, and every command logs in.
 KexAlgorithms curve25519-sha256
 """
@@ -33,7 +34,7 @@ def ssh_address(host):
 
 @dataclass(eq=False)
 class Workstation(Host):
-    """Runs neither a node nor an engine. No server has its files, or even the directory that they are in."""
+    """Runs neither a node nor an engine. No server has its files, and none starts with their directory."""
 
     servers: tuple[Host, ...] = ()
 
@@ -41,7 +42,7 @@ class Workstation(Host):
 
     def format_disk(self):
         super().format_disk()
-        key = self.path("/root/.ssh/key")
+        key = self.path(KEY)
         key.parent.mkdir(mode=0o700)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
         key.with_name("known_hosts").write_text(f"* {key.with_suffix('.pub').read_text()}")
@@ -51,8 +52,8 @@ class Workstation(Host):
         """Make `server` start sshd when it boots, and admit this workstation as root. One key identifies both."""
         directory = server.path("/etc/ssh")
         directory.mkdir()
-        for name in ("key", "key.pub"):
-            shutil.copy(self.path(f"/root/.ssh/{name}"), directory)
+        shutil.copy(self.path(KEY), directory / "key")
+        shutil.copy(self.path(KEY.with_suffix(".pub")), directory / "key.pub")
         (directory / "sshd_config").write_text(SSHD_CONFIG)
         server.path("/etc/shadow").write_text("root:*:20000::::::\n")  # sshd takes an account without one for locked
 

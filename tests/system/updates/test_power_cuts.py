@@ -1,6 +1,6 @@
 """The owner of Isso's data, or the leader, loses its power in those phases of an update that change real files.
 
-The simulator plays every phase with each victim.
+`tests/unit/simulations/power_cuts` plays every phase with each victim.
 """
 
 import itertools
