@@ -12,6 +12,7 @@ import math
 import re
 import socket
 import struct
+from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network, ip_address
@@ -30,6 +31,7 @@ _log = structlog.get_logger("orca.network")
 SILENCE_S: Final = 0.5
 """A container that does not respond within this time suggests that a firewall reload has removed the rules."""
 RECHECK_S: Final = 2.0
+VERIFY_S: Final = 5.0
 IPV6_STAND_INS: Final = IPv4Network("240.0.0.0/5")
 """Reserved addresses that no real client has, and that are outside the private ranges of RFC 1918."""
 
@@ -50,15 +52,17 @@ _ROUTING_RULES: Final = (
     ("priority", "69", "fwmark", _MARK, "lookup", _TABLE),
 )
 _ROUTE: Final = ("local", "default", "dev", "lo", "table", _TABLE)
+_PROTOCOL: Final = ("protocol", "kernel")
+"""When systemd-networkd restarts, it deletes the rules and routes that it does not know, unless they have this."""
 
 
 class ClientAddresses:
-    """Opens such connections, and installs the host's rules when the first needs them."""
+    """Opens such connections, and installs the host's rules when the first needs them. `failure` says why it cannot."""
 
     def __init__(self) -> None:
         self._installed_at = -math.inf
         self._installing = trio.Lock()
-        self._failure = ""
+        self.failure = ""
 
     async def connect(self, client: str, host: str, port: int) -> trio.SocketStream:
         """Connect to a replica on this host as `client`. Raises OSError or RuntimeUnavailableError."""
@@ -72,12 +76,21 @@ class ClientAddresses:
         await self._install()
         return await _connect_from(source, host, port)
 
+    async def keep_rules(self, is_needed: Callable[[], bool]) -> None:
+        """Restore the rules that another program has removed, until cancelled. Open connections hang without them."""
+        while True:
+            await trio.sleep(VERIFY_S)
+            if self.failure or (self._installed_at > -math.inf and is_needed()):
+                with suppress(RuntimeUnavailableError):
+                    await self._install()
+
     async def uninstall(self) -> None:
         """Remove the rules, if they exist."""
         for rule in _MARKING_RULES:
             await succeeds([*_MANGLE, "-D", *rule])
         for selector in _ROUTING_RULES:
-            await succeeds(["ip", "rule", "del", *selector])
+            await succeeds(["ip", "rule", "del", *selector, *_PROTOCOL])
+            await succeeds(["ip", "rule", "del", *selector])  # that of an earlier release
         await succeeds(["ip", "route", "del", *_ROUTE])
 
     async def _install(self) -> None:
@@ -87,11 +100,11 @@ class ClientAddresses:
             try:
                 await _add_missing_rules()
             except RuntimeUnavailableError as error:
-                if error.message != self._failure:
+                if error.message != self.failure:
                     _log.error("cannot keep client addresses, so published ports are refused", reason=error.message)
-                self._failure = error.message
+                self.failure = error.message
                 raise
-            self._failure = ""
+            self.failure = ""
             self._installed_at = trio.current_time()
 
 
@@ -146,10 +159,10 @@ def _own_address_towards(destination: str) -> str | None:
 
 
 async def _add_missing_rules() -> None:
-    await run_command(["ip", "route", "replace", *_ROUTE])
+    await run_command(["ip", "route", "replace", *_ROUTE, *_PROTOCOL])
     for selector in _ROUTING_RULES:
-        if not await run_command(["ip", "rule", "list", *selector]):
-            await run_command(["ip", "rule", "add", *selector])
+        if not await run_command(["ip", "rule", "list", *selector, *_PROTOCOL]):
+            await run_command(["ip", "rule", "add", *selector, *_PROTOCOL])
     for rule in _MARKING_RULES:
         if not await succeeds([*_MANGLE, "-C", *rule]):
             await run_command([*_MANGLE, "-I", *rule])

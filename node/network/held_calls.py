@@ -4,12 +4,13 @@ The caller's host decides, because it knows a container before that starts. On a
 call is held unless its source is known to belong to the project. An unknown container is therefore slow, but safe.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.service_table import asks_for_failover
 from node.network.address_leases import Lease
 from node.network.forwarding_table import Container, HeldService
+from node.runtime.network_attachment_types import Outsider
 from orca.model.held_calls import is_client_of, network_members, open_networks
 from orca.model.ids import AllocationId, NodeId, ServiceId
 
@@ -22,6 +23,21 @@ def networks_with_held_calls(state: ClusterState) -> dict[ServiceId, frozenset[s
         return {}
     members = network_members(record.spec for record in state.services.values())
     return {spec.id: frozenset(networks) for spec in holding if (networks := open_networks(spec, members))}
+
+
+def networks_with_unheld_outsiders(
+    state: ClusterState, outsiders: Iterable[Outsider], networks: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the networks on which an outsider's calls are not held, with the reasons. `networks` is by bridge."""
+    held = frozenset[str]().union(*networks_with_held_calls(state).values())
+    reasons: dict[str, str] = {}
+    for outsider in sorted(outsiders, key=lambda outsider: outsider.name):
+        for network in filter(None, map(networks.get, outsider.bridges)):
+            if outsider.is_inside:
+                reasons.setdefault(network, f"the container {outsider.name} shares the network of a replica")
+            elif network not in held:
+                reasons.setdefault(network, f"the container {outsider.name} is attached from outside Orca")
+    return reasons
 
 
 def local_addresses(

@@ -35,8 +35,8 @@ PAUSE_S_MAX: Final = 0.3
 """Every write replaces all rules, so a larger table is written less often. Drains and `catch_up` do not wait."""
 BUSY_SHARE_MAX: Final = 0.2
 """The share of the time that may go into recomputing the table during a large deploy."""
-VERIFY_S: Final = 10.0
-"""Interval between checks that a firewall reload has not removed the rules."""
+VERIFY_S: Final = 4.0
+"""Interval between checks that a firewall reload has not changed the rules. Until one, calls can pass the gate."""
 RETRY_S: Final = 2.0
 DRAIN_POLL_S: Final = 0.2
 
@@ -204,7 +204,9 @@ class Forwarding:
         """Write the current table and return whether that succeeded."""
         async with self._writing:
             try:
-                if verify and not await self._kernel.is_installed():
+                if verify and not await self._kernel.is_intact():
+                    if not self._failure:
+                        _log.warning("restoring Orca's firewall rules, which another program has changed")
                     self._written = None
                     await self._kernel.install(self._relay_port, self._directory.upgraded_at_ms)
                 await self._write(await self._with_stored_mappings(self._table()))
@@ -249,8 +251,9 @@ class Forwarding:
         await self._kernel.forward(table if self._can_cross_bridges else replace(table, multihomed=()))
         if table.subnets and (table.bridges - before.bridges or not before.subnets):
             await self._kernel.precede_docker()
-        if self._published is not None and table.held != self._published.held:
-            await self._reset_unheld_calls(self._published, table)
+        # If the rules were lost, `before` is empty, and any call may have gone past the gate.
+        if self._published is not None and table.held != before.held:
+            await self._reset_unheld_calls(before, table)
         self._published = table
         if (table.subnets, table.mappings) != (before.subnets, before.mappings):
             self.addresses_changed()

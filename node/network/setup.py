@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
+from functools import partial
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
@@ -25,6 +26,7 @@ from node.network.engine_firewall import EngineFirewall
 from node.network.firewall.host_rules import read_filter
 from node.network.forwarding_table import HeldService
 from node.network.guest_access import GuestAccess
+from node.network.held_calls import networks_with_unheld_outsiders
 from node.network.iptables.commands import Kernel
 from node.network.iptables_sync import Forwarding
 from node.network.port_restrictions import PortRestrictions
@@ -51,6 +53,8 @@ if TYPE_CHECKING:
 _log = structlog.get_logger("orca.network")
 POLL_S: Final = 0.1
 REPORT_S: Final = 2.0
+OUTSIDERS_S: Final = 6.0
+"""The time between two listings of the containers, on a node with a project that fails over."""
 WITHDRAW_S: Final = 20.0
 """Longer than the rules of the previous daemon may stay."""
 _NFTABLES: Final = NetworkLimit(
@@ -126,7 +130,11 @@ class Network:
 
     def feature(self) -> Feature:
         """Return the mesh handlers and tasks."""
-        docker_tasks = {"Docker's firewall rules": self._engine_firewall.run, "unheld calls": self._report_unheld_calls}
+        docker_tasks = {
+            "Docker's firewall rules": self._engine_firewall.run,
+            "routing rules": partial(self._client_addresses.keep_rules, lambda: True),
+            "unheld calls": self._report_unheld_calls,
+        }
         return Feature(
             mesh_handlers={Purpose.STALE_ROUTES: self._stale.serve, Purpose.FIREWALL: self.port_restrictions.rpc.serve},
             tasks={"address leases": self.addresses.run, "port restrictions": self.port_restrictions.run}
@@ -222,12 +230,26 @@ class Network:
         assert self.discovery is not None, "only called on a node with Docker"
         assert self._forwarding is not None, "it is made with the discovery"
         local_node = self._cluster.local_node
+        with_outsiders: dict[str, str] = {}
+        list_at = 0.0
         while True:
+            if trio.current_time() >= list_at:
+                list_at = trio.current_time() + OUTSIDERS_S
+                with suppress(RuntimeUnavailableError):  # the last listing stands
+                    with_outsiders = await self._networks_with_outsiders()
+
             problem = self.discovery.problem or self._engine.network_problem or self._forwarding.failure
-            networks = self._forwarding.unheld_networks()
+            networks = with_outsiders | self._forwarding.unheld_networks()
             if (problem, networks) != (local_node.facts.redirect_problem, local_node.facts.unheld_networks):
                 local_node.update(redirect_problem=problem, unheld_networks=networks)
             await trio.sleep(REPORT_S)
+
+    async def _networks_with_outsiders(self) -> dict[str, str]:
+        assert self._docker is not None, "only called on a node with Docker"
+        networks = self._docker.neighbours.bridges(spec for spec in self._directory.local_specs() if spec.fails_over)
+        if not networks:
+            return {}
+        return networks_with_unheld_outsiders(self._cluster.replica.state, await self._docker.outsiders(), networks)
 
     def _firewall_users(self) -> tuple[frozenset[str], frozenset[str]] | None:
         if self._docker is None or self._forwarding is None or self.discovery is None or not self.discovery.is_serving:

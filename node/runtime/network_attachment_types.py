@@ -15,6 +15,14 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     is_static: bool = False
 
 
+class Outsider(msgspec.Struct, frozen=True, kw_only=True):
+    """A running container that Orca does not manage, on `bridges`. If it `is_inside` a replica, it has its address."""
+
+    name: str
+    bridges: tuple[str, ...]
+    is_inside: bool = False
+
+
 class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):
     """The engine may forward `host_port` to `port` of a running container at `address`."""
 

@@ -20,11 +20,13 @@ from node.api.query_param_types import LogsQuery, StatsQuery
 from node.core.observed_state_watch import WatchedObservedTable
 from node.core.redaction import Redact
 from node.core.state_freshness import StateReader
+from node.proxy.output_gate import ConfirmWrites, confirm_nothing
 from node.runtime.interface import ExecRequest, ExecSession
 from node.workloads.local_logs_exec import LocalAllocations
 from node.workloads.log_archive.cluster_search import ClusterSearch
 from node.workloads.log_archive.local_search import LocalSearch
 from node.workloads.log_merge import merge_logs
+from node.workloads.operator_writes import OperatorWrites, confirmed_session
 from node.workloads.remote_exec import remote_exec
 from node.workloads.replica_selector import PlacedReplica, ReplicaSelector
 from orca.errors import ConflictError, NotFoundError, OrcaError
@@ -47,6 +49,7 @@ class ClusterReplicas:
     reader: StateReader
     redactor: Callable[[AllocationId], Awaitable[Redact]]
     archive: LocalSearch
+    confirm_writes: ConfirmWrites = confirm_nothing
 
     def placed(self, selection: ReplicaSelector) -> tuple[PlacedReplica, ...]:
         """Return the selected replicas. Raises NotFoundError for an unknown name."""
@@ -62,6 +65,10 @@ class ClusterReplicas:
                 hint="try again when the update has ended",
             )
         return replica
+
+    def begin_writes(self, replica: PlacedReplica) -> OperatorWrites:
+        """Return what confirms the changes that an operator makes in `replica` from now on."""
+        return OperatorWrites.begin(self.reader.current_state(), replica.allocation, self.confirm_writes)
 
     def by_other_node(self, placed: Sequence[PlacedReplica]) -> dict[NodeId, list[PlacedReplica]]:
         """Group the remote replicas by node."""
@@ -157,10 +164,11 @@ class ClusterReplicas:
     def exec(
         self, caller: Caller, replica: PlacedReplica, request: ExecRequest
     ) -> AbstractAsyncContextManager[ExecSession]:
-        """Run a command in a local or remote replica."""
+        """Run a command in a local or remote replica. The replica's own node confirms its writes."""
         is_own = replica.node == self.reader.observation().observer
         if is_own or not self.peers.can_forward(caller):
-            return self.local.exec(replica.allocation, request)
+            session = self.local.exec(replica.allocation, request)
+            return confirmed_session(session, self.begin_writes(replica), has_tty=request.tty)
         return remote_exec(self.peers, replica.node, caller, replica.allocation, request)
 
     @asynccontextmanager

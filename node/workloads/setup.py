@@ -43,6 +43,7 @@ from node.workloads.replaced_containers import kill_replaced_containers
 from node.workloads.runner import ReplicaRunner, Traffic
 from node.workloads.runtime_factory import Runtimes
 from node.workloads.start_preparation import WorkloadBuilder
+from orca.model.failover import WriteHold
 
 
 def _workload_builder(
@@ -110,7 +111,7 @@ class Workloads:
         )
         cluster.local_node.expect_runtimes(runtimes.by_kind)
         self.replicas = ClusterReplicas(
-            local, cluster.peers, observed, cluster.reader, secrets.values.redactor, archive
+            local, cluster.peers, observed, cluster.reader, secrets.values.redactor, archive, self._confirm_writes
         )
         self.gpus = GpuWatch(
             context.identity.name,
@@ -170,6 +171,9 @@ class Workloads:
     def inspector(self) -> Inspector:
         """Checks pages and databases for updates."""
         return Inspector(self._context, self._cluster, self._runtimes, self.failover)
+
+    async def _confirm_writes(self, hold: WriteHold) -> None:
+        await self.failover.confirm(hold)
 
     def features(self, proxy: ProxyServer) -> tuple[Feature, Feature, Feature]:
         """Return the routes, mesh handlers, tasks and counters: those of replicas, of volumes and of failover."""

@@ -14,7 +14,7 @@ from orca.client.volumes import TRANSFER_TIMEOUT_S
 from orca.errors import NotAvailableError, NotFoundError
 from orca.http import HttpStream
 from orca.model.ids import AllocationId
-from orca.model.replica_path import TAR, ReplicaPath
+from orca.model.replica_path import TAR, UNCONFIRMED_HEADER, ReplicaPath
 
 
 class ReplicaFileCalls:
@@ -35,10 +35,11 @@ class ReplicaFileCalls:
         async with self._open("GET", _target(allocation, path)) as stream:
             yield Guarded(stream.chunks(idle_timeout_s=TRANSFER_TIMEOUT_S), self._address)
 
-    async def write(self, allocation: AllocationId, directory: str, tar: AsyncIterator[bytes]) -> None:
-        """Extract `tar` into `directory`."""
+    async def write(self, allocation: AllocationId, directory: str, tar: AsyncIterator[bytes]) -> str:
+        """Extract `tar` into `directory`. Return a warning if a takeover could lose the files, or else nothing."""
         async with self._open("PUT", _target(allocation, directory), tar) as stream:
             await stream.read(ERROR_BYTES_MAX)
+            return stream.header(UNCONFIRMED_HEADER) or ""
 
     @asynccontextmanager
     async def _open(

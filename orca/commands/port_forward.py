@@ -1,5 +1,7 @@
 """`orca forward`: forward a local port to a service's replicas on any node."""
 
+import socket
+import struct
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
@@ -11,6 +13,7 @@ from orca.errors import InvalidRequestError, OrcaError
 from orca.model.ids import AllocationId
 
 CHUNK_BYTES = 64 * 1024
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 def parse_ports(text: str) -> tuple[int, int]:
@@ -36,6 +39,8 @@ async def forward(
             async with client.connect_port(await find(), port) as far:
                 await _pass_both_ways(near, far)
         except OrcaError as error:
+            # An orderly end could tell the client that the server has accepted everything.
+            near.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             failed(error)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             pass  # the client disconnected

@@ -6,6 +6,8 @@ from typing import Final
 import msgspec
 
 TAR: Final = "application/x-tar"
+UNCONFIRMED_HEADER: Final = "orca-unconfirmed"
+"""In the response to an upload, it says why no standby has the files yet."""
 
 
 class ReplicaPathKind(enum.Enum):

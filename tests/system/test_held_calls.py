@@ -8,6 +8,8 @@ import json
 import select
 import shutil
 import socket
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -103,8 +105,7 @@ def call_echo(cluster, callers, stack):
         host, container = caller.host, caller.container
         by_name = host.docker("exec", container["Id"], "getent", "ahostsv4", "server").split()[0]
         for address in (by_name, on_shared_network if host is server.host else for_other_hosts):
-            with entered(f"/proc/{host.init}/root/proc/{container['State']['Pid']}/ns/net"):
-                link = stack.enter_context(socket.create_connection((address, 7000), 60))
+            link = stack.enter_context(caller.connect(address, 7000))
             links[begin(lambda link=link: link, "echo")] = f"{container['Name']} on {host.name} to {address}"
 
         # The outsider also stands for a proxy in the host's own network.
@@ -121,6 +122,26 @@ def echoes(link):
         return receive(link, len(MESSAGE)) == MESSAGE
     except ConnectionError:
         return False
+
+
+def holding_rules(host):
+    listing = host.run("iptables", "-t", "nat", "-S").good().out
+    return [line for line in listing.splitlines() if line.startswith("-A ORCA-HOLD-")]
+
+
+@contextlib.contextmanager
+def forwarded_connection(host):
+    """Connect to the echo server through `orca forward`."""
+    command = host.inside(sys.executable, "-m", "orca", "forward", "echo/server", "7100:7000")
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as forward:
+        try:
+            assert "forwarding" in forward.stdout.readline()
+            with entered(f"/run/netns/{host.network.name}"):
+                link = socket.create_connection(("127.0.0.1", 7100), 60)
+            with link:
+                yield begin(lambda: link, "echo")
+        finally:
+            host.run("pkill", "-f", "forward echo/server")
 
 
 def for_each(sites, step):
@@ -140,6 +161,7 @@ def move_to(site, host):
 def test_hold_resets_the_earlier_connections_of_clients_and_replaces_no_container(cluster, echo, clients):
     assert [gap["kind"] for gap in failover_view(echo)["protection"]["gaps"]] == ["call"]
     containers = cluster.container_starts()
+    echo.rules_without_hold = {host.name: host.run("iptables-save").good().out for host in cluster.hosts}
 
     with contextlib.ExitStack() as stack:
         outside = call_echo(cluster, clients, stack)
@@ -152,6 +174,21 @@ def test_hold_resets_the_earlier_connections_of_clients_and_replaces_no_containe
 
     assert cluster.container_starts() == containers
     assert failover_view(echo)["protection"] == PROTECTED
+
+
+@pytest.mark.parametrize("damage", ["reload", "flush"])
+def test_changed_firewall_rules_are_restored(cluster, echo, damage):
+    """The next step shows that calls are held by the restored rules."""
+    current = {host.name: wait_for(lambda host=host: holding_rules(host), "calls are held") for host in cluster.hosts}
+    for host in cluster.hosts:
+        if damage == "reload":
+            host.run("iptables-restore", stdin=echo.rules_without_hold[host.name]).good()
+        else:
+            chain = current[host.name][0].split()[1]
+            host.run("iptables", "-t", "nat", "-F", chain).good()
+
+    for host in cluster.hosts:
+        wait_for(lambda host=host: holding_rules(host) == current[host.name], f"{host.name} has restored its rules")
 
 
 def test_only_clients_wait_for_the_owners_daemon_and_every_connection_survives_it(cluster, echo, clients):
@@ -175,6 +212,48 @@ def test_only_clients_wait_for_the_owners_daemon_and_every_connection_survives_i
         wait_for_protection(echo)
         links = outside | inside | call_echo(cluster, clients, stack)
         assert [label for link, label in links.items() if not echoes(link)] == []
+
+
+def test_commands_warn_and_a_forwarded_connection_waits_while_no_standby_confirms(cluster, echo):
+    owner = wait_for_protection(echo)
+    write = ("exec", "echo/server", "--", "sh", "-c", "touch /data/written; exit 3")
+    copy = ("cp", "echo/server.py", "echo/server:/data/copied")
+    run = ("run", "echo/server", "--", "touch", "/data/run")
+    confirmed = [cluster.workstation.orca(*words) for words in (write, copy, run)]
+    assert [(done.code, "not confirmed" in done.err) for done in confirmed] == [(3, False), (0, False), (0, False)]
+
+    with forwarded_connection(owner) as link:
+        assert echoes(link)
+        for standby in cluster.others(owner):
+            standby.kill()
+        owner.docker("exec", *owner.container_ids("echo/server"), "touch", "/data/unconfirmed")
+        link.sendall(MESSAGE)
+        unconfirmed = for_each([write, copy], lambda words: owner.terminal.orca(*words))
+        readable, _, _ = select.select([link], [], [], 0)
+        for standby in cluster.others(owner):
+            standby.spawn("up")
+
+    assert readable == []
+    assert [(done.code, "not confirmed" in done.err) for done in unconfirmed] == [(3, True), (0, True)]
+    cluster.wait_for_members()
+
+
+@pytest.mark.parametrize("way", ["attached", "shares"])
+def test_container_that_is_started_by_hand_on_the_projects_own_network_is_an_exception(cluster, echo, way):
+    owner = wait_for_protection(echo)
+    (server,) = cluster.ready_replicas("echo/server")
+    (private,) = server.container["NetworkSettings"]["Networks"].keys() - {"web"}
+    network = private if way == "attached" else f"container:{server.container['Id']}"
+
+    def problems():
+        return [gap["problem"] for gap in failover_view(echo, cluster.others(owner)[0])["protection"]["gaps"]]
+
+    owner.docker("run", "--detach", "--name", "by-hand", "--network", network, "fronts:1", "sleep", "infinity")
+    wait_for(
+        lambda: any("the container by-hand" in problem and way in problem for problem in problems()), "it is listed"
+    )
+    owner.docker("rm", "--force", "by-hand")
+    wait_for(lambda: not problems(), "the project is protected again")
 
 
 def test_node_reports_a_network_on_which_calls_can_pass_the_rules(cluster, echo):

@@ -89,6 +89,15 @@ def seen_addresses(cluster):
     return {cluster.request(host, "any.test", "/address", port=8000).text for host in cluster.live}
 
 
+def idle_connection(cluster, host):
+    """Connect to the SSH server, which waits two minutes for a client's greeting."""
+    link = cluster.client.tcp_socket()
+    link.settimeout(30)
+    link.connect((host.address, 2222))
+    assert link.recv(1024).startswith(b"SSH-")
+    return link
+
+
 def restriction(cluster):
     clients = ("-i", "eth0", "!", "-s", cluster.client.address)
     return (*clients, "-p", "tcp", "-m", "conntrack", "--ctdir", "ORIGINAL", "--ctorigdstport", "8000", "-j", "DROP")
@@ -154,6 +163,19 @@ def test_call_from_another_project_is_held_on_every_host(cluster, twins):
         link.close()
     cluster.wait_for_members()
     cluster.orca("down", "callers", "--yes")
+
+
+@pytest.mark.long
+def test_open_connection_survives_the_loss_of_the_routing_rules(cluster, twins):
+    """A restart of systemd-networkd deletes the rules that do not have the protocol `kernel`."""
+    owner = twins.owner()
+    with begin(twins.connector(owner.address, HELD_PORTS[0]), "echo") as link:
+        for priority in ("68", "69"):
+            assert "proto kernel" in owner.network.run("ip", "-details", "rule", "list", "priority", priority)
+            owner.network.run("ip", "rule", "del", "priority", priority)
+        owner.network.run("iptables", "-t", "mangle", "-F")
+        link.sendall(GREETING)
+        assert receive(link, len(GREETING)) == GREETING
 
 
 def test_connections_survive_their_daemons_and_output_waits_meanwhile(cluster, twins):
@@ -265,8 +287,12 @@ def test_power_cut_loses_no_acknowledged_write(cluster, office, writers, neighbo
         for writer in writers:
             traffic.enter_context(writer.writing(cluster.hosts))
         write_through(cluster.hosts, writers)
+        is_owner = failover_view(office)["owner_name"] == host.name
+        idle = [idle_connection(cluster, other) for other in cluster.others(host) if is_owner]
         cut_power_after_last_writes(cluster, host, [])
     write_through(cluster.live, writers)
+    # A client that only listens would never find out that its server is gone.
+    assert [rest_of(link) for link in idle] == [(b"", "reset")] * len(idle)
 
     assert_nothing_lost(writers)
     assert failover_view(office)["owner_name"] != host.name

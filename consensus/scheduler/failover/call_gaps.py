@@ -5,7 +5,7 @@ from typing import Final
 
 from consensus.scheduler.failover.service_gaps import DEPLOY_AGAIN, TURN_ON
 from consensus.state.cluster import ClusterState
-from orca.model.connectivity import definition_of, joined_namespaces, network_of
+from orca.model.connectivity import definition_of, joined_namespaces, network_id, network_of
 from orca.model.held_calls import acts_as_tunnel, needs_held_calls, network_members, open_networks, wants_held_calls
 from orca.model.ids import NodeId
 from orca.model.job_derivation import is_run
@@ -45,9 +45,24 @@ class CallGaps:
                         fix = f"change that on {node}, or use a route or a published port instead"
                         yield ProtectionGap(kind=GapKind.CALL, problem=f"{problem} on {node}: {reason}", fix=fix)
 
+        yield from self._private_network_gaps([spec for spec in specs if wants_held_calls(spec)])
+
         # Each way in that is not held has a gap of its own.
         if not any(self._has_way_in(spec) for spec in specs):
             yield _NO_WAY_IN
+
+    def _private_network_gaps(self, specs: Sequence[ServiceSpec]) -> Iterator[ProtectionGap]:
+        """No call is held on a network that only the project should use, but anyone can attach a container to it."""
+        private = {network_id(spec, network) for spec in specs for network in spec.networks}
+        private.difference_update(identity for spec in specs for identity in open_networks(spec, self._members))
+        for facts in self._nodes.values():
+            for identity in sorted(private.intersection(facts.unheld_networks)):
+                reason = facts.unheld_networks[identity]
+                yield ProtectionGap(
+                    kind=GapKind.CALL,
+                    problem=f"the replies on network {identity} are not held on {facts.name}: {reason}",
+                    fix="give the network a `name` of its own, and attach the container to that network instead",
+                )
 
     def _has_way_in(self, spec: ServiceSpec) -> bool:
         has_route = any(route.redirect is None for route in spec.routes)

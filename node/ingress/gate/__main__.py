@@ -70,7 +70,7 @@ class GateProcess:
         self._is_finishing = False
         for entrance, listener in server.listeners.items():
             channel.send(Listen(entrance), listener.dup())
-        channel.send(server.occupancy.take_load())
+        channel.send(server.take_load())
         channel.send(Hello(build=self._build, pid=os.getpid(), table=server.table))
         self._daemon.attach(channel)
 
@@ -92,7 +92,7 @@ class GateProcess:
                 self._daemon.on_reply(message, channel.take_socket() if message.has_socket else None)
             case Table():
                 server.set_table(message)
-                channel.send(server.occupancy.take_load())  # so that a drain knows of the last connections
+                channel.send(server.take_load())  # so that a drain knows of the last connections
                 channel.send(Applied())
             case Listen():
                 server.listen(message.entrance, channel.take_socket())
@@ -112,7 +112,7 @@ class GateProcess:
         changed = self._server.changed
         while True:
             heard = changed.count
-            self._daemon.send(self._server.occupancy.take_load())
+            self._daemon.send(self._server.take_load())
             await trio.sleep(REPORT_S)
             await changed.wait(heard)
 

@@ -33,11 +33,29 @@ _THIS_HOST: Final = "127.0.0.1"
 
 
 class Path(NamedTuple):
-    """Where a connection leads. Its output waits for `hold` here, unless the gate of `node` sees to that."""
+    """Where a connection leads. Its output waits for `hold` here, or for `remote_hold` at the gate of `node`."""
 
     destination: Destination
     node: NodeId | None
     hold: WriteHold | None
+    remote_hold: WriteHold | None = None
+
+    def is_outdated(self, table: Table) -> bool:
+        """Return whether `table` makes the connection unsafe or hopeless."""
+        service = table.services.get(self.destination.service, Service())
+        if self.node is not None and self.node not in table.nodes:
+            return True
+        if self.node in table.silent_nodes and self.destination.allocation not in service.allocations:
+            return True
+        if service.hold is None:
+            return False
+
+        hold = self.hold or self.remote_hold
+        if hold is None:
+            # A connection from before the service failed over has no ownership to be confirmed under.
+            return self.destination.is_held
+        # Nothing is confirmed under an ownership that has ended. A client that only listens would never find out.
+        return hold.group != service.hold.group or hold.epoch < service.hold.epoch
 
 
 class Dialer:
@@ -47,7 +65,7 @@ class Dialer:
         self._occupancy = occupancy
         self._table = table
         self._daemon = daemon
-        self._addresses = ClientAddresses()
+        self.addresses = ClientAddresses()
         self._detour_until: dict[NodeId, float] = {}
 
     async def reach_any(self, destination: Destination, client: str) -> tuple[socket.socket, Path]:
@@ -99,7 +117,7 @@ class Dialer:
                 # The loopback address of a WebAssembly replica also has the ports of the host itself.
                 port = replica.ports.get(destination.port, 0) if replica.ports else destination.port
                 source = _THIS_HOST if destination.is_call else client
-                return bare_socket(await self._addresses.connect(source, _host_for(client, replica.hosts), port)), path
+                return bare_socket(await self.addresses.connect(source, _host_for(client, replica.hosts), port)), path
         raise ConnectionRefusedError(f"cannot connect to replica {replica.allocation}")
 
     async def _reach_remote(self, node: NodeId, path: Path, client: str) -> tuple[socket.socket, Path]:
@@ -113,7 +131,7 @@ class Dialer:
             request = LinkRequest(key=peer.key, destination=path.destination, client=client, needs_hold=needs_hold)
             with suppress(NoLinkError):
                 link = await open_link(peer, request)
-                return bare_socket(link), Path(replace(path.destination, is_held=False), node, None)
+                return bare_socket(link), Path(replace(path.destination, is_held=False), node, None, path.hold)
 
         if self._occupancy.connections_to(path.destination.allocation) + self._daemon.open_dials >= DETOURS_MAX:
             raise ConnectionRefusedError(f"the daemons carry no more connections to {node}")

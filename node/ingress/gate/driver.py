@@ -71,7 +71,7 @@ class Gate:
         self._processes = GateProcesses(directory, self._confirm, self._dial_through_daemons)
         self._listeners = Listeners(self._processes.listeners, context.config.port_offset, self._on_listen_failure)
         self._processes.on_load.subscribe(self._on_load)
-        self._processes.on_failure.subscribe(self._on_start_failure)
+        self._processes.on_failure.subscribe(self._on_gate_failure)
         network.port_restrictions.changed.subscribe(self._update)
         network.port_restrictions.changed.subscribe(context.observed.bump)  # so that `run` retries a port in use
         network.held_changed.subscribe(self._on_held_changed)
@@ -215,7 +215,7 @@ class Gate:
             message = f"cannot open ingress port {port} on this node: {reason}; retrying"
             self._context.record(EventKind.PORT_REFUSED, message, Severity.WARNING)
 
-    def _on_start_failure(self, reason: str) -> None:
+    def _on_gate_failure(self, reason: str) -> None:
         for port in self._table.ports:
             self._network.port_restrictions.set_listen_failure(port, reason)
 

@@ -35,6 +35,11 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     hold: WriteHold | None = None
     wait_s: float = 0.0
 
+    @property
+    def allocations(self) -> list[AllocationId]:
+        """Those of the replicas."""
+        return [replica.allocation for replica in self.replicas]
+
 
 class Destination(msgspec.Struct, frozen=True, kw_only=True):
     """A `port` of one replica of a service, or of any if there is no `allocation`."""
@@ -59,7 +64,8 @@ class Table(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """All that a gate knows of the cluster. It responds with `Applied`.
 
     `ports` are the published ones. `addresses` are those that containers call, at any port. Other gates must present
-    `key`. A connection through a node that is not among `nodes` is reset, because that node may never close it.
+    `key`. A connection through a node that is not among `nodes` is reset, because that node may never close it. So is
+    one through any of the `silent_nodes`, which are among them only for their replicas, once its own replica is gone.
     """
 
     services: dict[ServiceId, Service] = {}
@@ -69,6 +75,7 @@ class Table(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     peers: dict[NodeId, Peer] = {}
     nodes: frozenset[NodeId] = frozenset()
     key: bytes = b""
+    silent_nodes: frozenset[NodeId] = frozenset()
 
     def destination_of(self, port: int, client: str) -> Destination | None:
         """Return where a published port leads; None if nowhere, or if `client` is `banned` from it."""
@@ -142,12 +149,16 @@ class Applied(msgspec.Struct, frozen=True, tag=True):
 
 
 class Load(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """What has connections now, and the services that have `used` the gate since its last report."""
+    """What has connections now, and the services that have `used` the gate since its last report.
+
+    A `problem` keeps the gate from connecting clients to the replicas on its host.
+    """
 
     services: frozenset[ServiceId] = frozenset()
     replicas: frozenset[AllocationId] = frozenset()
     used: frozenset[ServiceId] = frozenset()
     is_crowded: bool = False
+    problem: str = ""
 
 
 class Confirm(msgspec.Struct, frozen=True, tag=True):

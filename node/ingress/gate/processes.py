@@ -38,8 +38,12 @@ _log = structlog.get_logger("orca.gate")
 GATES_MAX: Final = 8
 """Of the current build. The last one then shares what it has among the projects."""
 RESTART_S: Final = 1.0
+IDLE_CHECKS: Final = 3
+"""After so many seconds without a new table, a gate gets the same one again, only to show that it still responds."""
+SILENT_CHECKS_TO_REPLACE: Final = 5
+"""A gate that owes a response for so many seconds gets a successor. It keeps its connections, in case it recovers."""
 SILENT_CHECKS_MAX: Final = 30
-"""A gate that owes a response for so many seconds is hung. Counting checks ignores the time that a host is frozen."""
+"""After so many, it is killed. Counting checks ignores the time that a host is frozen."""
 
 
 class _Gate:
@@ -55,6 +59,7 @@ class _Gate:
         self.applied_tables = 0
         self.entrances: set[Entrance] = set()
         self.is_finishing = False
+        self.is_silent = False
 
 
 class GateProcesses:
@@ -77,9 +82,10 @@ class GateProcesses:
         self.listeners: dict[Entrance, socket.socket] = {}
         self.changed = Wakeup()
         self.on_load = Hook[[Load]]()
+        self._start_failure = ""
         self._failure = ""
         self.on_failure = Hook[[str]]()
-        """Called with the reason why no gate starts, and with an empty one when that is over."""
+        """Called with the reason why no gate serves new clients, and with an empty one when that is over."""
 
     @property
     def loads(self) -> list[Load]:
@@ -136,7 +142,7 @@ class GateProcesses:
         if self._table is None or not self._table.services:
             return False
         current = list(filter(self._is_current, self._gates))
-        return len(current) < GATES_MAX and all(gate.load.is_crowded for gate in current)
+        return len(current) < GATES_MAX and all(gate.load.is_crowded or gate.is_silent for gate in current)
 
     async def _start_another(self, nursery: trio.Nursery) -> None:
         try:
@@ -146,6 +152,17 @@ class GateProcesses:
         else:
             await nursery.start(self._serve, gate)
             failure = "" if gate.hello else f"the gate does not start; see {self._directory / LOG_NAME}"
+
+        self._start_failure = failure
+        self._report_failure()
+
+    def _report_failure(self) -> None:
+        failure = self._start_failure if self._needs_another() else ""
+        if self._active is not None and not failure:
+            if self._active.is_silent:
+                failure = "the gate does not respond"
+            elif self._active.load.problem:
+                failure = f"the gate cannot write its routing rules: {self._active.load.problem}"
 
         if failure != self._failure:
             self._failure = failure
@@ -160,10 +177,13 @@ class GateProcesses:
         if table is None:
             return
 
-        # A gate that is crowded or outdated goes on until its successor is ready.
+        def rank(gate: _Gate) -> tuple[bool, ...]:
+            return gate.is_silent, gate.load.is_crowded, not self._is_current(gate), gate is not self._active
+
+        # A gate that is silent, crowded or outdated goes on until its successor is ready.
         usable = [gate for gate in self._gates if gate.hello is not None and not gate.is_finishing]
-        usable.sort(key=lambda gate: (gate.load.is_crowded, not self._is_current(gate), gate is not self._active))
-        self._active = usable[0] if usable and table.services else None
+        self._active = min(usable, key=rank) if usable and table.services else None
+        self._report_failure()
 
         for gate in self._gates:
             if gate.hello is not None:
@@ -226,8 +246,10 @@ class GateProcesses:
                     listener.close()
             case Hello():
                 gate.hello = message
+                gate.is_silent = False
             case Applied():
                 gate.applied_tables += 1
+                gate.is_silent = False
             case Load():
                 gate.load = message
                 self.on_load(message)
@@ -249,15 +271,22 @@ class GateProcesses:
 
     async def _give_up_if_hung(self, gate: _Gate, scope: trio.CancelScope) -> None:
         """A hung gate would keep its clients waiting, and the daemon from reusing the addresses in its table."""
+        idle_checks = 0
         silent_checks = 0
         while silent_checks < SILENT_CHECKS_MAX:
             applied_before = gate.applied_tables
-            if gate.hello is not None and applied_before == gate.sent_tables:
-                silent_checks = 0
-                await self.changed.wait(self.changed.count)
-            else:
-                await trio.sleep(1)
-                silent_checks = silent_checks + 1 if gate.applied_tables == applied_before else 0
+            owes_response = gate.hello is None or applied_before < gate.sent_tables
+            await trio.sleep(1)
+
+            has_responded = gate.applied_tables > applied_before
+            silent_checks = silent_checks + 1 if owes_response and not has_responded else 0
+            idle_checks = 0 if owes_response or has_responded else idle_checks + 1
+            if idle_checks >= IDLE_CHECKS:
+                gate.table = None  # A table is the only request that the gates of every release respond to.
+                self._direct()
+            elif silent_checks == SILENT_CHECKS_TO_REPLACE:
+                gate.is_silent = True
+                self._direct()
 
         if gate.hello is not None:
             with suppress(ProcessLookupError):

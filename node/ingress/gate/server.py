@@ -19,7 +19,7 @@ from node.ingress.gate.daemon_requests import DaemonRequests
 from node.ingress.gate.dialing import Dialer, Path
 from node.ingress.gate.flow import Plumbing, reset_on_close
 from node.ingress.gate.links import ACCEPTED, read_request
-from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, Destination, Entrance, Service, Table
+from node.ingress.gate.messages import FOR_CALLS, FOR_GATES, Destination, Entrance, Load, Table
 from node.ingress.gate.occupancy import Occupancy
 from node.ingress.gate.receive_buffers import ReceiveBuffers
 from node.network.client_addresses import original_destination
@@ -57,12 +57,17 @@ class GateServer:
 
         nursery.start_soon(self._reactor.run)
         nursery.start_soon(self._shared.buffers.run)
+        nursery.start_soon(self._dialer.addresses.keep_rules, lambda: self.occupancy.total > 0)
+
+    def take_load(self) -> Load:
+        """Return the next report for the daemon."""
+        return replace(self.occupancy.take_load(), problem=self._dialer.addresses.failure)
 
     def set_table(self, table: Table) -> None:
         """Use `table` for new connections, and reset those that it makes unsafe or hopeless."""
         self.table = table
         for connection, path in list(self._connections.items()):
-            if self._is_outdated(path):
+            if path.is_outdated(self.table):
                 connection.reset()
 
     def listen(self, entrance: Entrance, listener: socket.socket) -> None:
@@ -191,7 +196,7 @@ class GateServer:
 
                 await _send_all(replica, for_replica)
                 await _send_all(client, for_client)
-                if not self._is_outdated(path):
+                if not path.is_outdated(self.table):
                     self._start(client, replica, path)
                     on_failure.pop_all()
         except OSError:
@@ -208,13 +213,6 @@ class GateServer:
         self._connections[Connection(client, replica, self._shared, queue)] = path
         self.occupancy.on_connected(path.destination.allocation)
         self.changed.notify()
-
-    def _is_outdated(self, path: Path) -> bool:
-        if path.node is not None and path.node not in self.table.nodes:
-            return True
-        # A connection from before the service failed over has no ownership to be confirmed under.
-        is_unheld = path.destination.is_held and path.hold is None
-        return is_unheld and self.table.services.get(path.destination.service, Service()).hold is not None
 
     def _on_closed(self, connection: Connection) -> None:
         destination = self._connections.pop(connection).destination

@@ -46,7 +46,13 @@ def build_table(
     for service in services:
         placed = state.allocation_table.of_service(service).values()
         nodes.update(allocation.node for allocation in placed if allocation.desired is DesiredStatus.RUNNING)
-    return Table(services=services, ports=ports, addresses=dict(addresses), nodes=frozenset(nodes))
+    return Table(
+        services=services,
+        ports=ports,
+        addresses=dict(addresses),
+        nodes=frozenset(nodes),
+        silent_nodes=frozenset(nodes.difference(observed.nodes)),
+    )
 
 
 def called_addresses(held: Iterable[HeldService]) -> dict[str, Destination]:
@@ -74,7 +80,9 @@ def _service(
         status = observed.statuses.get(allocation.id)
         is_running = status is not None and status.phase in {Phase.RUNNING, Phase.STOPPING}
         is_wanted = allocation.desired is DesiredStatus.RUNNING
-        if not (is_wanted or is_running):
+        # The last status of a lost node's replica says that it runs, for as long as the node stays away.
+        is_draining = is_running and (allocation.node == own or allocation.node in observed.nodes)
+        if not (is_wanted or is_draining):
             continue
 
         hosts: tuple[str, ...] = ()

@@ -14,7 +14,8 @@ from node.network.bridge_setup import Bridges
 from node.network.forwarding_table import Inherited, Table
 from node.network.host_commands import run_command, succeeds
 from node.network.iptables.port_bindings import PortBindings
-from node.network.iptables.rules import Chains
+from node.network.iptables.rules import Chains, restore_input
+from node.network.iptables.verification import RulesByChain, has_rules, read_chains, with_checksum
 from orca.errors import RuntimeUnavailableError
 from orca.model.units import WallMs
 
@@ -30,6 +31,8 @@ class Kernel:
     def __init__(self, own: IPv4Network, node: IPv4Address, tunnel: str, cluster: Callable[[], IPv4Network]) -> None:
         self._cluster = cluster
         self._relay_port = 0
+        self._relay_rules: dict[str, RulesByChain] = {}
+        self._written: dict[str, RulesByChain] = {}
         self.bridges = Bridges()
         self._own = own
         self._node = node
@@ -69,12 +72,14 @@ class Kernel:
     async def install(self, relay_port: int, upgraded_at_ms: WallMs) -> None:
         """Create and attach the chains; rules for replicas are kept. Raises RuntimeUnavailableError."""
         chains, self._relay_port = self._chains, relay_port
+        self._relay_rules = chains.relay_rules(relay_port, upgraded_at_ms)
+        self._written = {}
         self.ports.forget()
         nat = (chains.local, chains.source, chains.direct, chains.host)
         for table, names in (("nat", nat), ("filter", (chains.forward, chains.sealed, chains.host, "DOCKER-USER"))):
             for chain in names:
                 await succeeds(_iptables(table, "-N", chain))
-        await run_command(_RESTORE, chains.relay_rules(relay_port, upgraded_at_ms))
+        await run_command(_RESTORE, restore_input(self._relay_rules))
         for table, hook, chain in self._hooks:
             if not await succeeds(_iptables(table, "-C", hook, "-j", chain)):
                 await run_command(_iptables(table, "-A" if hook == "FORWARD" else "-I", hook, "-j", chain))
@@ -88,15 +93,22 @@ class Kernel:
             await succeeds(_RESTORE, chains.raw_rules())
             await succeeds(_iptables("raw", "-I", "PREROUTING", "-j", chains.raw))
 
-    async def is_installed(self) -> bool:
-        """Return whether every chain is still attached."""
-        return all([await succeeds(_iptables(table, "-C", hook, "-j", chain)) for table, hook, chain in self._hooks])
+    async def is_intact(self) -> bool:
+        """Return whether every chain is attached, and has the rules last written. Raises RuntimeUnavailableError."""
+        found = {table: read_chains(await run_command(_iptables(table, "-S"))) for table in ("filter", "nat")}
+        if not all(f"-j {chain}" in found[table].get(hook, ()) for table, hook, chain in self._hooks):
+            return False
+        return all(has_rules(found[table], chains, self._chains.checksum) for table, chains in self._written.items())
 
     async def forward(self, table: Table) -> None:
         """Replace the rules for replicas. Raises RuntimeUnavailableError."""
         async with self.ports.binding(table.reusable) as bound:
             rules = self._chains.table_rules(table, self._relay_port, unfiltered=self.bridges.unfiltered, bound=bound)
-            await run_command(_RESTORE, rules)
+            # The relay's rules are written again too. The new checksum would hide that a reload has replaced them.
+            for name, chains in rules.items():
+                rules[name] = with_checksum({**chains, **self._relay_rules[name]}, self._chains.checksum)
+            await run_command(_RESTORE, restore_input(rules))
+            self._written = rules
 
     async def clear_local(self) -> bool:
         """Remove the rules for replicas, which leaves TCP to the relay. Return whether that succeeded."""
@@ -115,7 +127,8 @@ class Kernel:
             for arguments in (["-D", hook, "-j", chain], ["-F", chain], ["-X", chain]):
                 await succeeds(_iptables(table, *arguments))
         chains = self._chains
-        inner = (("nat", chains.local), ("filter", chains.sealed), ("nat", chains.held), ("filter", chains.held))
+        inner = [("nat", chains.local), ("filter", chains.sealed)]
+        inner += [(table, chain) for table in ("nat", "filter") for chain in (chains.held, chains.checksum)]
         for table, chain in inner:
             await succeeds(_iptables(table, "-F", chain))
             await succeeds(_iptables(table, "-X", chain))

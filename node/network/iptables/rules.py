@@ -8,7 +8,7 @@ client that has just started. The receiving host accepts what a peer sends throu
 """
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 from itertools import permutations
 from typing import Final
@@ -16,6 +16,7 @@ from typing import Final
 from node.core.packet_mark import FOR_REPLICA
 from node.network.address_leases import DYNAMIC_ADDRESSES
 from node.network.forwarding_table import Container, HeldService, Inherited, ServiceRoute, Table
+from node.network.iptables.verification import RulesByChain
 from node.network.service_addresses import Reservation
 from node.network.subnet_plan import BRIDGE_PREFIX
 from orca.model.ids import ServiceId
@@ -51,8 +52,9 @@ class Chains:
         self.held = f"ORCA-HOLD-{suffix}"
         self.host = f"ORCA-HOST-{suffix}"
         self.ports = f"ORCA-PORT-{suffix}"
+        self.checksum = f"ORCA-SUM-{suffix}"
 
-    def relay_rules(self, port: int, upgraded_at_ms: WallMs) -> str:
+    def relay_rules(self, port: int, upgraded_at_ms: WallMs) -> dict[str, RulesByChain]:
         """Try local replicas, then the relay at `port`. Only containers may use the node's address."""
         note = f" {_comment(f'upgraded {upgraded_at_ms}')}" if upgraded_at_ms else ""
         entry = [
@@ -63,11 +65,11 @@ class Chains:
         accepted = [f"-j {self.sealed}", f"-i {BRIDGES} -d {self._node} -j ACCEPT", f"! -i lo -d {self._node} -j DROP"]
         accepted.append(f"-i {self._tunnel} -s {_UNTRANSLATED} -j DROP")
         accepted.append(f"-i {self._tunnel} -p tcp --dport {GATE_PORT} -j ACCEPT")
-        return _section("nat", {self.entry: entry}) + _section("filter", {self.input: accepted})
+        return {"nat": {self.entry: entry}, "filter": {self.input: accepted}}
 
     def raw_rules(self) -> str:
         """Exempt the tunnel from the rules with which Docker 28 drops packets that are routed to a container."""
-        return _section("raw", {self.raw: [f"-i {self._tunnel} -j ACCEPT"]})
+        return restore_input({"raw": {self.raw: [f"-i {self._tunnel} -j ACCEPT"]}})
 
     def priority_rules(self) -> str:
         """Move the source rules ahead of Docker's masquerading, which is inserted first for every new network."""
@@ -75,7 +77,7 @@ class Chains:
 
     def table_rules(
         self, table: Table, relay_port: int, *, unfiltered: Collection[str] = (), bound: Collection[str] = ()
-    ) -> str:
+    ) -> dict[str, RulesByChain]:
         """Forward `table`. Packets between the ports of the `unfiltered` bridges bypass iptables.
 
         The `bound` addresses are bound to a bridge port.
@@ -112,7 +114,7 @@ class Chains:
             # The next daemon must know these containers before it writes, or it would reset their connections.
             insiders = {allocation for service in table.held for allocation in service.insiders.values()}
             local += [_comment(f"unheld for {allocation}") for allocation in sorted(insiders)]
-        return _section("filter", filters) + _section("nat", nat)
+        return {"filter": filters, "nat": nat}
 
     def _held_rules(self, table: Table) -> tuple[list[str], list[str]]:
         """Return the rules that send clients' calls to the gate, and those that reset any that have gone past it.
@@ -255,8 +257,12 @@ def _comment(text: str) -> str:
     return f'-m comment --comment "{text}"'
 
 
-def _section(table: str, chains: dict[str, list[str]]) -> str:
-    """Return input for `iptables-restore` that replaces `chains` atomically."""
-    declared = [f":{chain} - [0:0]" for chain in chains]
-    appended = [f"-A {chain} {rule}" for chain, rules in chains.items() for rule in rules]
-    return "\n".join((f"*{table}", *declared, *appended, "COMMIT\n"))
+def restore_input(tables: Mapping[str, RulesByChain]) -> str:
+    """Return input for `iptables-restore` that replaces the chains of each table atomically."""
+    lines = []
+    for table, chains in tables.items():
+        lines.append(f"*{table}")
+        lines += [f":{chain} - [0:0]" for chain in chains]
+        lines += [f"-A {chain} {rule}" for chain, rules in chains.items() for rule in rules]
+        lines.append("COMMIT")
+    return "\n".join(lines) + "\n"

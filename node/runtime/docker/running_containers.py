@@ -7,7 +7,9 @@ is therefore listed as created or exited for as long as it runs. An inspection a
 from typing import TYPE_CHECKING, Any
 
 from node.runtime.docker.errors import DockerApiError
-from node.runtime.network_attachment_types import PublishedPort
+from node.runtime.docker.network.networks import bridge_name
+from node.runtime.docker.ownership import LABEL_CLUSTER
+from node.runtime.network_attachment_types import Outsider, PublishedPort
 
 if TYPE_CHECKING:
     import docker
@@ -56,3 +58,21 @@ def published_ports(client: "docker.APIClient") -> list[PublishedPort]:
         for port in container.get("Ports") or ()
         if address and port.get("PublicPort")
     ]
+
+
+def outsiders(client: "docker.APIClient") -> list[Outsider]:
+    """Return the running containers that Orca did not create. Blocks."""
+    entries = {entry["Id"]: entry for entry in client.containers()}
+    own = {container for container, entry in entries.items() if LABEL_CLUSTER in (entry.get("Labels") or {})}
+
+    found = []
+    for container in entries.keys() - own:
+        entry = entries[container]
+        # With `--network container:ID`, only that other container is listed with the networks.
+        mode = (entry.get("HostConfig") or {}).get("NetworkMode", "")
+        attached = entries.get(mode.removeprefix("container:"), entry)
+        networks = (attached.get("NetworkSettings") or {}).get("Networks") or {}
+        bridges = tuple(bridge_name(network["NetworkID"]) for network in networks.values() if network.get("NetworkID"))
+        name = (entry.get("Names") or [container[:12]])[0].lstrip("/")
+        found.append(Outsider(name=name, bridges=bridges, is_inside=attached["Id"] in own))
+    return found

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, BinaryIO, Final, TypeAlias
+from typing import Any, BinaryIO, Final, TypeAlias, TypeVar
 
 import msgspec
 import structlog
@@ -54,7 +54,7 @@ from node.runtime.docker.network.networks import Networks
 from node.runtime.docker.network.request import resolver_body
 from node.runtime.docker.network.resolv_conf import ResolvConfFiles
 from node.runtime.docker.ownership import LABEL_POST_START, LABEL_PRE_STOP, LABEL_SERVICE
-from node.runtime.docker.running_containers import published_ports
+from node.runtime.docker.running_containers import outsiders, published_ports
 from node.runtime.docker.streams.attach import open_attachment
 from node.runtime.docker.streams.client_session import client_session
 from node.runtime.docker.streams.exec import open_exec
@@ -79,7 +79,7 @@ from node.runtime.interface import (
     RuntimeStateChanged,
     Workload,
 )
-from node.runtime.network_attachment_types import Attachment, PublishedPort
+from node.runtime.network_attachment_types import Attachment, Outsider, PublishedPort
 from node.runtime.pause_gate import PauseGate
 from orca.clock_rng_ids import Clock
 from orca.errors import (
@@ -100,6 +100,7 @@ from orca.model.spec import ContainerImage, RuntimeKind, ServiceSpec
 from orca.model.units import WallMs
 
 _log = structlog.get_logger("orca.docker")
+_Listed = TypeVar("_Listed")
 RECONNECT_MIN_S: Final = 0.1
 RECONNECT_MAX_S: Final = 2.0
 """Kept short: a retry costs only one failed connect, and an engine that starts is detected this quickly."""
@@ -397,8 +398,15 @@ class DockerRuntime:
 
     async def published_ports(self) -> list[PublishedPort]:
         """Return the published ports of all containers on the engine. Raises RuntimeUnavailableError."""
+        return await self._list("list_published_ports", published_ports)
+
+    async def outsiders(self) -> list[Outsider]:
+        """Return the running containers that Orca did not create. Raises RuntimeUnavailableError."""
+        return await self._list("list_outsiders", outsiders)
+
+    async def _list(self, name: str, read: Callable[[Any], list[_Listed]]) -> list[_Listed]:
         try:
-            return await self.calls.query("list_published_ports", published_ports)
+            return await self.calls.query(name, read)
         except DockerApiError as refusal:
             raise RuntimeUnavailableError(f"Docker cannot list its containers: {refusal.message}") from refusal
 

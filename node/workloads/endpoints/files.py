@@ -18,7 +18,7 @@ from orca.client.volumes import TRANSFER_TIMEOUT_S
 from orca.errors import InvalidRequestError, NodeUnreachableError, NotAvailableError, UnsupportedMediaTypeError
 from orca.http import Response, StreamResponse
 from orca.model.ids import AllocationId, display_name
-from orca.model.replica_path import TAR, ReplicaPath
+from orca.model.replica_path import TAR, UNCONFIRMED_HEADER, ReplicaPath
 
 UPLOAD_BYTES_MAX: Final = 2**40
 _ERRORS: Final = (*RUNTIME_ERRORS, NodeUnreachableError, NotAvailableError)
@@ -69,9 +69,15 @@ class FileEndpoints:
     async def upload_files(self, call: Call[FilesQuery, NoBody]) -> Response:
         check_content_type(call.request, (TAR,))
         replica = self._replica(call)
+        writes = self.replicas.begin_writes(replica)
+        tar = call.request.chunks(UPLOAD_BYTES_MAX)
         async with self._files(call, replica) as files:
-            await files.write(replica.allocation, call.query.path, call.request.chunks(UPLOAD_BYTES_MAX))
-        return Response()
+            if isinstance(files, ReplicaFileCalls):  # the replica's own node confirms the files
+                warning = await files.write(replica.allocation, call.query.path, tar)
+            else:
+                await files.write(replica.allocation, call.query.path, tar)
+                warning = await writes.finish()
+        return Response(headers=((UNCONFIRMED_HEADER, warning),) if warning else ())
 
     def _replica(self, call: Call[FilesQuery, NoBody]) -> PlacedReplica:
         replica = self.replicas.to_enter(call.caller, AllocationId(call.path["id"]))

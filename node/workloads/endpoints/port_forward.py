@@ -1,7 +1,8 @@
 """`GET /v1/allocations/{id}/ports/{port}`: connect to a replica, over a WebSocket.
 
 The framing is that of `exec`: data from the replica arrives as stdout, `{"eof":true}` half-closes the client's side,
-and exit code 0 means that the replica closed the connection.
+and exit code 0 means that the replica closed the connection. In a project that fails over, both are held like the
+output of a published port.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -13,15 +14,19 @@ import trio
 
 from node.api.permissions import DEPLOYER, Permission, Scope
 from node.api.routing import RUNTIME_ERRORS, Call, NoBody, NoQuery, route
+from node.network.held_stream import HeldStream
 from node.runtime.interface import ExecSession, LogStream
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from node.workloads.endpoints.exec import check_handshake, serve_session
+from node.workloads.operator_writes import hold_of_replica
 from node.workloads.replica_selector import PlacedReplica
 from orca.errors import (
     InvalidRequestError,
     NotAvailableError,
+    OrcaError,
 )
 from orca.http import Response, Upgrade
+from orca.model.failover import WriteHold
 from orca.model.ids import AllocationId, NodeId, display_name
 
 CHUNK_BYTES = 64 * 1024
@@ -62,8 +67,19 @@ class PortForwardEndpoints:
 
     @asynccontextmanager
     async def _connect(self, replica: PlacedReplica, port: int) -> AsyncIterator[ExecSession]:
+        writes = self.replicas.begin_writes(replica)
+        state = self.replicas.reader.current_state
+        record = state().services.get(replica.service)
+        has_opted_out = record is not None and record.spec.ingress.rules.hold == ()
+
+        def present_hold() -> WriteHold | None:
+            return hold_of_replica(state(), replica.allocation)
+
         async with self.connect(replica.node, replica.allocation, port) as stream:
-            yield _Connection(stream)
+            if has_opted_out:
+                yield _Connection(stream)
+            else:
+                yield _Connection(HeldStream(stream, writes.hold, present_hold, writes.confirm))
 
 
 class _Connection(ExecSession):
@@ -88,6 +104,8 @@ class _Connection(ExecSession):
         try:
             data = await self._stream.receive_some(CHUNK_BYTES)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            if isinstance(error.__cause__, OrcaError):  # it says why the output was not confirmed
+                raise error.__cause__ from None
             raise _broken() from error
         return (LogStream.STDOUT, bytes(data)) if data else None
 

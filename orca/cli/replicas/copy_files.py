@@ -65,6 +65,8 @@ async def cp_command(session: Session, source: str, destination: str, *, keeps_o
         return
     for path in copied.skipped:
         console.problem(f"warning: skipped {clean(path)}, which is a device or pipe", "yellow")
+    if copied.warning:
+        console.problem(f"warning: {clean(copied.warning)}", "yellow")
     if destination != "-":
         where = f"from {slot_name(replica)} to " if from_name else f"to {slot_name(replica)}:"
         console.note(clean(f"copied {format_bytes(copied.bytes)} {where}{copied.path}"))

@@ -28,12 +28,16 @@ _in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
 
 
 class Copied(msgspec.Struct, frozen=True, kw_only=True):
-    """A finished copy: the path that was written, the size of the archive, and the special files that were skipped."""
+    """A finished copy: the path that was written, the size of the archive, and the special files that were skipped.
+
+    A `warning` says that no standby has confirmed the files.
+    """
 
     allocation: AllocationId
     path: str
     bytes: int
     skipped: tuple[str, ...] = ()
+    warning: str = ""
 
 
 @dataclass(frozen=True)
@@ -85,8 +89,8 @@ class Transfer:
             size = archive.tell()
             archive.seek(0)
             async with aclosing(_chunks(archive)) as chunks:
-                await self.files.write(self.allocation, placement.directory, chunks)
-        return Copied(allocation=self.allocation, path=_joined(placement), bytes=size)
+                warning = await self.files.write(self.allocation, placement.directory, chunks)
+        return Copied(allocation=self.allocation, path=_joined(placement), bytes=size, warning=warning)
 
     async def _resolve(self, path: str, *, follows: bool) -> tuple[str, ReplicaPathKind]:
         path = posixpath.normpath(path)

@@ -52,14 +52,8 @@ class TwinPorts:
 
     def caller_connector(self, caller):
         """Return a function that connects from the container `caller` to the server's name."""
-        host, container = caller.host, caller.container
-        address = host.docker("exec", container["Id"], "getent", "ahostsv4", "app").split()[0]
-
-        def connect():
-            with entered(f"/proc/{host.init}/root/proc/{container['State']['Pid']}/ns/net"):
-                return socket.create_connection((address, 7000), 60)
-
-        return connect
+        address = caller.host.docker("exec", caller.container["Id"], "getent", "ahostsv4", "app").split()[0]
+        return lambda: caller.connect(address, 7000)
 
     def owner(self):
         return wait_for_protection(self)

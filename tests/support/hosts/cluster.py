@@ -1,13 +1,14 @@
 """Hosts as one Orca cluster, the operator's workstation, and a network namespace for clients and the registry."""
 
 import contextlib
+import socket
 from dataclasses import dataclass
 
 from tests.support import failure_logs
 from tests.support.hosts.disk import Disk
 from tests.support.hosts.host import WAIT_S, Host
 from tests.support.hosts.image_layers import image_layers
-from tests.support.hosts.network import Namespace, namespaces
+from tests.support.hosts.network import Namespace, entered, namespaces
 from tests.support.hosts.registry import Registry, running_registry
 from tests.support.hosts.releases import working_tree
 from tests.support.hosts.workstation import running_workstation
@@ -43,6 +44,12 @@ class Replica:
         response = request(self.host.network, "GET", f"http://{address}:{port}{path}")
         assert response.status == 200, f"{self.container['Name']} on {self.host.name}: {response}"
         return response
+
+    def connect(self, address, port):
+        """Open a TCP connection from inside this container's network namespace."""
+        # The container's process ID is that of its host's PID namespace, which only the host's own /proc knows.
+        with entered(f"/proc/{self.host.init}/root/proc/{self.container['State']['Pid']}/ns/net"):
+            return socket.create_connection((address, port), 60)
 
     def sql(self, statement):
         return self.host.docker("exec", self.container["Id"], "psql", "-U", "postgres", "-Atc", statement).split()

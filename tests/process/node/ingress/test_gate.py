@@ -42,6 +42,12 @@ async def assert_reset(client):
     assert client.buffer == b""
 
 
+def only_gate(directory):
+    (path,) = map(str, directory.glob("*.sock"))
+    (gate,) = (process for process in psutil.process_iter(["cmdline"]) if path in (process.info["cmdline"] or ()))
+    return gate
+
+
 @pytest.fixture
 async def world():
     async with proxy_world(time_max_s=60) as running:
@@ -173,12 +179,28 @@ async def test_crash_resets_the_clients_and_another_gate_takes_the_port(tmp_path
         client = await reach(world, daemon.port)
         await assert_echoes(client)
 
-        (path,) = map(str, tmp_path.glob("*.sock"))
-        for process in psutil.process_iter(["cmdline"]):
-            if path in (process.info["cmdline"] or ()):
-                process.kill()
+        only_gate(tmp_path).kill()
         await assert_reset(client)
         await assert_echoes(await reach(world, daemon.port))
+
+
+async def test_hung_gate_gets_a_successor_and_keeps_its_connections_if_it_recovers(tmp_path, world, app, monkeypatch):
+    monkeypatch.setattr(processes, "IDLE_CHECKS", 1)
+    monkeypatch.setattr(processes, "SILENT_CHECKS_TO_REPLACE", 2)
+    async with running_daemon(tmp_path, table_for(app.port), delay_s=0) as daemon:
+        client = await reach(world, daemon.port)
+        await assert_echoes(client)
+        failures = []
+        daemon.processes.on_failure.subscribe(failures.append)
+
+        gate = only_gate(tmp_path)
+        gate.suspend()
+        try:
+            await assert_echoes(await reach(world, daemon.port))
+        finally:
+            gate.resume()
+        assert failures[:2] == ["the gate does not respond", ""]
+        await assert_echoes(client)
 
 
 async def test_banned_client_never_reaches_the_app(tmp_path, world, app):
@@ -223,8 +245,10 @@ async def test_connection_stays_with_the_ownership_under_which_it_reached_its_re
         await daemon.apply(table)
         await assert_echoes(client)
 
-        await daemon.apply(table_for(app.port, replace(LOCAL, allocation="a2"), replace(HOLD, epoch=2)))
+        await daemon.apply(table_for(app.port, replace(LOCAL, allocation="a2"), replace(HOLD, timeout_s=1)))
         await assert_echoes(client)
+        await daemon.apply(table_for(app.port, LOCAL, replace(HOLD, epoch=2)))
+        await assert_reset(client)
         assert daemon.holds == [HOLD, HOLD]
 
 

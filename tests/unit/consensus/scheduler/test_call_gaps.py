@@ -70,3 +70,10 @@ def test_node_that_cannot_redirect_is_an_exception_if_the_project_may_run_there(
     named = {node.id for node in world.nodes if f"on {node.name}: a fault" in exceptions(world)}
     assert named == set(world.group.members)
     assert len(named) == 3
+
+
+@pytest.mark.parametrize(("network", "is_listed"), [("shop_default", True), ("blog_default", False)])
+def test_outsider_on_the_projects_own_network_is_an_exception(network, is_listed):
+    world = deployed(app())
+    world.nodes = tuple(replace(node, unheld_networks={network: "an outsider"}) for node in world.nodes)
+    assert ("an outsider; give the network a `name`" in exceptions(world)) is is_listed

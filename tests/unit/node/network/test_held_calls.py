@@ -13,11 +13,12 @@ from node.core.observed_state import ObservedTable
 from node.ingress.gate.table_builder import called_addresses
 from node.network import bridge_setup
 from node.network.address_leases import AddressLeases, Lease
+from node.network.held_calls import networks_with_unheld_outsiders
 from node.network.held_stream import HeldStream
-from node.network.iptables.rules import Chains
+from node.network.iptables.rules import Chains, restore_input
 from node.network.iptables_sync import newly_held
 from node.network.service_directory import Directory
-from node.runtime.network_attachment_types import Attachment
+from node.runtime.network_attachment_types import Attachment, Outsider
 from orca.errors import NotAvailableError
 from orca.model.failover import WriteHold
 from orca.model.network_options import NetworkDefinition, NetworkOptions
@@ -48,6 +49,7 @@ class Host:
             replace(app("proxy", failover=None, **everywhere, **SHARED), project="edge"),
             schema=6,
         )
+        self.state = world.state
         observed = ObservedTable()
         for node in world.nodes:
             observed.put_node(node)
@@ -68,7 +70,7 @@ class Host:
         self.directory = Directory(own, 0, lambda: world.state, observed, random.Random(1), leases)
         self.table = self.directory.table(containers, BRIDGES, set(), world.at_ms)
         self.chains = Chains(self.directory.range, self.directory.node_address, "orca0")
-        self.rules = self.chains.table_rules(self.table, 1)
+        self.rules = restore_input(self.chains.table_rules(self.table, 1))
 
     def targets(self, bridge, source, destination):
         """Return what the held chains do with a connection from before them, and with a new one."""
@@ -111,6 +113,15 @@ def test_gate_knows_the_address_of_the_service_and_each_one_of_its_replica(host)
     assert called == {host.table.held[0].address: None} | dict.fromkeys(reachable, host.replica)
 
 
+@pytest.mark.parametrize(
+    ("bridge", "is_inside", "unheld"),
+    [("br-shop", False, []), ("br-edge", False, ["edge_default"]), ("br-web", True, ["web"]), ("docker0", False, [])],
+)
+def test_outsider_is_reported_only_where_its_calls_are_not_held(host, bridge, is_inside, unheld):
+    outsider = Outsider(name="proxy", bridges=(bridge,), is_inside=is_inside)
+    assert list(networks_with_unheld_outsiders(host.state, [outsider], BRIDGES)) == unheld
+
+
 def test_held_calls_are_decided_before_any_other_rule(host):
     for chain in (host.chains.local, host.chains.direct, host.chains.forward):
         assert re.search(rf"-A {chain} .*", host.rules)[0].endswith(f"-j {host.chains.held}")
@@ -118,7 +129,7 @@ def test_held_calls_are_decided_before_any_other_rule(host):
 
 def test_next_daemon_learns_which_containers_are_the_projects_own(host):
     table = replace(host.table, services=())
-    listing = host.chains.relay_rules(1, 0) + host.chains.table_rules(table, 1)
+    listing = restore_input(host.chains.relay_rules(1, 0)) + restore_input(host.chains.table_rules(table, 1))
     assert host.local["shop/worker"] in host.chains.inherited(listing, 0).clients
 
 

@@ -9,7 +9,7 @@ from node.core.clock_and_ids import SystemClock
 from node.core.observed_state_watch import WatchedObservedTable
 from node.network import iptables_sync
 from node.network.forwarding_table import AddressMapping, Container, ServiceRoute, Table
-from node.network.iptables.rules import Chains
+from node.network.iptables.rules import Chains, restore_input
 from node.network.iptables_sync import Forwarding
 from node.runtime.network_attachment_types import Attachment
 from orca.errors import RuntimeUnavailableError
@@ -47,7 +47,7 @@ class Host:
     async def forward(self, table):
         if self.is_broken:
             raise RuntimeUnavailableError("iptables-restore failed")
-        self.rules = Chains(RANGE, NODE, "orca0").table_rules(table, 1)
+        self.rules = restore_input(Chains(RANGE, NODE, "orca0").table_rules(table, 1))
 
     async def clear_local(self):
         return not self.is_broken

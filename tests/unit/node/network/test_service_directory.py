@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from consensus.state.records import NodeRecord
 from node.core.observed_state import ObservedTable
 from node.network.forwarding_table import Inherited, Table
-from node.network.iptables.rules import Chains
+from node.network.iptables.rules import Chains, restore_input
 from node.network.service_addresses import AddressBook, range_of
 from node.network.service_directory import STARTING_MS, Directory
 from node.runtime.network_attachment_types import Attachment
@@ -134,8 +134,8 @@ def test_displaced_service_keeps_its_address_after_the_other_is_removed_and_the_
     assert displaced
     left = {one.service: world.state.services[one.service] for one in displaced}
     chains = Chains(range_of(1), book.node, "orca1")
-    rules = chains.table_rules(Table(reservations=book.reservations(left)), 1)
-    inherited = chains.inherited(chains.relay_rules(1, WallMs(0)) + rules, WallMs(5))
+    rules = restore_input(chains.table_rules(Table(reservations=book.reservations(left)), 1))
+    inherited = chains.inherited(restore_input(chains.relay_rules(1, WallMs(0))) + rules, WallMs(5))
     for each in (book, AddressBook(range_of(1), inherited.reservations)):
         assert [each.address_of(left, left[one.service]) for one in displaced] == [one.address for one in displaced]
 
@@ -240,7 +240,7 @@ def test_new_daemon_keeps_the_remote_replicas_and_mapped_addresses_that_the_kern
     (mapping,) = before.mappings
     assert IPv4Address(mapping.cluster) in IPv4Network("10.48.0.0/24")
     chains = Chains(range_of(0), seen.directory.node_address, "orca0")
-    listing = chains.relay_rules(1, WallMs(0)) + chains.table_rules(before, 1)
+    listing = restore_input(chains.relay_rules(1, WallMs(0))) + restore_input(chains.table_rules(before, 1))
     inherited = chains.inherited(listing, WallMs(5))
     assert inherited.mapped == {mapping.allocation: mapping.cluster}
     seen.believed.drop_status(status.allocation)

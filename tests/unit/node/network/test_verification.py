@@ -1,0 +1,94 @@
+"""Whether a host's rules are still those that were written, by what `iptables -S` lists."""
+
+from ipaddress import IPv4Address, IPv4Network
+
+import pytest
+
+from node.network.forwarding_table import HeldService, Table
+from node.network.iptables import commands
+from node.network.iptables.commands import Kernel
+from node.network.iptables.verification import read_chains
+
+RANGE = IPv4Network("198.18.0.0/16")
+HELD = Table(held=(HeldService(service="shop/web", address="198.18.0.9", bridges=("br-web",)),))
+OTHER_ADDRESS = Table(held=(HeldService(service="shop/web", address="198.18.0.8", bridges=("br-web",)),))
+
+
+class Iptables:
+    """The rules of a host, by table and chain."""
+
+    def __init__(self):
+        self.tables = {"filter": {}, "nat": {}}
+
+    def save(self):
+        return {table: {chain: list(rules) for chain, rules in chains.items()} for table, chains in self.tables.items()}
+
+    async def run(self, command, text=""):
+        if command[0] == "iptables-restore":
+            for section in text.split("COMMIT\n")[:-1]:
+                table, *lines = section.splitlines()
+                declared = {line[1:].split()[0]: [] for line in lines if line.startswith(":")}
+                self.tables[table[1:]] |= declared | read_chains(section)
+            return ""
+
+        _, _, _, table, action, *words = command
+        chains = self.tables[table]
+        if action in {"-A", "-I"}:
+            chains.setdefault(words[0], []).append(" ".join(words[1:]))
+        return "".join(f"-A {chain} {rule}\n" for chain, rules in chains.items() for rule in rules)
+
+    async def succeeds(self, command):
+        _, _, _, table, action, chain, *words = command
+        return action == "-C" and " ".join(words) in self.tables[table].get(chain, ())
+
+
+@pytest.fixture
+def iptables(monkeypatch):
+    iptables = Iptables()
+    monkeypatch.setattr(commands, "run_command", iptables.run)
+    monkeypatch.setattr(commands, "succeeds", iptables.succeeds)
+    return iptables
+
+
+async def started_daemon(table, relay_port=1):
+    kernel = Kernel(RANGE, IPv4Address("198.18.0.1"), "orca0", lambda: RANGE)
+    await kernel.install(relay_port, 0)
+    kernel.ports._written = {}  # there is nothing to bind, so ebtables is not called
+    await kernel.forward(table)
+    return kernel
+
+
+@pytest.mark.parametrize("table", ["filter", "nat"])
+@pytest.mark.parametrize("earlier", [Table(), OTHER_ADDRESS], ids=["fewer rules", "as many rules"])
+async def test_reload_of_earlier_rules_is_found(iptables, earlier, table):
+    kernel = await started_daemon(earlier)
+    saved = iptables.save()
+    await kernel.forward(HELD)
+    assert await kernel.is_intact()
+
+    iptables.tables[table] = saved[table]
+    assert not await kernel.is_intact()
+
+
+async def test_loss_of_any_one_rule_is_found(iptables):
+    kernel = await started_daemon(HELD)
+    saved = iptables.save()
+    filled = [(table, chain) for table, chains in saved.items() for chain, rules in chains.items() if rules]
+    assert len(filled) > 10
+
+    for table, chain in filled:
+        iptables.tables[table][chain].pop()
+        assert not await kernel.is_intact(), f"{table} {chain}"
+        iptables.tables[table][chain] = list(saved[table][chain])
+        assert await kernel.is_intact()
+
+
+async def test_write_after_a_reload_leaves_no_rule_of_the_earlier_daemon(iptables):
+    await started_daemon(Table(), relay_port=1111)
+    saved = iptables.save()
+    kernel = await started_daemon(Table(), relay_port=2222)
+
+    iptables.tables = saved
+    await kernel.forward(HELD)
+    assert await kernel.is_intact()
+    assert ":1111" not in str(iptables.tables)
