@@ -229,9 +229,9 @@ def _outdated_stops(
     if record.spec.is_job and not is_waiting:
         return outdated
     useless = [one for one in outdated if never_served(situation.statuses.get(one.id))]
-    if (base := serving_revision(record)) is not None:  # its replacements may still be starting
-        began_ms = record.rollout.started_at_ms
-        useless = [one for one in useless if one.template != base.template or one.created_at_ms < began_ms]
+    if (base := serving_revision(record)) is not None:
+        # This revision has worked. Its replica may only be starting, as after a reboot, and would not be brought back.
+        useless = [one for one in useless if one.template != base.template]
     serving = [one for one in outdated if one not in useless]
     unavailable = record.spec.deploy.max_unavailable
     if effective_order(record.spec) is UpdateOrder.STOP_FIRST:

@@ -1,6 +1,7 @@
 """The revision that serves keeps its failover while an update is stuck, and is never brought back."""
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.state.commands import DrainNode
 from orca.model.allocation import Phase
@@ -74,6 +75,24 @@ def test_slow_replacement_of_the_old_revision_starts_beside_an_unready_new_one()
     cluster.think_all()
     assert cluster.live() == starting
     assert cluster.images() == ["web:1", "web:2"]
+
+
+@pytest.mark.parametrize("phase", [Phase.STARTING, Phase.RUNNING, Phase.BACKOFF])
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_old_replica_that_starts_after_a_reboot_outlasts_a_release_that_crashes(replicas, phase):
+    cluster = ThreeNodes.running(make_spec(replicas=replicas))
+    cluster.bad_images.add("web:2")
+    old = cluster.live()
+    for replica in old:
+        # A daemon that has just started does not know that its replicas have been ready before.
+        cluster.statuses[replica.id] = replace(
+            cluster.statuses[replica.id], phase=phase, is_ready=False, ready_since_ms=None
+        )
+
+    cluster.at_ms += 1000
+    cluster.put(make_spec(image="web:2", replicas=replicas))
+    cluster.think_all()
+    assert set(old) <= set(cluster.live())
 
 
 def test_old_revision_fails_over_after_a_release_that_crashes():
