@@ -279,7 +279,11 @@ class PoolDriver:
     async def _watch(self, pool: Pool) -> None:
         """Publish regularly. Nothing here waits for the disk, so that one that hangs is reported."""
         while True:
-            self._is_hung = pool.is_hung(trio.current_time())
+            now = trio.current_time()
+            self._is_hung = pool.is_hung(now)
+            for member in self._members.values():
+                if member.sender is not None:
+                    member.sender.shipping.on_disk_writes(pool.written_bytes(), now)
             self._publish()
             await trio.sleep(POLL_S if self._members else IDLE_POLL_S)
 

@@ -58,7 +58,13 @@ BEHIND_MS: Final = 5_000
 STILL_S: Final = 5.0
 """An offer stands still after this time without progress."""
 ROUND_STILL_S: Final = 15.0
-"""A round shows no progress, and may have gigabytes to flush."""
+ROUND_PROGRESS_BYTES: Final = 8 * 2**20
+"""A round stands still unless the disk takes this much in that time. Then it is flushing the app's own writes.
+
+Those may be gigabytes, as after a dump. A takeover would not help, because the next owner would have to write them too.
+"""
+ROUND_S_MAX: Final = 900.0
+"""The disk's writes may also be another project's, which must not hide for good that a round hangs."""
 
 
 class Round(NamedTuple):
@@ -167,6 +173,9 @@ class Shipping:
         """The standby whose response last confirmed tickets."""
         self._began_at = -math.inf
         self._is_in_round = False
+        self._flushed_at = -math.inf
+        """When the disk last showed that a round is making progress."""
+        self._flushed_bytes: int | None = None
         self._created_at = now
         self._waiting_since: list[float] = []
         """When the first and the last ticket since the last round began were taken."""
@@ -210,9 +219,10 @@ class Shipping:
 
     @property
     def progress_at(self) -> float:
-        """When a standby that can confirm writes last took a part of a stream."""
+        """When data last moved towards a standby that can confirm writes: in its stream, or into a snapshot."""
         lanes = [self.lanes[node] for node in self.group.synchronous if node in self.lanes]
-        return max((lane.progress_at for lane in lanes if lane.failures < HOPELESS_AFTER_FAILURES), default=-math.inf)
+        hopeful = [lane.progress_at for lane in lanes if lane.failures < HOPELESS_AFTER_FAILURES]
+        return max(self._flushed_at, *hopeful) if hopeful else -math.inf
 
     @property
     def has_new_tickets(self) -> bool:
@@ -256,8 +266,19 @@ class Shipping:
         self.wants_increment = is_only_for_responses and has_journal and not self.needs_snapshot
         self._began_at = now
         self._is_in_round = True
+        self._flushed_bytes = None
         self._waiting_since = []
         return self._tickets
+
+    def on_disk_writes(self, written_bytes: int, now: float) -> None:
+        """Record how much the pool's disk has written in all. Call it regularly."""
+        if not self._is_in_round or now - self._began_at >= ROUND_S_MAX:
+            return
+        if self._flushed_bytes is None:
+            self._flushed_bytes = written_bytes
+        elif written_bytes - self._flushed_bytes >= ROUND_PROGRESS_BYTES:
+            self._flushed_bytes = written_bytes
+            self._flushed_at = now
 
     def end_round(self, ended: Round, increment: Increment | None = None, *, keeps_previous: bool = False) -> None:
         """Record a round whose snapshot is on disk. `keeps_previous` says that the history keeps the one before it."""
@@ -459,7 +480,7 @@ class Shipping:
 
     def is_stuck(self, now: float) -> bool:
         """Return whether no write could reach a standby, because the round or every lane has stopped."""
-        if self._is_in_round and now - self._began_at >= ROUND_STILL_S:
+        if self._is_in_round and now - max(self._began_at, self._flushed_at) >= ROUND_STILL_S:
             return True
         return bool(self.lanes) and all(lane.is_stuck(now) for lane in self.lanes.values())
 
