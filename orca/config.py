@@ -656,8 +656,11 @@ class NodeConfig(_Section, frozen=True):
     follow_address: bool = False
     """Whether to adopt the host's new address when it loses `advertise`. A detected address is always followed."""
 
-    witness: bool = False
-    """Only vote, so that two servers can fail over. A witness has no replicas, data, model or ingress."""
+    witness: bool | None = None
+    """Only vote, so that two servers can fail over. A witness has no replicas, data, model or ingress.
+
+    If it is unset, a node keeps the role that it has, and a new one is a full node.
+    """
 
     @property
     def trusts_loopback(self) -> bool:

@@ -49,7 +49,7 @@ from node.cluster.replication.voter_controller import VoterController
 from node.cluster.secrets import Secrets
 from node.cluster.sso.operations import SingleSignOn
 from node.cluster.store_monitor import monitor_store
-from node.cluster.witness_role import become_witness, why_not_witness
+from node.cluster.witness_role import become_witness, wanted_role
 from node.core.callback_hooks import Hook
 from node.core.listen_addresses import join_host_port
 from node.core.node_clock import doubted_jump_ms
@@ -191,7 +191,7 @@ class ClusterServices:
             },
             tasks={
                 "node registration": self._register,
-                **({"witness role": self._become_witness} if self._context.config.witness else {}),
+                **({"witness role": self._become_witness} if self._context.config.witness is not False else {}),
                 "dial-back check": self.dial_back.run,
                 "link checks": self.links.run,
                 "memory usage": partial(report_memory_usage, self.local_node),
@@ -302,14 +302,8 @@ class ClusterServices:
             await self.changes.decided.wait(heard)
 
     async def _become_witness(self) -> None:
-        await become_witness(self.local_node, self._context.data_path, lambda: self.replica.state, self.changes.decided)
-
-    def _wanted_role(self) -> bool | None:
-        """Return whether this node should be recorded as a witness; None to leave its record as it is."""
-        state = self.replica.state
-        if state.schema < SchemaGate.WITNESSES:
-            return None
-        return self._context.config.witness and not why_not_witness(state, self._context.identity.node)
+        config, data_path = self._context.config, self._context.data_path
+        await become_witness(self.local_node, config, data_path, lambda: self.replica.state, self.changes.decided)
 
     def _registration(self) -> AdmitNode:
         identity, at_ms = self._context.identity, self._context.clock.wall()
@@ -319,7 +313,7 @@ class ClusterServices:
             addresses=self.addresses,
             schema=SCHEMA,
             release=VERSION,
-            is_witness=self._wanted_role(),
+            is_witness=wanted_role(self._context.config, self.replica.state, identity.node),
             at_ms=at_ms,
         )
 

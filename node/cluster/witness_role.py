@@ -3,6 +3,9 @@
 A new node is a witness from its first start. One that has been a full node may still have replicas or the only copy of
 some data. It goes on as a full node until the cluster has recorded the change, which needs those to have moved. It then
 keeps its engine until nothing is left to stop or clean up, and a marker file tells its next start to do without.
+
+A witness stays one until its settings say otherwise. If a forgotten flag were enough, a small host far away would get
+replicas and a standby.
 """
 
 from collections.abc import Callable
@@ -38,14 +41,24 @@ def prepare_role(config: NodeConfig, data_path: Path, *, is_new: bool) -> NodeCo
     if not starts_as_witness(data_path):
         return config
 
-    if not config.witness:
+    # A node without an identity has no role to keep. Its marker is from a join that failed.
+    keeps_role = config.witness is None and not is_new
+    if not (config.witness or keeps_role):
         (data_path / _MARKER).unlink()
         sync_directory(data_path)
         return config
 
+    config = replace(config, witness=True)
     # The proxy takes unused loopback ports, so that the host can go on serving something else at 80 and 443.
     without_model = replace(config.ai, enabled=False)
     return replace(config, docker=False, http_host="127.0.0.1", http_port=0, https_port=0, ai=without_model)
+
+
+def wanted_role(config: NodeConfig, state: ClusterState, node: NodeId) -> bool | None:
+    """Return whether `node` should be recorded as a witness; None to leave its record as it is."""
+    if config.witness is None or state.schema < SchemaGate.WITNESSES:
+        return None
+    return config.witness and not why_not_witness(state, node)
 
 
 def why_not_witness(state: ClusterState, node: NodeId) -> str:
@@ -58,7 +71,7 @@ def why_not_witness(state: ClusterState, node: NodeId) -> str:
 
 
 async def become_witness(
-    local_node: LocalNode, data_path: Path, state: Callable[[], ClusterState], decided: Wakeup
+    local_node: LocalNode, config: NodeConfig, data_path: Path, state: Callable[[], ClusterState], decided: Wakeup
 ) -> None:
     """Publish how far this node is from being a witness, until cancelled. Its registration asks for the change."""
     node = local_node.facts.id
@@ -67,9 +80,11 @@ async def become_witness(
         heard = decided.count
         record = state().nodes.get(node)
         is_recorded = record is not None and record.is_witness
-        local_node.set_witness(is_witness=has_marker or is_recorded, problem=why_not_witness(state(), node))
+        problem = why_not_witness(state(), node) if config.witness else ""
+        local_node.set_witness(is_witness=has_marker or is_recorded, problem=problem)
 
-        if is_recorded and not has_marker and not _has_remains(state(), node):
+        # The record alone must not write the marker: right after a start, it may be from before `--no-witness`.
+        if config.witness and is_recorded and not has_marker and not _has_remains(state(), node):
             with suppress(OSError):  # without the marker, the node merely keeps using its engine
                 await trio.to_thread.run_sync(_write_marker, data_path)
                 has_marker = True

@@ -47,6 +47,7 @@ NODE_OPTIONS = (
     option("--log-format", type=click.Choice(["human", "json"]), help="Log format."),
     option("--no-docker", "without_docker", is_flag=True, help="Disable Docker and run only WebAssembly."),
     option("--witness", "is_witness", is_flag=True, help="Only vote, so that two servers can fail over."),
+    option("--no-witness", "is_full", is_flag=True, help="Make a witness a full node."),
 )
 
 
@@ -114,13 +115,23 @@ def apply_node_options(config: "NodeConfig", values: dict[str, Any]) -> "NodeCon
         changes["log_format"] = LogFormat(values["log_format"])
     if values["without_docker"]:
         changes["docker"] = False
-    if values.get("is_witness"):
-        changes["witness"] = True
+    changes["witness"] = _witness_setting(config, values)
     try:
         changes["gossip"] = _gossip_section(config.gossip, values)
         return msgspec.structs.replace(config, **changes)
     except ValueError as error:
         raise InvalidRequestError(str(error)) from error
+
+
+def _witness_setting(config: "NodeConfig", values: dict[str, Any]) -> bool | None:
+    """Return the role that the flags choose, or else that of `config`. Raises InvalidRequestError."""
+    from orca.errors import InvalidRequestError
+
+    if values.get("is_witness") and values.get("is_full"):
+        raise InvalidRequestError("--witness and --no-witness are mutually exclusive")
+    if values.get("is_witness"):
+        return True
+    return False if values.get("is_full") else config.witness
 
 
 def _gossip_section(section: "GossipSection", values: dict[str, Any]) -> "GossipSection":

@@ -4,6 +4,8 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from orca.cli.arguments.node_options import apply_node_options, parse_node_arguments
 from orca.cli.output.console import Console
 from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_addresses
@@ -163,14 +165,17 @@ class ClusterSetup:
     def _config(self, host: Connection) -> NodeConfig:
         values = parse_node_arguments(self._states[host.label].arguments)
         values |= dict.fromkeys(("rpc", "rpc_key_file", "agent_key_file"))  # these need files on the host
-        return apply_node_options(config_of(self._settings[host]), values)
+        config = apply_node_options(config_of(self._settings[host]), values)
+        if config.witness is None:  # the node keeps its role
+            return replace(config, witness=self._states[host.label].is_witness)
+        return config
 
     def _needs_docker(self, host: Connection) -> bool:
         return self._configs[host].docker and not self._configs[host].witness
 
     def _missing_packages(self, host: Connection) -> tuple[str, ...]:
         config = self._configs[host]
-        return packages_to_install(host.label, host.survey, needs_docker=config.docker, is_witness=config.witness)
+        return packages_to_install(host.label, host.survey, needs_docker=config.docker, is_witness=bool(config.witness))
 
     def _changes_role(self, host: Connection) -> bool:
         return host not in self._new and self._configs[host].witness != self._states[host.label].is_witness
@@ -178,9 +183,9 @@ class ClusterSetup:
     def _check_role(self, host: Connection) -> None:
         state = self._states[host.label]
         is_witness = self._configs[host].witness
-        if is_witness and self._settings[host].get("witness") is False:
+        if self._settings[host].get("witness", is_witness) != is_witness:
             raise ConflictError(
-                f"the node on {host.label} is started with --witness",
+                f"the node on {host.label} is started with {'--witness' if is_witness else '--no-witness'}",
                 hint="run `orca system install` there with its other options, and without that one",
             )
         if host not in self._converted or not is_witness:

@@ -20,6 +20,7 @@ from orca.cli.servers.remote.daemon import DATA_DIR, NodeState
 from orca.cli.servers.rolling_reboot import RollingReboot
 from orca.cli.servers.rolling_upgrade import upgrade_cluster
 from orca.cli.servers.upgrade_plan import DOWN_HINT, check_members
+from orca.cli.servers.witness_vote import wait_for_vote
 from orca.client.contexts import Contexts, ContextStore, SavedContext, SavedNode, check_context_name
 from orca.client.node_discovery import SOCKET_NAME
 from orca.client.ssh import SshDestination, parse_destination
@@ -190,6 +191,10 @@ def add_nodes(
         if plan := setup.plan():
             confirm(console, plan, is_confirmed=is_confirmed)
         setup.perform(advertised, lambda host, state: store.remember_node(session.context, _saved_node(host, state)))
+        if any(options.is_witness.values()):
+            witness = states[named[0].label]  # `--witness` takes only one host
+            console.note(f"waiting until {witness.name} votes")
+            wait_for_vote(lambda: ask_node(hosts[0], "/v1/quorum", QuorumReply), witness.node, witness.name)
         _suggest_witness(console, hosts[0])
     _report(console, session.context, named, states)
 

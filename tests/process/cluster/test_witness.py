@@ -30,6 +30,9 @@ def test_witness_votes_but_runs_nothing_and_changes_its_role_without_abandoning_
         assert "alive, witness" in first.cli("nodes").good().out
 
         restart_with()
+        assert own_view()["facts"]["is_witness"]
+
+        restart_with("--no-witness")
         until(lambda: own_view()["allocations"] == 1, "the full node has a replica", SETTLE_S)
 
         restart_with("--witness")
