@@ -7,7 +7,7 @@ order, including the capacity that an update needs while old and new replicas ov
 import copy
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -98,8 +98,8 @@ class Forecast:
             state.services[record.id] = replace(record, revisions=(*record.revisions[:-1], current))
         self._settle()
 
-    def lose(self, node: NodeId, winner: int | None = None, only: set[ProjectName] | None = None) -> None:
-        """Reschedule as if `node` failed for good, and every node that is down already stayed so.
+    def lose(self, nodes: Set[NodeId], winner: int | None = None, only: set[ProjectName] | None = None) -> None:
+        """Reschedule as if `nodes` failed for good, and every node that is down already stayed so.
 
         In each election, the guarantor with the index `winner` has the newest data. By default all have the same.
         With `only`, the other projects stay as they are.
@@ -108,12 +108,14 @@ class Forecast:
         self._winner = winner
         for record in self.state.services.values():
             replicas = self.active(record.id)
-            staying = sum(replica.node != node for replica in replicas)
-            self._expected[record.id] = staying if record.spec.is_global else min(record.replicas, len(replicas))
+            wanted = record.replicas
+            if record.spec.is_global:  # it gets no replacements, but should still run somewhere
+                wanted = max(1, sum(replica.node not in nodes for replica in replicas))
+            self._expected[record.id] = min(wanted, len(replicas))
             if len(replicas) < record.replicas and not record.results:  # it would take room that becomes free
                 self.affected.add(record.spec.project)
 
-        if node in observed.nodes:
+        for node in sorted(observed.nodes.keys() & nodes):
             observed.last_facts[node] = observed.nodes.pop(node)
         for removed in self.state.revoked:  # gossip may lag, and a plan that used one would be rejected
             observed.nodes.pop(removed, None)
@@ -125,10 +127,10 @@ class Forecast:
             self.affected &= only
 
         # Replicas without data are replaced before a standby takes over, and may use up the room that it needs.
-        if any(group.owner == node for group in self.state.failover.values()):
-            observed.departed[node] = WallMs(self._now_ms - TAKEOVER_AFTER_MS + 1)
+        if any(group.owner in nodes for group in self.state.failover.values()):
+            observed.departed.update(dict.fromkeys(sorted(nodes), WallMs(self._now_ms - TAKEOVER_AFTER_MS + 1)))
             self._settle(self.affected)
-            observed.departed[node] = _LONG_AGO
+            observed.departed.update(dict.fromkeys(sorted(nodes), _LONG_AGO))
         self._settle(self.affected)
 
     def active(self, service: ServiceId) -> list[Allocation]:

@@ -5,6 +5,8 @@ witness beside them, an owner without a standby goes on alone by default. Only t
 fault leaves a cluster of three servers as strict as it was.
 """
 
+from collections.abc import Collection
+
 from consensus.state.cluster import ClusterState
 from consensus.state.records import NodeRecord
 from orca.model.ids import NodeId
@@ -14,6 +16,17 @@ def machine_of(node: NodeRecord) -> str:
     """Return what the nodes on one host have in common. They share its disk and its fate."""
     host = node.addresses.mesh.rpartition(":")[0].strip("[]")
     return "localhost" if host.startswith("127.") or host == "::1" else host or node.id
+
+
+def same_host(state: ClusterState, node: NodeId, alive: Collection[NodeId]) -> frozenset[NodeId]:
+    """Return `node` and the others of `alive` on its host.
+
+    A node that is down is alone: a live one with its address may be its replacement.
+    """
+    if node not in alive or node not in state.nodes:
+        return frozenset({node})
+    host = machine_of(state.nodes[node])
+    return frozenset(other for other in alive if other in state.nodes and machine_of(state.nodes[other]) == host)
 
 
 def server_count(state: ClusterState) -> int:

@@ -7,7 +7,9 @@ import trio
 
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.forecast import copy_inputs
-from consensus.verdict.inputs import forecast_inputs
+from consensus.state.cluster import ClusterState
+from consensus.verdict.dependencies import Dependencies
+from consensus.verdict.inputs import dependency_inputs, forecast_inputs
 from consensus.verdict.loss_gaps import Gaps, loss_gaps
 from consensus.verdict.views import Verdicts
 from orca.model.failover_view import FailoverView
@@ -26,20 +28,34 @@ class VerdictDriver:
         self._inputs: dict[ProjectName, object] = {}
         self._gaps: Gaps = {}
         self._rest_until = 0.0
+        self._needed: dict[ProjectName, set[ProjectName]] = {}
+        self._needed_inputs: object = None
 
     async def views(self, only: Collection[str] = (), *, may_lag: bool = False) -> tuple[FailoverView, ...]:
         """Return the views of all projects that fail over, or `only` of those named, with their protection."""
         async with self._lock:
             situation = self._situation()
-            verdicts = Verdicts(situation, only)
             is_resting = may_lag and trio.current_time() < self._rest_until
+            if not is_resting and dependency_inputs(situation.state) != self._needed_inputs:
+                await self._find_needed(situation.state)
+                situation = self._situation()  # the state has gone on meanwhile
+
+            verdicts = Verdicts(situation, only)
             due = [name for name in verdicts.undecided if not is_resting or name not in self._gaps]
             if due:
                 await self._refresh(situation, due)
             return verdicts.views(self._gaps)
 
+    async def _find_needed(self, state: ClusterState) -> None:
+        """Find the projects whose changes can alter each verdict. That reads every setting, so it needs a thread."""
+        inputs = dependency_inputs(state)
+        records = list(state.services.values())
+        projects = list(state.failover)
+        self._needed = await trio.to_thread.run_sync(lambda: Dependencies(records).needed_projects(projects))
+        self._needed_inputs = inputs
+
     async def _refresh(self, situation: SchedulingContext, names: list[ProjectName]) -> None:
-        inputs = forecast_inputs(situation)
+        inputs = forecast_inputs(situation, self._needed)
         changed = [name for name in names if inputs[name] != self._inputs.get(name)]
         if not changed:
             return

@@ -1,6 +1,7 @@
 """Find what the forecast of a project depends on. No I/O."""
 
 from collections import defaultdict
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
@@ -10,6 +11,8 @@ from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.observed_state import ObservedState
 from consensus.scheduler.placement.feasible import PublishedPort, Usage, published_ports
 from consensus.state.cluster import ClusterState
+from consensus.verdict.dependencies import is_meant_to_serve
+from orca.model.allocation import AllocationStatus
 from orca.model.ids import ProjectName
 from orca.model.node import NodeFacts
 
@@ -37,8 +40,16 @@ def rival_projects(state: ClusterState, observed: ObservedState) -> set[ProjectN
     return rivals.union(*(projects for projects in publishers.values() if len(projects) > 1))
 
 
-def forecast_inputs(situation: SchedulingContext) -> dict[ProjectName, object]:
-    """Return for each project with a group a value that changes when its forecast may."""
+def dependency_inputs(state: ClusterState) -> object:
+    """Return a value that changes when a project with a group may come to need other projects than before."""
+    records = (record for record in state.services.values() if not record.spec.is_job)
+    return [(record.spec, is_meant_to_serve(record)) for record in records], list(state.failover)
+
+
+def forecast_inputs(
+    situation: SchedulingContext, needed: Mapping[ProjectName, set[ProjectName]]
+) -> dict[ProjectName, object]:
+    """Return for each project with a group a value that changes when its forecast may, or that of a `needed` one."""
     state = situation.state
     own = _own_inputs(situation)
     rivals = rival_projects(state, situation.observed)
@@ -47,7 +58,12 @@ def forecast_inputs(situation: SchedulingContext) -> dict[ProjectName, object]:
     nodes = [_without_measurements(facts) for facts in situation.observed.nodes.values()]
     tables = (dict(state.nodes), dict(state.leftovers), dict(state.restores), dict(state.postgres))
     shared = (state.schema, state.settings, nodes, tables)
-    return {name: (shared, of_rivals if name in rivals else own[name]) for name in state.failover}
+
+    inputs: dict[ProjectName, object] = {}
+    for name in state.failover:
+        involved = (name, *sorted(needed.get(name, ())))
+        inputs[name] = (shared, involved, [of_rivals if project in rivals else own[project] for project in involved])
+    return inputs
 
 
 def _own_inputs(situation: SchedulingContext) -> dict[str, list[object]]:
@@ -57,7 +73,7 @@ def _own_inputs(situation: SchedulingContext) -> dict[str, list[object]]:
         own[record.spec.project].append(record)
         for replica in situation.allocations[record.id]:
             status = situation.statuses.get(replica.id)
-            own[record.spec.project].append((replica, status and (status.phase, status.is_ready)))
+            own[record.spec.project].append((replica, status and _without_positions(status)))
 
     for volume in state.volumes.values():
         own[volume.id.partition("/")[0]].append(volume)
@@ -67,6 +83,11 @@ def _own_inputs(situation: SchedulingContext) -> dict[str, list[object]]:
         for node, report in reports_of(group, situation.observed.nodes).items():
             own[name].append((node, replace(report, daily_write_bytes=0, behind_since_ms={})))
     return own
+
+
+def _without_positions(status: AllocationStatus) -> object:
+    report = status.postgres and replace(status.postgres, lags=dict.fromkeys(status.postgres.lags, 0), position=None)
+    return status.phase, status.is_ready, report
 
 
 def _without_measurements(facts: NodeFacts) -> NodeFacts:

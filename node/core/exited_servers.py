@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from consensus.scheduler.job_results import recorded_results
 from consensus.scheduler.reconciliation.rollout_pacing import is_probed
 from consensus.state.cluster import ClusterState, ServiceRecord
-from node.core.service_references import dependencies_of
 from orca.model.allocation import Phase
 from orca.model.image_pin import pin_of
+from orca.model.references.mentions import dependencies_of
 from orca.model.spec import DependencyCondition, MountKind, ServiceSpec
 
 SERVED_MS_MIN: Final = 10_000

@@ -50,6 +50,8 @@ class GapKind(OpenEnum):
     ARCHITECTURE = "architecture"
     """A standby has another architecture, on which a database's files are not safe."""
     UPGRADE = "upgrade"
+    DEPENDENCY = "dependency"
+    """A replicated database of the project, or a service of another project that it needs, would not survive a loss."""
 
 
 _PREVENT_A_TAKEOVER: Final = frozenset({GapKind.STANDBY, GapKind.QUORUM, GapKind.PLACEMENT})

@@ -2,11 +2,10 @@
 
 from collections.abc import Iterator
 
-from consensus.raft.quorum import quorum_size
 from consensus.scheduler.context import SchedulingContext
 from consensus.scheduler.failover.call_gaps import CallGaps
-from consensus.scheduler.failover.obstacles import node_names
 from consensus.scheduler.failover.port_gaps import closed_port_gaps
+from consensus.scheduler.failover.quorum import Voters
 from consensus.scheduler.failover.redis_gaps import redis_gaps
 from consensus.scheduler.failover.service_gaps import service_gaps
 from consensus.scheduler.failover.volumes import FailoverProject
@@ -65,29 +64,23 @@ def _replication_gaps(view: FailoverView) -> Iterator[ProtectionGap]:
 
 def _quorum_gaps(situation: SchedulingContext) -> Iterator[ProtectionGap]:
     state = situation.state
-    sites = situation.places.sites
-    members = [node for node, record in state.nodes.items() if record.role is NodeRole.MEMBER]
-    broken = [node for node in members if node not in sites or sites[node].facts.store_problem]
-    undialable = [node for node in members if node in sites and sites[node].facts.dial_problem]
+    alive = {node: site.facts for node, site in situation.places.sites.items()}
 
     # Only the leader reports the voters. For a moment, so may the previous one.
-    groups = [site.facts.voters for site in sites.values() if site.facts.voters]
+    groups = [facts.voters for facts in alive.values() if facts.voters]
     if not groups:
         # During an election, or under a leader of 0.4.0, assume the best voters that could be chosen.
-        eligible = sorted((node for node in members if node not in undialable), key=lambda node: node in broken)
+        members = [node for node, record in state.nodes.items() if record.role is NodeRole.MEMBER]
+        eligible = [node for node in members if node not in alive or not alive[node].dial_problem]
+        eligible.sort(key=lambda node: node not in alive or bool(alive[node].store_problem))
         groups = [tuple(eligible[: target_size(len(eligible), state.settings.voters)])]
-    working = set(members).difference(broken)
-    if all(len(working.intersection(voters)) > quorum_size(len(voters)) for voters in groups):
-        return
 
-    if len(members) < 3:
-        fix = "add nodes with `orca nodes add` until three can vote; the third can be a small one with `--witness`"
-    elif broken or undialable:
-        fix = f"repair or replace {node_names(state, broken or undialable)}"
-    else:
-        fix = "let three nodes vote; see `orca quorum`"
-    problem = "a takeover needs a quorum, which the loss of one more node would end"
-    yield ProtectionGap(kind=GapKind.QUORUM, problem=problem, fix=fix)
+    for group in groups:
+        voters = Voters(state, alive, group)
+        if not voters.survive_any_host():
+            problem = "a takeover needs a quorum, which the loss of one more node would end"
+            yield ProtectionGap(kind=GapKind.QUORUM, problem=problem, fix=voters.fix())
+            return
 
 
 def _readiness_gaps(situation: SchedulingContext, group: FailoverGroup) -> Iterator[ProtectionGap]:

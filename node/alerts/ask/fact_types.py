@@ -8,7 +8,6 @@ import msgspec
 
 from node.alerts.ask.sources import Source
 from node.alerts.ask.topics import Topic
-from node.core.service_references import dependencies_of
 from orca.model.alert import AlertRule, AlertState, AlertView
 from orca.model.backup import BackupsReply
 from orca.model.certificate_view import CertificatesReply
@@ -22,6 +21,7 @@ from orca.model.notification_channel_view import ChannelsReply
 from orca.model.placement_and_drain_view import WhyReply
 from orca.model.public_address import PublicAddressReply
 from orca.model.quorum_view import QuorumReply
+from orca.model.references.mentions import dependencies_of
 from orca.model.remedy import Remedy
 from orca.model.route_view import RoutesReply
 from orca.model.run_names import owner_of

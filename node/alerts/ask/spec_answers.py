@@ -5,8 +5,8 @@ from typing import Final
 from node.alerts.ask.cited_statements import listed, state_statement
 from node.alerts.ask.fact_types import Facts, name_of
 from node.core.redaction import quotable
-from node.core.service_references import dependencies_of
 from orca.model.ask_view import Statement
+from orca.model.references.mentions import dependencies_of
 from orca.model.spec import ContainerImage, ServiceSpec
 from orca.model.units import format_bytes, format_cpu
 

@@ -6,9 +6,9 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 
 from node.alerts.ask.service_terms import DESCRIPTIONS, described_services
-from node.core.service_references import dependencies_of
 from orca.model.core_api_view import ServiceView
 from orca.model.ids import AllocationId, NodeId, SecretId, ServiceId, display_name, split_service_id
+from orca.model.references.mentions import dependencies_of
 from orca.model.run_names import owner_of
 from orca.model.spec import MountKind, ServiceSpec
 

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from node.alerts.diagnosis.log_analysis import ERROR_WEIGHT, Line, is_exception
 from node.alerts.diagnosis.observations import AFTERMATH_MS, SLOW_RULES, Observation
 from node.alerts.diagnosis.server_limits import server_limit
-from node.core.service_references import addresses_in, dependencies_of, serves, service_named
 from orca.model.alert import CauseKind
+from orca.model.references.mentions import addresses_in, dependencies_of, serves, service_named
 from orca.model.spec import ContainerImage, ServiceSpec
 
 _K = CauseKind

@@ -28,11 +28,11 @@ from node.alerts.diagnosis.observations import SLOW_RULES, Observation
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, Diagnosis, Project
 from node.alerts.log_message import is_message, message_of
 from node.core.redaction import quotable
-from node.core.service_references import is_server_of
 from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.core_api_view import FieldChange, RevisionView, RolloutState
 from orca.model.ids import display_name
 from orca.model.incident_evidence import ChangeSupport, RecentChange
+from orca.model.references.mentions import is_server_of
 from orca.model.run_names import owner_of
 from orca.model.storage import volumes_of, written_volumes
 

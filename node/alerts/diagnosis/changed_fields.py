@@ -6,10 +6,10 @@ from typing import Final
 
 from node.core.credential_masking import MASK
 from node.core.redaction import QUOTE_CHARACTERS_MAX, READ_CHARACTERS_MAX, Redact, quotable
-from node.core.service_references import addresses_in
 from orca.model.alert import AlertRule, CauseKind
 from orca.model.core_api_view import FieldChange, RevisionView
 from orca.model.incident_evidence import RecentChange
+from orca.model.references.mentions import addresses_in
 
 SHORT_VALUE_CHARACTERS: Final = 60
 CONTEXT_WORDS: Final = 2

@@ -36,7 +36,6 @@ from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import LogsQuery, StatsQuery
 from node.core.redaction import quotable
-from node.core.service_references import dependencies_of, hosts_in
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
 from orca.model.alert import AlertRule, AlertView
@@ -44,6 +43,7 @@ from orca.model.core_api_view import LogRecord, RolloutState, ServiceView, Stats
 from orca.model.event import NodeEvent
 from orca.model.failover_view import FailoverView
 from orca.model.ids import AllocationId, ProjectName, ServiceId
+from orca.model.references.mentions import dependencies_of, hosts_in
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.spec import ServiceSpec
 

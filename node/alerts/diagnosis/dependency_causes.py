@@ -24,9 +24,9 @@ from node.alerts.diagnosis.replica_causes import (
 )
 from node.alerts.diagnosis.result import CONNECTION_ERRORS, SERVER_FAULTS, Diagnosis, Project, own_diagnosis
 from node.alerts.diagnosis.server_limits import ServerLimit, server_limit
-from node.core.service_references import Address, addresses_in, is_server_of, serves, service_named
 from orca.model.alert import AlertRule, CauseKind, PossibleCause, RankedBy
 from orca.model.ids import ServiceName, display_name, service_id
+from orca.model.references.mentions import Address, addresses_in, is_server_of, serves, service_named
 
 _K = CauseKind
 _OF_SERVER: Final = re.compile(

@@ -29,9 +29,9 @@ from node.alerts.diagnosis.server_limits import server_limit
 from node.alerts.possible_causes import usual_causes
 from node.alerts.summaries.brief import listed
 from node.core.redaction import quotable
-from node.core.service_references import addresses_in, is_server_of, outside_hosts
 from orca.model.alert import AlertRule, CauseKind, Evidence, EvidenceKind, PossibleCause
 from orca.model.ids import ServiceId
+from orca.model.references.mentions import addresses_in, is_server_of, outside_hosts
 
 CHAIN_MAX: Final = 6
 LAST_LINES: Final = 3

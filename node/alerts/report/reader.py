@@ -20,7 +20,6 @@ from node.alerts.service_interfaces import ServiceReads
 from node.api.caller import Caller
 from node.api.query_param_types import SeriesOf, SeriesQuery
 from node.core.redaction import READ_CHARACTERS_MAX, Redact, quotable, without_secrets
-from node.core.service_references import dependencies_of
 from node.monitoring.timeseries.queries import SeriesQueries
 from node.workloads.cluster_logs_exec import ClusterReplicas
 from orca.errors import NotFoundError, OrcaError
@@ -29,6 +28,7 @@ from orca.model.core_api_view import LogRecord, RevisionView
 from orca.model.ids import ServiceId, split_service_id
 from orca.model.incident_evidence import ChangeSupport
 from orca.model.incident_report import IncidentReport
+from orca.model.references.mentions import dependencies_of
 
 READ_S: Final = 4.0
 """For each source. They are read concurrently, and one that is late becomes a gap in the report."""

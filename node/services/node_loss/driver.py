@@ -8,6 +8,7 @@ import trio
 from consensus.scheduler.forecast import copy_inputs
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState
+from consensus.state.witnesses import machine_of
 from gossip.swim.config import LAN, PROFILES
 from node.api.caller import Caller
 from node.cluster.node_admin_and_placement import find_node
@@ -78,17 +79,20 @@ class LossPredictor:
         wanted = {digest: spec for spec in specs for digest in cluster_digests(spec)}
         holders: dict[str, set[NodeId]] = {digest: set() for digest in wanted}
 
+        def is_safe(digest: str) -> bool:
+            return len({machine_of(state.nodes[node]) for node in holders[digest]}) >= 2
+
         async def search(node: NodeId) -> None:
             for digest, spec in wanted.items():
                 with suppress(OrcaError):
-                    if len(holders[digest]) < 2 and await self._has(node, digest, spec):
+                    if not is_safe(digest) and await self._has(node, digest, spec):
                         holders[digest].add(node)
-            if all(len(one) >= 2 for one in holders.values()):
+            if all(map(is_safe, holders)):
                 nursery.cancel_scope.cancel()
 
         with trio.move_on_after(SEARCH_S):
             async with trio.open_nursery() as nursery:
-                for node in observed.nodes:
+                for node in observed.nodes.keys() & state.nodes.keys():
                     nursery.start_soon(search, node)
         return holders
 

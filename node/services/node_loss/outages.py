@@ -6,23 +6,22 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.scheduler.data_controller import NodeLoss, WriteOutage
-from consensus.scheduler.data_controllers import controller_of
+from consensus.scheduler.data_controller import WriteOutage
 from consensus.scheduler.placement.feasible import misplacement
-from consensus.state.cluster import ClusterState
+from consensus.state.cluster import ClusterState, ServiceRecord
 from consensus.state.host_ties import home_of, host_tie
 from consensus.state.replicated_data.lookup import group_of_service, replicated_data
 from consensus.state.volume_queries import data_nodes
-from node.core.service_references import dependencies_of
+from consensus.verdict.dependencies import Dependencies
 from node.services.node_loss.data_loss import fallback_fix, protection_fix
-from node.services.node_loss.recovery_time import detection_s, replacement_s
+from node.services.node_loss.recovery_time import detection_s, replacement_s, start_s
 from node.services.node_loss.scenario import Replicas, Scenario
 from node.services.node_loss.takeover import pool_outage
 from orca.model.event import Severity
-from orca.model.ids import ServiceId, display_name, service_id
+from orca.model.ids import NodeId, ServiceId, display_name, service_id
 from orca.model.image_pin import image_of, pin_of
 from orca.model.node_loss_view import LossImpact, LossTopic
-from orca.model.spec import DependencyCondition, ServiceSpec
+from orca.model.spec import ServiceSpec
 from orca.model.storage import Volume, local_volumes, needs_exclusive_data
 from orca.model.units import format_duration
 
@@ -31,22 +30,12 @@ Dependents = Mapping[ServiceId, list[ServiceSpec]]
 
 
 def find_dependents(state: ClusterState) -> Dependents:
-    """Return the running services that name each service in `depends_on`, their environment or their command."""
-    projects: dict[str, list[ServiceSpec]] = {}
-    for record in state.services.values():
-        if (record.replicas or record.spec.is_global) and not (
-            record.is_stopped or record.spec.is_job or record.results
-        ):
-            projects.setdefault(record.spec.project, []).append(record.spec)
+    """Return the services that need each service, in any project."""
+    dependencies = Dependencies(state.services.values())
     found: dict[ServiceId, list[ServiceSpec]] = {}
-    for siblings in projects.values():
-        for spec in siblings:
-            needs = dict.fromkeys(dependencies_of(replace(spec, depends_on=()), siblings, (), ()), True)
-            for one in spec.depends_on:
-                is_needed = one.is_required and one.condition is not DependencyCondition.COMPLETED
-                needs[service_id(spec.project, one.service)] = is_needed
-            for service in filter(needs.get, needs):
-                found.setdefault(service, []).append(spec)
+    for spec in dependencies.serving.values():
+        for needed in dependencies.direct(spec.id):
+            found.setdefault(needed, []).append(spec)
     return found
 
 
@@ -59,12 +48,10 @@ def service_impacts(scenario: Scenario, dependents: Dependents) -> Iterator[Loss
         if not scenario.keeps_quorum and (stopped := _without_quorum(spec, replicas, record.is_stopped)):
             found[record.id] = stopped
         elif (group := group_of_service(scenario.state, record.id)) is not None:
-            controller = controller_of(scenario.state, record)
-            if controller is not None and record.replicas and scenario.node in group.members:
-                outage = controller.write_outage(_node_loss(scenario), spec)
+            if (outage := _database_outage(scenario, record)) is not None:
                 serving = _impact(spec, Severity.INFO, f"loses a standby and keeps serving: {outage.reason}")
                 found[record.id] = _down(spec, *outage) if outage.seconds else serving
-            if scenario.node == group.owner:
+            if group.owner in scenario.lost:
                 yield from _lost_ports(scenario, spec, replicas)
         elif replicas.lost and spec.is_job:
             message = "is interrupted, and any new attempt starts from the beginning"
@@ -72,11 +59,12 @@ def service_impacts(scenario: Scenario, dependents: Dependents) -> Iterator[Loss
         elif record.replicas and not spec.is_job and (pooled := _pool_impact(scenario, spec, replicas)):
             found[record.id] = pooled
             yield from _lost_ports(scenario, spec, replicas)
-            if replicas.missing and not pooled.stays_down:
-                found[record.id] = _down(spec, math.inf, "the node that takes over its volumes has no room for it")
+            if not pooled.stays_down and scenario.loss.lacks_replica(record):
+                found[record.id] = _stranded(scenario, spec)
+            if not pooled.stays_down and replicas.missing:
                 yield _lack_of_room(scenario, spec, replicas)
-        elif replicas.lost:
-            found[record.id] = _outage(scenario, spec, replicas)
+        elif replicas.lost or scenario.loss.lacks_replica(record):
+            found[record.id] = _outage(scenario, record, replicas)
             yield from _lost_ports(scenario, spec, replicas)
             if replicas.missing and not _tie(scenario, spec, replicas):
                 yield _lack_of_room(scenario, spec, replicas)
@@ -91,12 +79,9 @@ def stopped_writes(scenario: Scenario) -> Iterator[LossImpact]:
         if not record.replicas or spec.is_job:
             continue
 
-        group = group_of_service(scenario.state, record.id)
-        controller = controller_of(scenario.state, record)
-        if group is not None and controller is not None and scenario.node in group.members:
-            outage: WriteOutage | None = controller.write_outage(_node_loss(scenario), spec)
-            setting = "postgres.prefer"
-        else:
+        outage = _database_outage(scenario, record)
+        setting = "postgres.prefer"
+        if outage is None:
             outage = pool_outage(scenario, spec)
             setting = "failover.prefer"
 
@@ -118,16 +103,16 @@ def _pool_impact(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> L
     )
 
 
-def _node_loss(scenario: Scenario) -> NodeLoss:
-    return NodeLoss(
-        state=scenario.state,
-        observed=scenario.facts.observed,
-        remaining=scenario.remaining,
-        keeps_quorum=scenario.keeps_quorum,
-        detection_s=detection_s(scenario),
-        replanned=scenario.forecast.state,
-        fleet=scenario.forecast.planner.fleet,
-    )
+def _stranded(scenario: Scenario, spec: ServiceSpec) -> LossImpact:
+    """Describe a service whose volumes get a new owner on which it cannot run."""
+    owner = scenario.name_of(scenario.loss.group_after(spec.project).owner)
+    reason = scenario.forecast.blocked.get(spec.id, "the scheduler does not replace it")
+    fix = "change that, or add a suitable node and raise `failover.standbys`"
+    return _down(spec, math.inf, f"its volumes may end up on {owner}, where it cannot run ({reason})", fix)
+
+
+def _database_outage(scenario: Scenario, record: ServiceRecord) -> WriteOutage | None:
+    return scenario.loss.database_outage(record, keeps_quorum=scenario.keeps_quorum, detection_s=detection_s(scenario))
 
 
 def _impact(
@@ -154,17 +139,21 @@ def _without_quorum(spec: ServiceSpec, replicas: Replicas, is_stopped: bool) -> 
     return None
 
 
-def _outage(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> LossImpact:
+def _outage(scenario: Scenario, record: ServiceRecord, replicas: Replicas) -> LossImpact:
+    spec = record.spec
     left = len(replicas.survivors)
     serving = f"keeps serving with {left} replica{'' if left == 1 else 's'}"
     if left and (spec.is_global or not (replicas.missing or replicas.replacements)):
         return _impact(spec, Severity.INFO, serving)
+    if scenario.keeps_quorum and not (left or replicas.replacements) and scenario.forecast.active(spec.id):
+        return _down(spec, start_s(scenario, spec), "its other replicas are not ready yet")
+
     is_placed = bool(replicas.replacements) and not (left and replicas.missing)
     obstacle = None if is_placed else _tie(scenario, spec, replicas)
     if obstacle is None and not scenario.keeps_quorum:
         obstacle = "nothing is replaced without a quorum", ""
     elif obstacle is None and not is_placed:
-        obstacle = "no other node can take it" if replicas.missing else "no other replica is ready", ""
+        obstacle = "no other node can take it", ""
     elif obstacle is None and all(
         scenario.lost_digests(scenario.forecast.state.spec_of(one)) for one in replicas.replacements
     ):
@@ -200,11 +189,13 @@ def _tie(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> tuple[str
     state, tie = scenario.state, host_tie(spec)
     for one in replicas.lost:
         for volume in local_volumes(spec, one.slot):
-            if scenario.node in data_nodes(state, spec, one.slot, volume):
-                return _data_tie(scenario, spec, volume)
+            if one.node in data_nodes(state, spec, one.slot, volume) & scenario.lost:
+                return _data_tie(scenario, spec, volume, one.node)
+    if not replicas.lost and (unused := scenario.loss.lost_volume(spec)) is not None:
+        return _data_tie(scenario, spec, unused, min(data_nodes(state, spec, 0, unused)))
     if spec.disconnect.replace_after_s is None:
         return "it is set never to be replaced", "remove `disconnect.replace_after`"
-    if tie is not None and tie.is_strict and home_of(state, spec) == scenario.node:
+    if tie is not None and tie.is_strict and home_of(state, spec) in scenario.lost:
         return f"it {tie.reason} on {scenario.name}", "label the nodes that can run it, and set `placement.labels`"
     sites = scenario.forecast.planner.fleet.sites
     if sites and all(misplacement(spec, site) for site in sites):
@@ -215,12 +206,13 @@ def _tie(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> tuple[str
     return None
 
 
-def _data_tie(scenario: Scenario, spec: ServiceSpec, volume: Volume) -> tuple[str, str]:
-    reason, fix = f"volume {volume.label} is on {scenario.name}", fallback_fix(scenario, volume.id)
-    for replicated in replicated_data(scenario.state, (volume.id,), scenario.node):
+def _data_tie(scenario: Scenario, spec: ServiceSpec, volume: Volume, node: NodeId) -> tuple[str, str]:
+    name = scenario.name_of(node)
+    reason, fix = f"volume {volume.label} is on {name}", fallback_fix(scenario, volume.id)
+    for replicated in replicated_data(scenario.state, (volume.id,), node):
         if replicated.successors(scenario.remaining):
             reason = f"its standby waits for `{replicated.takeover_command(volume.id)}`"
-            fix = f"if {scenario.name} is lost, run that command; it loses the writes since the standby's last refresh"
+            fix = f"if {name} is lost, run that command; it loses the writes since the standby's last refresh"
     return reason, protection_fix(scenario, volume.id, [spec]) or fix
 
 
@@ -232,7 +224,8 @@ def _lack_of_room(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> 
 
 
 def _lost_content(scenario: Scenario, spec: ServiceSpec) -> Iterator[LossImpact]:
-    lost = [one for one in scenario.lost_digests(spec) if scenario.node in scenario.facts.holders.get(one, ())]
+    holders = scenario.facts.holders
+    lost = [digest for digest in scenario.lost_digests(spec) if not scenario.lost.isdisjoint(holders.get(digest, ()))]
     if lost and scenario.remaining:
         what = f"image {image_of(spec)}" if pin_of(spec).digest in lost else "a module or file"
         message = f"loses {what}, which no registry or other node has"
@@ -242,7 +235,7 @@ def _lost_content(scenario: Scenario, spec: ServiceSpec) -> Iterator[LossImpact]
 def _lost_ports(scenario: Scenario, spec: ServiceSpec, replicas: Replicas) -> Iterator[LossImpact]:
     published = (port for port in spec.ports if port.host_port is not None and not spec.is_relayed(port))
     ports = dict.fromkeys(f"{port.host_port}/{port.protocol.value}" for port in published)
-    if ports and any(one.node == scenario.node for one in replicas.lost):
+    if ports and any(one.node in scenario.lost for one in replicas.lost):
         message = f"no longer listens on {', '.join(ports)} at the address of {scenario.name}"
         if replicas.replacements and scenario.keeps_quorum:
             message += f", but at that of {_targets(scenario, replicas)}"

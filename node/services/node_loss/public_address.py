@@ -13,7 +13,9 @@ from orca.model.units import format_duration
 
 def address_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     """Yield the effect on each public domain. An unmanaged one is only a warning: it may have a load balancer."""
-    state, nodes = scenario.state, scenario.facts.observed.nodes
+    state = scenario.state
+    others_on_host = scenario.lost - {scenario.node}
+    nodes = {node: facts for node, facts in scenario.facts.observed.nodes.items() if node not in others_on_host}
     if scenario.node in witnesses(state):
         return  # no client goes there
     specs = (one.spec for one in state.services.values() if not one.is_stopped)

@@ -16,7 +16,7 @@ CREATE_S: Final = 1.0
 
 def detection_s(scenario: Scenario) -> float:
     """Return the time until a leader knows that the node is dead. An election runs meanwhile."""
-    swim, members = scenario.facts.swim, len(scenario.remaining) + 1
+    swim, members = scenario.facts.swim, len(scenario.remaining) + len(scenario.lost)
     suspicion_s = suspicion_min_s(swim.suspicion_multiplier, members, swim.probe_interval_s)
     return max(PROBES_TO_SUSPECT * swim.probe_interval_s + suspicion_s, _election_s(scenario))
 
@@ -40,7 +40,7 @@ def start_s(scenario: Scenario, spec: ServiceSpec) -> float:
 
 
 def _election_s(scenario: Scenario) -> float:
-    return 2 * scenario.facts.raft.election_timeout_s if scenario.facts.leader == scenario.node else 0.0
+    return 2 * scenario.facts.raft.election_timeout_s if scenario.facts.leader in scenario.lost else 0.0
 
 
 def _measured_starts_s(facts: ClusterFacts, spec: ServiceSpec) -> Iterator[float]:

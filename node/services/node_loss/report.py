@@ -1,16 +1,18 @@
 """Combine the consequences of a lost node into one report. No I/O."""
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 from typing import Final
 
+from consensus.scheduler.failover.obstacles import node_names
+from consensus.state.witnesses import same_host
+from consensus.verdict.loss import Loss, possible_winners
 from node.services.node_loss.data_loss import data_impacts
-from node.services.node_loss.outages import find_dependents, service_impacts, stopped_writes
+from node.services.node_loss.outages import Dependents, find_dependents, service_impacts, stopped_writes
 from node.services.node_loss.public_address import address_impacts
 from node.services.node_loss.scenario import ClusterFacts, Scenario
 from orca.model.event import Severity
 from orca.model.ids import NodeId
 from orca.model.node_loss_view import LossImpact, LossTopic, NodeLoss
-from orca.model.roles_and_ca_states import NodeRole
 from orca.model.units import format_duration
 
 _SEVERITIES: Final = (Severity.ERROR, Severity.WARNING, Severity.INFO)
@@ -21,14 +23,20 @@ def predict_losses(facts: ClusterFacts, nodes: Iterable[NodeId], projects: Colle
     """Yield a report for each of `nodes`. With `projects`, it covers only those and the quorum."""
     dependents = find_dependents(facts.state)
     for node in nodes:
-        scenario = Scenario(facts, node)
-        found = (*service_impacts(scenario, dependents), *data_impacts(scenario), *address_impacts(scenario))
+        lost = same_host(facts.state, node, facts.observed.nodes)
+        losses = [_forecast(facts, lost, winner) for winner in possible_winners(facts.state, lost)]
+        scenario = Scenario(facts, node, losses[0])
+        found = _worst_impacts(facts, node, losses, dependents)
         impacts = [*_quorum_impacts(scenario), *(one for one in found if not projects or one.project in projects)]
         impacts.sort(
             key=lambda one: (_SEVERITIES.index(one.severity), _TOPICS.index(one.topic), not one.fix, one.subject)
         )
         has_room = all(one.topic is not LossTopic.CAPACITY for one in impacts)
-        stopped = stopped_writes(scenario.as_departure())
+
+        # A node that leaves takes no other one with it, and hands its projects to a standby that suits them.
+        is_same = len(lost) == 1 and len(losses) == 1
+        departure = losses[0] if is_same else _forecast(facts, {node}, None)
+        stopped = stopped_writes(Scenario(facts, node, departure, departs=True))
         yield NodeLoss(
             node=node,
             name=scenario.name,
@@ -43,26 +51,47 @@ def predict_losses(facts: ClusterFacts, nodes: Iterable[NodeId], projects: Colle
         )
 
 
+def _forecast(facts: ClusterFacts, lost: Set[NodeId], winner: int | None) -> Loss:
+    return Loss(facts.state, facts.observed, facts.now_ms, lost, winner=winner)
+
+
+def _worst_impacts(
+    facts: ClusterFacts, node: NodeId, losses: Sequence[Loss], dependents: Dependents
+) -> list[LossImpact]:
+    """Return the worst that any of the `losses` does to each subject. They differ in the standby that takes over."""
+    outcomes: list[LossImpact] = []
+    for loss in losses:
+        outcomes += service_impacts(Scenario(facts, node, loss), dependents)
+
+    # Data and addresses belong to single nodes, and do not depend on who takes over.
+    data: list[LossImpact] = []
+    for lost_node in sorted(losses[0].nodes):
+        scenario = Scenario(facts, lost_node, losses[0])
+        data += data_impacts(scenario)
+        outcomes += address_impacts(scenario)
+
+    worst: dict[tuple[LossTopic, str, str], LossImpact] = {}
+    for impact in sorted(outcomes, key=lambda impact: (_SEVERITIES.index(impact.severity), -impact.down_s)):
+        worst.setdefault((impact.topic, impact.project, impact.subject), impact)
+    return [*worst.values(), *data]
+
+
 def _quorum_impacts(scenario: Scenario) -> Iterator[LossImpact]:
     if scenario.keeps_quorum:
         return
-    voters, alive = scenario.facts.voters, scenario.facts.observed.nodes
-    members = sum(one.role is NodeRole.MEMBER for one in scenario.state.nodes.values())
-    if broken := sorted(scenario.name_of(one) for one in voters if one not in alive or alive[one].store_problem):
-        fix = f"repair or replace {', '.join(broken)}"
-    elif members < 3:
-        fix = f"join {3 - members} more node{'' if members == 2 else 's'}, to have three voters (one may be a witness)"
-    else:
-        fix = "let three nodes vote; `orca quorum` says why they do not"
+    left = len(scenario.voters.working - scenario.lost)
     message = (
-        f"loses its quorum, with {scenario.voters_left} of {len(voters)} voters left: nothing is replaced or deployed"
+        f"loses its quorum, with {left} of {len(scenario.facts.voters)} voters left: nothing is replaced or deployed"
         if scenario.remaining
         else "has no node left, and can only be restored from a backup"
     )
+    fix = scenario.voters.fix()
     yield LossImpact(topic=LossTopic.QUORUM, severity=Severity.ERROR, subject="the cluster", message=message, fix=fix)
 
 
 def _summary(scenario: Scenario, impacts: Sequence[LossImpact], *, has_room: bool) -> Iterator[str]:
+    if others := sorted(scenario.lost - {scenario.node}):
+        yield f"its host also runs {node_names(scenario.state, others)}"
     lasting = sum(one.stays_down and one.topic is LossTopic.SERVICE for one in impacts)
     down_s = max((one.down_s for one in impacts), default=0)
     if lasting:

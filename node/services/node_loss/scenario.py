@@ -1,14 +1,14 @@
-"""The cluster now, and after the scheduler has dealt with the loss of one node. No I/O."""
+"""The cluster now, and after the scheduler has dealt with the loss of one host. No I/O."""
 
-import copy
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from consensus.raft.config import RaftConfig
 from consensus.scheduler.failover.call_gaps import CallGaps
-from consensus.scheduler.forecast import Forecast
+from consensus.scheduler.failover.quorum import Voters
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import ClusterState, ServiceRecord
+from consensus.verdict.loss import Loss
 from gossip.swim.config import SwimConfig
 from orca.model.allocation import TERMINAL_PHASES, Allocation, DesiredStatus
 from orca.model.ids import NodeId
@@ -19,7 +19,7 @@ from orca.model.units import WallMs
 
 @dataclass(frozen=True, kw_only=True)
 class ClusterFacts:
-    """The inputs of a prediction. `holders` has, for each of `cluster_digests`, two nodes with it or all there are."""
+    """The inputs of a prediction. `holders` has, for each of `cluster_digests`, its nodes, up to two hosts."""
 
     state: ClusterState
     observed: ObservedState
@@ -51,27 +51,27 @@ class Replicas:
 
 
 class Scenario:
-    """`forecast` is what the scheduler does, provided that the cluster `keeps_quorum`."""
+    """One `loss`, told from the view of `node`, which is one of those `lost`.
 
-    def __init__(self, facts: ClusterFacts, node: NodeId) -> None:
+    `forecast` is what the scheduler does, provided that the cluster `keeps_quorum`. A node that `departs` leaves or is
+    removed, so that the quorum no longer counts its vote.
+    """
+
+    def __init__(self, facts: ClusterFacts, node: NodeId, loss: Loss, *, departs: bool = False) -> None:
         self.facts = facts
         self.state = facts.state
         self.node = node
         self.name = self.name_of(node)
-        self.remaining = facts.observed.nodes.keys() - {node}
-        voters = sorted(facts.voters & self.remaining)
-        self.voters_left = sum(not facts.observed.nodes[voter].store_problem for voter in voters)
-        self.keeps_quorum = self.voters_left > len(facts.voters) // 2
+        self.loss = loss
+        self.lost = loss.nodes
+        self.remaining = loss.remaining
+        self.forecast = loss.forecast
         self.call_gaps = CallGaps(facts.state, facts.observed.nodes)
-        self.forecast = Forecast(facts.state, facts.observed, facts.now_ms)
-        self.forecast.lose(node)
 
-    def as_departure(self) -> "Scenario":
-        """Return the scenario in which the node leaves or is removed, so that the quorum no longer counts its vote."""
-        departure = copy.copy(self)
-        voters = self.facts.voters - {self.node}
-        departure.keeps_quorum = not voters or self.voters_left > len(voters) // 2  # a sole voter hands its vote over
-        return departure
+        voters = facts.voters - {node} if departs else facts.voters
+        self.voters = Voters(facts.state, facts.observed.nodes, voters)
+        hands_over = departs and not voters  # a sole voter does so before it leaves
+        self.keeps_quorum = hands_over or self.voters.keep_quorum(self.lost)
 
     def name_of(self, node: NodeId) -> str:
         """Return a node's name, or its ID if it has been removed."""
@@ -82,10 +82,12 @@ class Scenario:
         statuses = self.facts.observed.statuses
         before = self._active(record)
         after = self.forecast.active(record.id)
-        lost = [one for one in before if one.node == self.node]
+        lost = [one for one in before if one.node in self.lost]
         others = [one for one in before if one.node in self.remaining]
         ready = [one for one in others if one.id in statuses and statuses[one.id].is_ready]
         evicted = self.forecast.evicted if self.keeps_quorum else ()
+        if self.keeps_quorum and self.loss.lacks_replica(record):
+            ready = []  # a takeover restarts the replicas on other nodes too, and they may not get their place back
         return Replicas(
             lost=lost + [one for one in others if one.id in evicted],
             survivors=[one for one in ready if one.id not in evicted],

@@ -16,7 +16,7 @@ from consensus.scheduler.failover import controller, protection
 from consensus.scheduler.failover.status import failover_views
 from consensus.state.commands import AdmitNode, CordonNode
 from consensus.state.commands.base import SCHEMA
-from consensus.verdict import loss_gaps
+from consensus.verdict.loss import Loss
 from orca.model.allocation import DesiredStatus
 from orca.model.failover import FailoverSpec
 from orca.model.protection import GapKind
@@ -184,18 +184,18 @@ def count_members(situation, count_voters=protection._quorum_gaps):
     return count_voters(situation) if len(situation.state.nodes) < 3 else ()
 
 
-def ignore_constraints(self, record, group, stays_down=loss_gaps._Loss._stays_down):
-    return stays_down(self, record, group) and not self._fits(replace(record.spec, placement=PlacementSpec()))
+def ignore_constraints(self, record, lacks_replica=Loss.lacks_replica):
+    return lacks_replica(self, record) and not self.fits(replace(record.spec, placement=PlacementSpec()))
 
 
 def take_any_node_for_a_spare(self, _group):
-    return len(self._after.places.sites) > 1
+    return len(self.after.places.sites) > 1
 
 
 FAULTS = {
     "counts members": (protection, "_quorum_gaps", count_members, "the quorum is lost", 2),
-    "ignores constraints": (loss_gaps._Loss, "_stays_down", ignore_constraints, "stays down", 26),
-    "any node is a spare": (loss_gaps._Loss, "_has_standby", take_any_node_for_a_spare, "no write", 0),
+    "ignores constraints": (Loss, "lacks_replica", ignore_constraints, "stays down", 26),
+    "any node is a spare": (Loss, "_has_standby", take_any_node_for_a_spare, "no write", 0),
     "ignores reports": (protection, "_readiness_gaps", lambda *_: (), "lacks the image", 22),
     "moves Postgres": (protection, "_architecture_gaps", lambda *_: (), "Postgres", 1),
     "any new owner": (controller, "second_choices", lambda *_: set(), "unlike", 36),

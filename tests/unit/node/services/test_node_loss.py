@@ -167,9 +167,14 @@ def replicated(**settings):
     cluster.think_all()
     cluster.state.leftovers.clear()
     cluster.think_all()
-    group = cluster.state.postgres[DATABASE.id]
+    return cluster, start_streaming(cluster, DATABASE.id)
+
+
+def start_streaming(cluster, service):
+    """Return the members of a database with the primary first, once all standbys stream."""
+    group = cluster.state.postgres[service]
     copies = {node: node for node in group.members if node != group.primary}
-    cluster.state.postgres[DATABASE.id] = replace(
+    cluster.state.postgres[service] = replace(
         group,
         phase=GroupPhase.SERVING,
         primary_copy=group.primary,
@@ -177,13 +182,13 @@ def replicated(**settings):
         guarantors=copies,
         is_protected=True,
     )
-    for one in cluster.live("db"):
+    for one in cluster.state.allocations_of(service):
         role = PostgresRole.STANDBY if one.node in copies else PostgresRole.PRIMARY
         report = PostgresReport(
             group=group.id, version=group.version, role=role, copy=one.node, lags=dict.fromkeys(copies, 0)
         )
         cluster.report(one.id, Phase.RUNNING, is_ready=True, postgres=report)
-    return cluster, [group.primary, *copies]
+    return [group.primary, *copies]
 
 
 @pytest.mark.parametrize(

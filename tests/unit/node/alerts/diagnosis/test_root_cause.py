@@ -10,11 +10,11 @@ from node.alerts.diagnosis.observations import Observation, SecretChange
 from node.alerts.diagnosis.result import Project
 from node.alerts.diagnosis.root_cause import diagnose
 from node.alerts.rule_engine import evaluate
-from node.core.service_references import dependencies_of, hosts_in
 from orca.model.alert import AlertRule, AlertState, AlertView, CauseKind
 from orca.model.core_api_view import AllocationView, FieldChange, MountSpace, RevisionView, StatsView
 from orca.model.event import EventKind, NodeEvent, Severity
 from orca.model.listener import Listener
+from orca.model.references.mentions import dependencies_of, hosts_in
 from orca.model.spec import ContainerImage, MountSpec, PortSpec, RouteSpec, ServiceSpec
 from simulations.bench.incidents import view_of
 

@@ -6,12 +6,13 @@ from typing import Final
 
 import msgspec
 
-from orca.model.connectivity import aliases_in
+from orca.model.connectivity import aliases_in, network_of
 from orca.model.ids import ServiceId
 from orca.model.spec import ContainerImage, ServiceSpec
 
 DEPENDENCIES_MAX: Final = 6
 FILE_HOSTS_MAX: Final = 100
+ZONE_SUFFIX: Final = ".orca.internal"
 _HOST: Final = r"(?P<host>[a-z0-9](?:[\w.-]{0,100}\w)?)"
 _PORT: Final = r"(?P<port>\d{2,5})(?![\w:.]\w)"
 _CREDENTIALS: Final = re.compile(r"://[^/\s@]{1,200}@")
@@ -29,6 +30,9 @@ _ADDRESSES: Final = tuple(
 )
 _NAMED_PORT: Final = re.compile(rf"\bport[= ]{_PORT}", re.IGNORECASE)
 _HOST_VARIABLE: Final = re.compile("host|addr|server|upstream|backend|endpoint|broker", re.IGNORECASE)
+_FULL_NAME: Final = re.compile(rf"(?<![\w.-]){_HOST}{re.escape(ZONE_SUFFIX)}(?![\w-]|\.\w)", re.IGNORECASE)
+_CIPHERTEXT: Final = re.compile(r"\x00[^\x00]*\x00")
+"""A stored spec has one in the place of each credential."""
 _URL: Final = re.compile(rf"[\w+:]+://(?:[^/?#\s]*@)?{_HOST}(?::\d+)?(?:[/?][^@]*)?")
 """Only a URL in which no part of a credential can be taken for the host."""
 _CLIENT_LIBRARIES: Final = (
@@ -75,17 +79,34 @@ def hosts_in(files: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(one.host for text in files for one in addresses_in(text)))[:FILE_HOSTS_MAX]
 
 
+def named_hosts(spec: ServiceSpec) -> list[str]:
+    """Return the hosts that a service's environment, command and links name, in lower case."""
+    hosts = list(network_of(spec).links)
+    for key, value in spec.env.items():
+        if _HOST_VARIABLE.search(key):
+            hosts += [item.strip().removesuffix(".") for item in value.split(",")]
+
+    texts = list(spec.env.values())
+    if isinstance(spec.source, ContainerImage):
+        texts.append(" ".join((*(spec.source.entrypoint or ()), *(spec.source.command or ()))))
+    for text in texts:
+        readable = _CIPHERTEXT.sub("", text)
+        hosts += [address.host for address in addresses_in(readable)]
+        hosts += [found[0] for found in _FULL_NAME.finditer(readable)]
+    return list(dict.fromkeys(host.lower() for host in hosts))
+
+
 def outside_hosts(spec: ServiceSpec, siblings: Sequence[ServiceSpec]) -> list[str]:
     """Return the hosts in the service's environment that are no services or domains of its project."""
     urls = [f"tcp://{value}" if key.endswith("HOST") and "/" not in value else value for key, value in spec.env.items()]
     hosts = {url["host"] for url in map(_URL.fullmatch, urls) if url and "." in url["host"]}
     hosts -= {"0.0.0.0", "127.0.0.1", *(route.domain for other in siblings for route in other.routes)}  # noqa: S104
-    return sorted(host for host in hosts if not (host.endswith(".orca.internal") or service_named(host, siblings)))
+    return sorted(host for host in hosts if not (host.endswith(ZONE_SUFFIX) or service_named(host, siblings)))
 
 
 def service_named(host: str, specs: Iterable[ServiceSpec]) -> ServiceSpec | None:
     """Return the service that `host` resolves to."""
-    name, *scope = host.removesuffix(".orca.internal").split(".") if host.endswith(".orca.internal") else (host,)
+    name, *scope = host.removesuffix(ZONE_SUFFIX).split(".") if host.endswith(ZONE_SUFFIX) else (host,)
     named = (
         one
         for one in specs
@@ -113,16 +134,11 @@ def dependencies_of(
     spec: ServiceSpec, siblings: Sequence[ServiceSpec], file_hosts: Sequence[str], errors: Sequence[str]
 ) -> tuple[ServiceId, ...]:
     """Return the `siblings` that the service's error lines, `depends_on`, environment, command or files name."""
-    source = spec.source
-    command = (
-        " ".join((*(source.entrypoint or ()), *(source.command or ()))) if isinstance(source, ContainerImage) else ""
-    )
     logged = [one for line in errors for one in addresses_in(line)]
     hosts = [
         *(one.host for one in logged),
         *(one.service for one in spec.depends_on),
-        *(value for key, value in spec.env.items() if _HOST_VARIABLE.search(key)),
-        *(one.host for text in (*spec.env.values(), command) for one in addresses_in(text)),
+        *named_hosts(spec),
         *file_hosts,
     ]
     others = [one for one in siblings if one.id != spec.id]
