@@ -66,7 +66,7 @@ def _concerned_projects(state: ClusterState, lost: Set[NodeId], winner: int) -> 
 
     homes = (home for volume in state.volumes.values() for home in volume.homes)
     with_data = {split_service_id(home.service)[0] for home in homes if home.node in lost}
-    return with_data.union(*(projects_on(state, node) for node in lost))
+    return with_data.union(*(projects_on(state, node) for node in sorted(lost)))
 
 
 def _with_rivals(names: set[ProjectName], rivals: set[ProjectName]) -> set[ProjectName]:
