@@ -194,7 +194,9 @@ def add_nodes(
         if any(options.is_witness.values()):
             witness = states[named[0].label]  # `--witness` takes only one host
             console.note(f"waiting until {witness.name} votes")
-            wait_for_vote(lambda: ask_node(hosts[0], "/v1/quorum", QuorumReply), witness.node, witness.name)
+            reason = wait_for_vote(lambda: ask_node(hosts[0], "/v1/quorum", QuorumReply), witness.node, witness.name)
+            if reason:
+                console.warning(reason)
         _suggest_witness(console, hosts[0])
     _report(console, session.context, named, states)
 

@@ -14,8 +14,11 @@ _VOTE_S: Final = 180.0
 _POLL_S: Final = 0.5
 
 
-def wait_for_vote(read_quorum: Callable[[], QuorumReply], node: str, name: str) -> None:
-    """Return once the witness with the ID `node` is a voter. Raises NotAvailableError."""
+def wait_for_vote(read_quorum: Callable[[], QuorumReply], node: str, name: str) -> str:
+    """Wait until the witness with the ID `node` is a voter, or else return why the cluster has no use for its vote.
+
+    Raises NotAvailableError if it should vote, but does not.
+    """
     began_at = time.monotonic()
     while True:
         quorum = read_quorum()
@@ -25,21 +28,21 @@ def wait_for_vote(read_quorum: Callable[[], QuorumReply], node: str, name: str) 
         # The second server gets its vote at about the same time, and a takeover needs both.
         is_changing = QuorumRole.LEARNER in roles.values()
         if does_vote and not is_changing:
-            return
+            return ""
 
         has_vacancy = is_changing or quorum.voters_alive < quorum.wanted
         if time.monotonic() - began_at > (_VOTE_S if has_vacancy else _CHOICE_S):
             break
         time.sleep(_POLL_S)
 
-    if not does_vote:
-        hint = _hint(quorum, has_vacancy=has_vacancy)
-        raise NotAvailableError(f"the witness {name} has joined, but does not vote", hint=hint)
-
-
-def _hint(quorum: QuorumReply, *, has_vacancy: bool) -> str:
+    if does_vote:
+        return ""
+    # These two are no errors, because servers and a witness may be added in any order.
     if len(quorum.members) < 3:
-        return "it gets its vote once the cluster has three nodes; add a second server with `orca nodes add`"
+        return f"{name} gets its vote once the cluster has three nodes; add a second server with `orca nodes add`"
     if quorum.wanted >= 3 and not has_vacancy:
-        return f"{quorum.wanted} other nodes vote already; it takes the place of one that is removed or fails"
-    return "see `orca quorum` and `orca doctor`; the other nodes must be able to connect to it"
+        return f"{name} does not vote, because {quorum.wanted} other nodes do; it replaces one that is removed or fails"
+    raise NotAvailableError(
+        f"the witness {name} has joined, but does not vote",
+        hint="see `orca quorum` and `orca doctor`; the other nodes must be able to connect to it",
+    )

@@ -38,15 +38,22 @@ def pauses(monkeypatch):
 def test_wait_ends_when_the_witness_and_the_second_server_vote(pauses):
     steps = ("leader none none", "leader learner learner", "leader learner voter", "leader voter voter")
     replies = map(quorum, steps)
-    witness_vote.wait_for_vote(lambda: next(replies), "n-tiny", "tiny")
+    assert witness_vote.wait_for_vote(lambda: next(replies), "n-tiny", "tiny") == ""
     assert len(pauses) == 3
+
+
+@pytest.mark.parametrize(
+    ("reply", "reason"),
+    [(quorum("leader none", wanted=1), "add a second server"), (quorum("leader voter voter none"), "3 other nodes do")],
+)
+@pytest.mark.usefixtures("pauses")
+def test_witness_whose_vote_is_not_needed_yet_is_no_error(reply, reason):
+    assert reason in witness_vote.wait_for_vote(lambda: reply, "n-tiny", "tiny")
 
 
 @pytest.mark.parametrize(
     ("reply", "hint", "waited_s"),
     [
-        (quorum("leader none", wanted=1), "add a second server", 15),
-        (quorum("leader voter voter none"), "3 other nodes vote already", 15),
         (quorum("leader none none", wanted=1), "able to connect", 15),
         (quorum("leader voter learner"), "see `orca quorum`", 180),
     ],
