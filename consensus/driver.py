@@ -39,7 +39,8 @@ from consensus.raft import (
     collect_write,
     recovery_write,
 )
-from consensus.raft.events import Restarted, Stalled
+from consensus.raft.effects import Contradicted
+from consensus.raft.events import OutlineLearned, Restarted, Stalled
 from consensus.recent_stalls import STALL_S, RecentStalls
 from consensus.replica import (
     Accepted,
@@ -186,8 +187,8 @@ class ReplicaDriver(RequestDriver):
             self._turn_due_at = min(self._turn_due_at, self._clock.now())
             self._wake.set()
 
-    def learn(self, event: EntriesLearned | SnapshotLearned) -> None:
-        """Enqueue committed data from the feed without blocking."""
+    def learn(self, event: EntriesLearned | SnapshotLearned | OutlineLearned) -> None:
+        """Enqueue committed data from the feed, or the outline of a peer's log, without blocking."""
         self._enqueue(event)
 
     def unreachable(self, peer: NodeId) -> None:
@@ -544,7 +545,7 @@ class ReplicaDriver(RequestDriver):
                 self._pending.restore(self._performed_index)
                 self._announce_applied()
                 self._listener.restored()
-            case LeaderChanged() | MembershipChanged():
+            case LeaderChanged() | MembershipChanged() | Contradicted():
                 self._replica.mark_dirty()
                 self._wake.set()
                 self._listener.group_changed()

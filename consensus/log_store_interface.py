@@ -82,15 +82,25 @@ class HardState(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int = 0
 
 
-class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
+class Landmark(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False):
+    """One of the first entries of a term, with the CRC-32 of its payload. See `consensus.raft.log_outline`."""
+
+    index: LogIndex
+    term: Term
+    checksum: int
+
+
+class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The last entry that a snapshot covers.
 
     `membership` is as of that entry. It is None in snapshots from releases that supported only one voter.
+    `landmarks` identify the history that led to it. Releases up to 0.5.0 drop them.
     """
 
     last_index: LogIndex
     last_term: Term
     membership: Membership | None = None
+    landmarks: tuple[Landmark, ...] = ()
 
 
 class Snapshot(msgspec.Struct, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from consensus.raft import (
     ReadRequested,
     SnapshotTaken,
 )
+from consensus.raft.effects import Contradicted
 from orca.model.ids import NodeId
 from simulations.checker_base import CheckerSet
 from simulations.network import Network
@@ -30,6 +31,10 @@ from simulations.register_application import RegisterService
 from simulations.registers import Kind, Operation, Registers, encode_operation
 from simulations.subjects.raft_engine_interface import Reply
 from simulations.world import RandomStream, World
+
+
+def _forbid_contradiction(process: "RegisterNode") -> None:
+    raise AssertionError(f"{process.node} has found another history in a group that can have only one")
 
 
 class RegisterNode(RaftHost):
@@ -50,6 +55,7 @@ class RegisterNode(RaftHost):
         super().__init__(node, voters, world, network, judge, tuning)
         self.on_crash: Callable[[RegisterNode], None] = lambda _: None
         self.on_outranked: Callable[[RegisterNode, int], None] = lambda _process, _epoch: None
+        self.on_contradicted: Callable[[RegisterNode], None] = _forbid_contradiction
         self.state = RegisterService()
 
     @property
@@ -114,6 +120,8 @@ class RegisterNode(RaftHost):
             case Outranked():
                 self.world.note(f"{self.node} is outranked by epoch {effect.epoch}")
                 self.on_outranked(self, effect.epoch)
+            case Contradicted():
+                self.on_contradicted(self)
             case MembershipChanged():
                 self.world.note(f"{self.node} has group {effect.membership} as of {effect.index}")
             case LeaderChanged():

@@ -88,14 +88,24 @@ def is_pausing(group: FailoverGroup, now_ms: WallMs) -> bool:
 def in_quorum(group: FailoverGroup, quorum_epoch: int, now_ms: WallMs) -> FailoverGroup:
     """Return the group as it must be in `quorum_epoch`, which every forced quorum recovery raises."""
     # Members may have stored versions from entries that the recovery discarded, and would ignore lower ones.
-    first_version = quorum_epoch * _VERSIONS_PER_QUORUM
-    if group.version >= first_version:
+    if is_versioned_in(group, quorum_epoch):
         return group
+    first_version = quorum_epoch * _VERSIONS_PER_QUORUM
     if not group.mount:  # no owner is known to have served
         return replace(group, version=first_version, epoch=first_version)
 
     # A discarded entry may have named another owner or guarantor, so the recorded ones prove nothing.
     return replace(_electing(group, now_ms), version=first_version, recovered_at=first_version, is_protected=False)
+
+
+def is_versioned_in(group: FailoverGroup, quorum_epoch: int) -> bool:
+    """Return whether `in_quorum` has been applied to the group."""
+    return group.version >= quorum_epoch * _VERSIONS_PER_QUORUM
+
+
+def is_owned_in(group: FailoverGroup, quorum_epoch: int) -> bool:
+    """Return whether the election that `in_quorum` begins is over."""
+    return group.epoch >= quorum_epoch * _VERSIONS_PER_QUORUM
 
 
 def with_settings(group: FailoverGroup, settings: FailoverSpec) -> FailoverGroup:

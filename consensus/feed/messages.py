@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import msgspec
 
 from consensus.log_store_interface import Entry, SnapshotMeta
+from consensus.raft.log_outline import LogOutline
 from orca import compat
 from orca.errors import UNREADABLE, PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
@@ -22,7 +23,7 @@ class SnapshotPosition(msgspec.Struct, frozen=True, kw_only=True):
 class Follow(msgspec.Struct, frozen=True, kw_only=True, tag="follow"):
     """Request for everything after entry `after` of `term`; `partial` is a snapshot to resume.
 
-    `checksum` is that entry's, unless the reader has compacted it.
+    `checksum` is that entry's, unless the reader has compacted it. Releases up to 0.5.0 send no `outline` of their log.
     """
 
     epoch: int
@@ -30,6 +31,7 @@ class Follow(msgspec.Struct, frozen=True, kw_only=True, tag="follow"):
     term: Term
     partial: SnapshotPosition | None = None
     checksum: int | None = None
+    outline: LogOutline | None = None
 
 
 class SnapshotBegun(msgspec.Struct, frozen=True, kw_only=True, tag="snapshot"):

@@ -35,7 +35,9 @@ Rules.
   transfer resumes; a different snapshot restarts from the beginning (§5.3).
 - A node's disk may have been restored from a snapshot. After a start it therefore asks the other voters what it must
   have, and neither votes nor acknowledges against that (`rollback_recovery`).
-- Every message carries the epoch, which increases when an operator forces a new quorum. A message with a lower epoch
+- If a restore goes unnoticed and the group has two histories, a node follows only a leader of its own. A leader that
+  meets the other history is *contradicted*, and its node forces a new quorum (`divergence`).
+- Every message carries the epoch, which increases whenever a new quorum is forced. A message with a lower epoch
   gets the higher one in reply. A node that sees a higher epoch is *outranked* and stops participating.
 
 Non-voters accept committed entries and snapshots from any node (`feed_catchup`).

@@ -123,6 +123,12 @@ class Outranked(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
 
 
+class Contradicted(msgspec.Struct, frozen=True, kw_only=True):
+    """This leader has proof that the log of `node` is of another history. Only a new epoch can end that."""
+
+    node: NodeId
+
+
 class LogMessage(msgspec.Struct, frozen=True, kw_only=True):
     """A message for the node's log."""
 
@@ -143,6 +149,7 @@ Effect: TypeAlias = (
     | LeaderChanged
     | MembershipChanged
     | Outranked
+    | Contradicted
     | LogMessage
 )
 

@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.log_store_interface import Entry, Snapshot
 from consensus.raft.messages import Message
+from consensus.raft.log_outline import LogOutline
 from consensus.raft.request_ids_and_rejections import ProposalId, ReadId
 from orca.model.ids import LogIndex, NodeId, Term
 
@@ -135,6 +136,14 @@ class SnapshotLearned(msgspec.Struct, frozen=True, kw_only=True):
     snapshot: Snapshot
 
 
+class OutlineLearned(msgspec.Struct, frozen=True, kw_only=True):
+    """The outline of the log that `node`, which need not be a member, has in `epoch`."""
+
+    node: NodeId
+    epoch: int
+    outline: LogOutline
+
+
 class SaveFailed(msgspec.Struct, frozen=True, kw_only=True):
     """None of the last step's saves reached the disk.
 
@@ -160,5 +169,6 @@ Event: TypeAlias = (
     | SnapshotTaken
     | EntriesLearned
     | SnapshotLearned
+    | OutlineLearned
     | SaveFailed
 )

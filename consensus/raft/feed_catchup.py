@@ -5,15 +5,15 @@ The entries are committed, so they need no consistency check or reply: sources c
 """
 
 from consensus.log_store_interface import Entry, HardState, Snapshot
+from consensus.raft.divergence import DivergenceChecks
 from consensus.raft.events import EntriesLearned, SnapshotLearned
 from consensus.raft.machine_base import Role
 from consensus.raft.quorum_recovery import LogPosition
-from consensus.raft.rollback_recovery import RollbackRecovery
 from orca.model.ids import LogIndex, Term
 from orca.model.units import Instant
 
 
-class FeedCatchup(RollbackRecovery):
+class FeedCatchup(DivergenceChecks):
     """The machine layer that accepts committed entries from the feed."""
 
     # Accessors for serving the feed.

@@ -9,6 +9,7 @@ from consensus.raft.events import (
     MembershipProposed,
     MessageReceived,
     MessagesReceived,
+    OutlineLearned,
     PeerUnreachable,
     Proposed,
     ProposedMany,
@@ -131,6 +132,8 @@ class RaftMachine(FeedCatchup):
                 self._on_peer_unreachable(event.node)
             case EntriesLearned() | SnapshotLearned():
                 self._on_learned(event)
+            case OutlineLearned():
+                self._on_outline_learned(event)
             case SaveFailed():
                 raise AssertionError("SaveFailed is handled in step()")
             case _:
@@ -160,7 +163,7 @@ class RaftMachine(FeedCatchup):
             return
         if self._is_outranked or sender == self.node or not self._check_epoch(sender, message):
             return
-        if self._handle_recovery(sender, message):
+        if self._handle_outline(sender, message) or self._handle_recovery(sender, message):
             return
         # These two do not automatically advance the term.
         if isinstance(message, PreVote):

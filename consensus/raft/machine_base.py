@@ -1,8 +1,8 @@
 """Base layer of the Raft machine: terms, roles, timers, and collecting or rolling back the effects of a step.
 
 Each layer subclasses the previous one: this module, then `snapshots`, `replication`, `reads`, `proposals`,
-`membership`, `election`, `rollback_recovery`, `feed_catchup` and `machine`, which dispatches events. A layer calls only
-itself and the layers below it.
+`membership`, `election`, `rollback_recovery`, `divergence`, `feed_catchup` and `machine`, which dispatches events. A
+layer calls only itself and the layers below it.
 """
 
 import enum
@@ -14,6 +14,7 @@ from consensus.raft.config import RaftConfig
 from consensus.raft.effects import (
     Accepted,
     Apply,
+    Contradicted,
     Effect,
     LeaderChanged,
     LogMessage,
@@ -73,11 +74,12 @@ class _Mark(NamedTuple):
 
 
 class _Reported(NamedTuple):
-    """The leader and membership last reported in effects."""
+    """The leader, membership and contradiction last reported in effects."""
 
     leader: NodeId | None
     term: Term
     membership: Membership
+    contradicted_by: NodeId | None = None
 
 
 class _Undo(NamedTuple):
@@ -137,6 +139,7 @@ class RaftCore:
         self._uncommitted_bytes = 0
         self._reads = ReadQueue()
         self._seen_forwards = SeenForwards()
+        self._contradicted_by: NodeId | None = None
         # The target and deadline of a leadership transfer. Proposals are rejected while one is in progress.
         self._transfer_to: NodeId | None = None
         self._transfer_until = NO_TIMER
@@ -316,7 +319,7 @@ class RaftCore:
         return saves
 
     def _collect_changes(self) -> list[Effect]:
-        """Return effects for a changed leader, a changed membership or a restored snapshot."""
+        """Return effects for a changed leader, a changed membership, a contradiction or a restored snapshot."""
         changes: list[Effect] = []
         told = self._reported
         if self._leader != told.leader or (self._leader is not None and self.term != told.term):
@@ -324,7 +327,9 @@ class RaftCore:
         membership = self._log.membership
         if membership != told.membership:
             changes.append(MembershipChanged(membership=membership, index=self._log.membership_index))
-        self._reported = _Reported(self._leader, self.term, membership)
+        if self._contradicted_by is not None and told.contradicted_by is None:
+            changes.append(Contradicted(node=self._contradicted_by))
+        self._reported = _Reported(self._leader, self.term, membership, self._contradicted_by)
         if self._restored is not None:
             changes.append(RestoreSnapshot(snapshot=self._restored))
         return changes
@@ -379,6 +384,7 @@ class RaftCore:
         self._heartbeat_at = NO_TIMER
         self._uncommitted_bytes = 0
         self._transfer_to = None
+        self._contradicted_by = None
         for read in self._reads.drain():
             self._reject_read(read, RejectReason.NOT_LEADER)
 

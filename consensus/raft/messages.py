@@ -1,7 +1,8 @@
 """Raft messages and their encoding.
 
 Every message carries the sender's term and epoch, which the machine checks first. An unknown tag, a missing field or a
-misplaced entry raises PeerProtocolError in the decoder and never reaches the machine.
+misplaced entry raises PeerProtocolError in the decoder and never reaches the machine. `divergence` says when a
+message has the `outline` of the sender's log.
 """
 
 from typing import Annotated, Final, TypeAlias
@@ -9,6 +10,7 @@ from typing import Annotated, Final, TypeAlias
 import msgspec
 
 from consensus.log_store_interface import Entry, EntryKind, SnapshotMeta, decode_membership
+from consensus.raft.log_outline import LogOutline
 from consensus.raft.request_ids_and_rejections import ProposalId, ReadId, RejectReason
 from orca.errors import UNREADABLE, PeerProtocolError
 from orca.model.ids import LogIndex, NodeId, Term
@@ -58,6 +60,7 @@ class PreVote(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="PreV
     last_index: _Index
     last_term: _Term
     restart: RestartQuery | None = None
+    outline: LogOutline | None = None
 
 
 class PreVoteReply(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="PreVoteReply"):
@@ -68,7 +71,7 @@ class PreVoteReply(_Message, frozen=True, kw_only=True, omit_defaults=True, tag=
     report: LogReport | None = None
 
 
-class RequestVote(_Message, frozen=True, kw_only=True, tag="RequestVote"):
+class RequestVote(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="RequestVote"):
     """Requests a vote in `term` (§3.4).
 
     `is_transfer` means that the leader requested this election, so voters need not protect it (§4.2.3).
@@ -77,6 +80,7 @@ class RequestVote(_Message, frozen=True, kw_only=True, tag="RequestVote"):
     last_index: _Index
     last_term: _Term
     is_transfer: bool = False
+    outline: LogOutline | None = None
 
 
 class VoteReply(_Message, frozen=True, kw_only=True, tag="VoteReply"):
@@ -85,16 +89,17 @@ class VoteReply(_Message, frozen=True, kw_only=True, tag="VoteReply"):
     is_granted: bool
 
 
-class AppendEntries(_Message, frozen=True, kw_only=True, tag="AppendEntries"):
+class AppendEntries(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="AppendEntries"):
     """Entries that follow entry `prev_index` of `prev_term` (§3.5)."""
 
     prev_index: _Index
     prev_term: _Term
     entries: tuple[Entry, ...]
     commit_index: _Index
+    outline: LogOutline | None = None
 
 
-class AppendReply(_Message, frozen=True, kw_only=True, tag="AppendReply"):
+class AppendReply(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="AppendReply"):
     """If accepted, the log up to `index` is persisted and matches the leader's.
 
     Otherwise `index` is the rejected `prev_index`, and (`hint_index`, `hint_term`) is the follower's last entry that
@@ -105,9 +110,10 @@ class AppendReply(_Message, frozen=True, kw_only=True, tag="AppendReply"):
     index: _Index
     hint_index: _Index = LogIndex(0)
     hint_term: _Term = Term(0)
+    outline: LogOutline | None = None
 
 
-class Heartbeat(_Message, frozen=True, kw_only=True, tag="Heartbeat"):
+class Heartbeat(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="Heartbeat"):
     """Asserts leadership and reports that the recipient's log is committed up to `commit_index`.
 
     `round` increases with each heartbeat; 0 requests no reply.
@@ -115,6 +121,7 @@ class Heartbeat(_Message, frozen=True, kw_only=True, tag="Heartbeat"):
 
     commit_index: _Index
     round: _Count = 0
+    outline: LogOutline | None = None
 
 
 class HeartbeatReply(_Message, frozen=True, kw_only=True, tag="HeartbeatReply"):
@@ -123,7 +130,7 @@ class HeartbeatReply(_Message, frozen=True, kw_only=True, tag="HeartbeatReply"):
     round: _Count
 
 
-class InstallSnapshot(_Message, frozen=True, kw_only=True, tag="InstallSnapshot"):
+class InstallSnapshot(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="InstallSnapshot"):
     """A snapshot chunk starting at `offset` (§5.3). `checksum` is the CRC-32 of all `size` bytes."""
 
     meta: SnapshotMeta
@@ -131,6 +138,7 @@ class InstallSnapshot(_Message, frozen=True, kw_only=True, tag="InstallSnapshot"
     checksum: _Count
     offset: _Count
     data: bytes
+    outline: LogOutline | None = None
 
     @property
     def is_last(self) -> bool:

@@ -4,6 +4,7 @@ One survivor's log becomes the group's log. All of it counts as committed, becau
 entries were. The new group has a higher epoch, which outranks any node that returns with an older one. An epoch is a
 counter with random low bits: both sides of a partition may be recovered, and one must outrank the other when they meet.
 Entries that the survivor lacks are lost, so an operator must trigger this, on the most up-to-date survivor.
+The exception is a leader that ends a `divergence`, whose log has all that its own history has committed.
 """
 
 from typing import Final, NamedTuple
@@ -20,9 +21,10 @@ def epoch_number(epoch: int) -> int:
     return epoch >> _RANDOM_BITS
 
 
-def next_epoch(epoch: int, rng: Rng) -> int:
-    """Return a successor of `epoch`, randomized so that concurrent recoveries differ."""
-    return (epoch_number(epoch) + 1 << _RANDOM_BITS) + int(rng.random() * 2**_RANDOM_BITS)
+def next_epoch(epoch: int, rng: Rng, *, used_number: int = 0) -> int:
+    """Return a successor of `epoch` whose number is above `used_number`. Concurrent recoveries get different ones."""
+    number = max(epoch_number(epoch), used_number) + 1
+    return (number << _RANDOM_BITS) + int(rng.random() * 2**_RANDOM_BITS)
 
 
 class LogPosition(NamedTuple):

@@ -1,7 +1,10 @@
 """Log compaction, and snapshot installation on peers that need compacted entries (§5)."""
 
-from consensus.log_store_interface import Snapshot
+from msgspec.structs import replace
+
+from consensus.log_store_interface import Landmark, Snapshot
 from consensus.raft.events import SnapshotTaken
+from consensus.raft.log_outline import landmarks_of
 from consensus.raft.machine_base import RaftCore
 from consensus.raft.messages import AppendReply, InstallSnapshot, SnapshotReply
 from consensus.raft.peer_progress import PeerState, Progress
@@ -19,8 +22,14 @@ class Snapshots(RaftCore):
         )
         if self._snapshot is not None and event.upto <= self._snapshot.meta.last_index:
             return  # a snapshot from the leader arrived first
+        landmarks = self._landmarks(event.upto)
         meta = self._log.compact(event.upto, self.config.trailing_entries_max, self.config.trailing_bytes_max)
-        self._snapshot = self._compacted = Snapshot(meta=meta, payload=event.payload)
+        self._snapshot = self._compacted = Snapshot(meta=replace(meta, landmarks=landmarks), payload=event.payload)
+
+    def _landmarks(self, upto: LogIndex) -> tuple[Landmark, ...]:
+        """Return the landmarks up to entry `upto`, including the compacted ones."""
+        compacted = () if self._snapshot is None else self._snapshot.meta.landmarks
+        return landmarks_of(self._log, compacted, upto)
 
     # Leader side.
 

@@ -13,6 +13,7 @@ import msgspec
 
 from consensus.log_store_interface import Membership
 from consensus.raft import RaftMachine
+from consensus.raft.log_outline import LogOutline
 from consensus.raft.quorum_recovery import LogPosition, epoch_number
 from orca import compat
 from orca.model.ids import LogIndex, NodeId, Term
@@ -23,13 +24,17 @@ LEADER_HEARD_S: Final = 5.0
 
 
 class RecoveryStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """A node's self-reported log position, and the `leader` that it has heard from recently."""
+    """A node's self-reported log position, and the `leader` that it has heard from recently.
+
+    Releases up to 0.5.0 send no `outline`.
+    """
 
     node: NodeId
     epoch: int
     last_term: Term
     last_index: LogIndex
     leader: NodeId | None = None
+    outline: LogOutline | None = None
 
     @property
     def position(self) -> LogPosition:
@@ -47,6 +52,7 @@ def recovery_status(raft: RaftMachine, now: Instant) -> RecoveryStatus:
         last_term=position.last_term,
         last_index=position.last_index,
         leader=raft.leader if is_led else None,
+        outline=raft.outline,
     )
 
 

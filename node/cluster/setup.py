@@ -185,6 +185,7 @@ class ClusterServices:
                 "voter selection": self._voters.run,
                 "voter report": self._report_voters,
                 "quorum recovery": self._recovery.run,
+                "history repair": self._recovery.keep_one_history,
                 "epoch comparison": self._recovery.compare_epochs,
                 "state feed": self.feed.follow,
                 "host probes": partial(probe_departed_hosts, self._context.observed, self.membership.mesh_address),

@@ -94,7 +94,8 @@ class Member:
 
     def _adopt(self, group: FailoverGroup) -> None:
         directory, mount = self.directory, self._machine.mount
-        after, is_same_epoch = directory.record.adopted(group), group.epoch == directory.record.group.epoch
+        after = directory.record.adopted(group)
+        is_same_epoch = group.epoch == directory.record.group.epoch and not directory.record.may_have_diverged(group)
         if not (is_same_epoch and after.may_send(mount)):
             self.stop_tasks(may_serve=is_same_epoch and after.may_serve(mount))
         if not is_same_epoch or group.phase is FailoverPhase.ELECTING:

@@ -3,6 +3,7 @@
 - `raft` injects all kinds of faults into a Raft group. `elections`, `changes` and `reads` each stress one area.
 - `subgroup` tests automatic voter selection while nodes join, leave and die.
 - `recovery` forces a new quorum after the old one is lost.
+- `images` restores voters from images of their disks at any time, which can leave the group with two histories.
 - `yardstick` runs the same clients against PySyncObj, as a negative control.
 - `gossip` injects faults into a gossip cluster.
 - `services` injects faults into complete nodes. `services-large` has 50 nodes and 1,000 services.
@@ -14,7 +15,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from simulations.scenarios import failover, gossip, postgres, quorum_recovery, raft, services, volumes, voter_selection
+from simulations.scenarios import failover, gossip, postgres, quorum_recovery, raft, restored_voter, services, volumes, voter_selection
 from simulations.scenarios.raft_fault_plans import PLANS, Plan
 from simulations.scenarios.report import Report
 
@@ -32,6 +33,7 @@ def _raft_scenario(plan: Plan) -> Callable[[int, Callable[[str], None] | None], 
 SCENARIOS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Report]]] = {
     **{plan.name: _raft_scenario(plan) for plan in PLANS},
     quorum_recovery.NAME: quorum_recovery.run,
+    restored_voter.NAME: restored_voter.run,
     voter_selection.NAME: voter_selection.run,
     gossip.NAME: gossip.run,
     services.NAME: services.run,

@@ -75,21 +75,43 @@ class MemberRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             return self.newest or NO_SNAPSHOT
         return None if self.damage else self.newest
 
+    def may_have_diverged(self, group: FailoverGroup) -> bool:
+        """Return whether this member's data may be of another history than `group`, which is a later version.
+
+        A forced quorum recovery may have discarded a history that gave the same epoch to another ownership. Its
+        snapshots have the same names as the group's, but other data. Only the mount tells two ownerships apart.
+        """
+        if not group.recovered_at or group.members == (self.node,):
+            return False
+        if group.epoch == self.group.epoch:
+            return self.group.mount not in {"", group.mount}
+
+        # Other data stays during the recovery's election, which may have no better. The verdict comes after it.
+        is_after_election = self.group.epoch < group.recovered_at <= group.epoch
+        if not is_after_election or group.owner == self.node or self.newest is None:
+            return False
+        has_compared_mounts = self.group.recovered_at == group.recovered_at and self.newest.epoch == self.group.epoch
+        return not has_compared_mounts
+
+    def is_included_in(self, group: FailoverGroup) -> bool:
+        """Return whether the data of `group`, a later version, is known to have all that the newest snapshot has."""
+        return self.newest is not None and group.descends_from(self.newest) and not self.may_have_diverged(group)
+
     def adopted(self, group: FailoverGroup) -> "MemberRecord":
         """Return the record under a later version of the group, without the data that the group has left behind."""
         # A restarted node replays old versions. Going back to one would let a replaced owner confirm writes again.
         if group.version <= self.group.version:
             return self
 
-        snapshots = tuple(filter(group.descends_from, self.snapshots))
-        keeps_newest = self.newest is not None and group.descends_from(self.newest)
+        may_have_diverged = self.may_have_diverged(group)
+        snapshots = () if may_have_diverged else tuple(filter(group.descends_from, self.snapshots))
         return replace(
             self,
             group=group,
             snapshots=snapshots,
             history=self.history.only(set(snapshots)),
-            seal=self.seal if keeps_newest else 0,
-            has_live=self.has_live and group.owner == self.node,
+            seal=self.seal if self.is_included_in(group) else 0,
+            has_live=self.has_live and group.owner == self.node and not may_have_diverged,
             holdings={node: held for node, held in self.holdings.items() if node in group.members},
         )
 

@@ -4,7 +4,7 @@ Data is set aside instead of deleted whenever it may have something that exists 
 
 - A former owner's live data, unless the new owner is known to have all of it (`Member._give_up_live`).
 - Live data that the record does not call current, as after a disk was restored (`Member._follow`).
-- A standby's newest snapshot, if the group goes on from earlier data (`Member._adopt`).
+- A standby's newest snapshot, if the group goes on from earlier data or from another history (`Member._adopt`).
 - The live data of a member that leaves, and a standby's snapshot unless it is known to be unneeded (`Member._leave`).
 - A standby's snapshot that differs from the owner's (`Receiver._compare`).
 - The newest snapshot of a member whose record is lost (`MemberStore.create`).

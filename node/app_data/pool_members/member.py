@@ -7,6 +7,7 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
+from consensus.failover.ownership import is_versioned_in
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from consensus.state.schema_gates import SchemaGate
 from consensus.state.update_queries import running_update
@@ -40,6 +41,7 @@ PUBLISH_PAUSE_S: Final = 0.05
 """Each held response makes progress several times, and a report covers every project in the pool."""
 CHANGE_TIMEOUT_S: Final = 3600.0
 OUTDATED: Final = "a standby has later data, so its disk must have been restored"
+DIVERGED: Final = "may have had another history on this node before the quorum was recovered; its copy"
 FAILURE_KEPT_S: Final = 30.0
 """How long a failure to take snapshots is reported after the last attempt. An election stops the attempts."""
 FULL: Final = "its pool is full and cannot grow; free some space on its disk"
@@ -229,7 +231,9 @@ class Member:
                 return True
 
         await self._check()
-        if group is not None and group.version > store.record.group.version:
+        # Until a forced recovery has reached the group, its version may follow another history than the stored one.
+        is_comparable = group is not None and is_versioned_in(group, self._context.state.epoch)
+        if group is not None and is_comparable and group.version > store.record.group.version:
             await self._adopt(group)
         record = store.record
         if record.node not in record.group.members:
@@ -280,7 +284,8 @@ class Member:
         store = self.store
         mount = store.pool.mount
         after = store.record.adopted(group)
-        is_same_epoch = group.epoch == store.record.group.epoch
+        may_have_diverged = store.record.may_have_diverged(group)
+        is_same_epoch = group.epoch == store.record.group.epoch and not may_have_diverged
 
         # Once the version is stored, the member reports its newest snapshot as final. None may be added after that.
         if not (is_same_epoch and after.may_send(mount)):
@@ -294,8 +299,9 @@ class Member:
         before = store.record
         if before.has_live and not after.has_live:
             await self._give_up_live(before, group)
-        elif before.newest is not None and not group.descends_from(before.newest):
-            await store.set_snapshot_aside(before.newest, "went on from earlier data than this node had; its copy")
+        elif before.newest is not None and not before.is_included_in(group):
+            reason = DIVERGED if may_have_diverged else "went on from earlier data than this node had; its copy"
+            await store.set_snapshot_aside(before.newest, reason)
 
         await store.update(lambda record: record.adopted(group))
         if self.sender is not None:
@@ -312,8 +318,7 @@ class Member:
         store = self.store
         await self.mounts.vacate()
         has_no_writers = record.group.is_switching_over or record.group.mount != store.pool.mount
-        is_shipped = record.newest is not None and group.descends_from(record.newest)
-        if has_no_writers and is_shipped:
+        if has_no_writers and record.is_included_in(group):
             has_changed = await store.has_changed(is_exact=True)
             if not has_changed:
                 await store.delete_live()

@@ -33,6 +33,7 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     The snapshot has nothing from after `taken_at_ms`, and `pins` are those of the owner's history.
 
     If the standby `may_journal`, it is enough that its journal ends with the snapshot. The `increments` lead there.
+    `mount` is that of the ownership. An owner of 0.5.0 leaves it out.
 
     With `is_comparison`, the digest of a snapshot that both have follows instead.
     """
@@ -49,6 +50,7 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     pins: tuple[Pin, ...] = ()
     may_journal: bool = False
     increments: tuple[Increment, ...] = ()
+    mount: str = ""
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):

@@ -27,6 +27,10 @@ def rejection_of(record: MemberRecord, sender: NodeId, offer: Offer) -> str:
     if not is_from_owner or record.is_owner:
         return "it follows another owner"
 
+    # After a voter was restored, another history may have given the same owner this epoch, but with other data.
+    if offer.mount and group.mount and offer.mount != group.mount:
+        return "it follows another history"
+
     # A snapshot that arrived after the member's report would confirm writes that the winner may lack.
     if group.phase is FailoverPhase.ELECTING:
         return "it is electing an owner"

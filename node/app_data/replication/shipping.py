@@ -400,6 +400,7 @@ class Shipping:
             project=self.group.project,
             group=self.group.id,
             epoch=self.group.epoch,
+            mount=self.group.mount,
             snapshot=offered.snapshot,
             data_at_ms=offered.data_at_ms,
             holdings={**self.holdings(), record.node: record.snapshots},

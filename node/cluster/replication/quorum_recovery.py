@@ -1,7 +1,12 @@
-"""Force a new quorum manually, and discard a log that a newer epoch has superseded."""
+"""Force a new quorum, and discard a log that a newer epoch has superseded.
+
+An operator forces one after the quorum is lost. A leader does so by itself if a restored voter has left the cluster
+with two histories (`consensus.raft.divergence`). Every other node then archives its log and gets the leader's.
+"""
 
 import math
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -9,11 +14,15 @@ import structlog
 import trio
 
 from consensus.driver import ReplicaDriver
+from consensus.failover.ownership import is_owned_in
 from consensus.raft import EntriesLearned, epoch_number, next_epoch
+from consensus.raft.events import OutlineLearned
+from consensus.raft.log_outline import LogOutline
 from consensus.state.commands import BeginEpoch
 from consensus.state.records import AuditRecord
 from consensus.subgroup import RecoveryStatus, objections, recovery_status
 from node.core.event_identity import Record
+from node.core.proposer import raise_if_rejected
 from node.core.wakeup import Wakeup
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -30,6 +39,8 @@ STATUS_TIMEOUT_S: Final = 3.0
 LEAD_DEADLINE_S: Final = 15.0
 RETRY_S: Final = 5.0
 COMPARE_INTERVAL_S: Final = 1.0
+OWNERS_WAIT_S: Final = 10.0
+"""How long the nodes of the winning history have to elect the projects' owners among themselves."""
 CHANGES_SHOWN: Final = 5
 QUERIES_MAX: Final = 16
 """Concurrent status queries."""
@@ -42,7 +53,7 @@ class QuorumRecovery:
     """Quorum recovery. `alive` returns the other live nodes.
 
     `set_aside` archives the log to a file, clears the store and returns the file's path; it blocks, and raises
-    StoreFullError without side effects. `changed` is signalled when the leader or the live nodes change.
+    StoreFullError without side effects. `changed` is signalled when the leader or the state changes.
     """
 
     def __init__(  # noqa: PLR0913 - injected dependencies
@@ -94,7 +105,7 @@ class QuorumRecovery:
         try:
             await self._check(name_of, is_forced=is_forced)
             raft = self._replica.raft
-            epoch = next_epoch(raft.epoch, self._rng)
+            epoch = self._next_epoch()
             voters = ", ".join(map(name_of, raft.membership.voters))
             await self._replica.force_new_quorum(epoch)
             self._record(
@@ -141,10 +152,15 @@ class QuorumRecovery:
 
         return await ask_all(nodes, ask, STATUS_TIMEOUT_S)
 
+    def _next_epoch(self) -> int:
+        return next_epoch(self._replica.raft.epoch, self._rng, used_number=self._replica.state.epoch)
+
+    def _epoch_command(self, number: int) -> BeginEpoch:
+        request_id = RequestId(self._ids.fresh())
+        return BeginEpoch(epoch=number, at_ms=self._clock.wall(), request_id=request_id, actor="recovery")
+
     async def _begin_epoch(self, number: int) -> None:
-        command = BeginEpoch(
-            epoch=number, at_ms=self._clock.wall(), request_id=RequestId(self._ids.fresh()), actor="recovery"
-        )
+        command = self._epoch_command(number)
         with trio.move_on_after(LEAD_DEADLINE_S):
             while True:
                 try:
@@ -163,6 +179,52 @@ class QuorumRecovery:
             f"{LEAD_DEADLINE_S:g} s; see `orca quorum` and the node's log"
         )
 
+    # ----------------------------------------------------- outranking another history
+
+    async def keep_one_history(self) -> None:
+        """Force a new quorum whenever this node leads and meets a log of another history, until cancelled."""
+        while True:
+            heard = self._changed.count
+            peer = self._replica.raft.contradicted_by
+            if peer is None:
+                await self._changed.wait(heard)
+                continue
+
+            try:
+                await self._outrank_history(peer)
+            except OrcaError as error:
+                _log.warning("failed to supersede another history; retrying", node=peer, reason=error.message)
+                await trio.sleep(RETRY_S)
+
+    async def _outrank_history(self, peer: NodeId) -> None:
+        # The state's epoch begins first. The other history's nodes then see no state in which their own versions of a
+        # failover group, or their fencing tokens, could pass for current ones.
+        epoch = self._next_epoch()
+        number = epoch_number(epoch)
+        raise_if_rejected(await self._replica.propose(self._epoch_command(number)))
+        await self._wait_for_owners(number)
+
+        # Only a leader that a quorum still follows has all that its own history has committed.
+        await self._replica.read_barrier()
+        if self._replica.raft.contradicted_by is None:
+            return  # the next leader will meet that history too
+
+        record = self._replica.state.nodes.get(peer)
+        name = peer if record is None else record.name
+        self._record(
+            EventKind.GROUP_DISCARDED,
+            "the cluster had two histories, because a voter was restored from an image; it went on without changes "
+            f"that {name} had, and that node's log and volume data are set aside (epoch {number})",
+            Severity.ERROR,
+        )
+        await self._replica.force_new_quorum(epoch)
+
+    async def _wait_for_owners(self, number: int) -> None:
+        """Wait until every project has an owner again. Data of the other history could otherwise win the election."""
+        with trio.move_on_after(OWNERS_WAIT_S):
+            while not all(is_owned_in(group, number) for group in self._replica.state.failover.values()):
+                await self._changed.wait(self._changed.count)
+
     # ---------------------------------------------------- discarding a superseded log
 
     def outranked(self, epoch: int) -> None:
@@ -171,7 +233,7 @@ class QuorumRecovery:
         self._is_outranked.set()
 
     async def compare_epochs(self) -> None:
-        """While this node leads, check each peer that appears for a newer epoch, until cancelled.
+        """While this node leads, check each peer that appears for a newer epoch or another history, until cancelled.
 
         A sole voter that was offline during a recovery would otherwise never find out: neither leader follows the
         other, and the cluster stays split.
@@ -185,6 +247,8 @@ class QuorumRecovery:
             for one in answers.values():
                 if one.epoch > self._replica.raft.epoch:
                     self._replica.learn(EntriesLearned(epoch=one.epoch, term=one.last_term, entries=()))
+                elif one.outline is not None:
+                    self._replica.learn(OutlineLearned(node=one.node, epoch=one.epoch, outline=one.outline))
             await trio.sleep(COMPARE_INTERVAL_S)  # batch bursts of changes
             await self._changed.wait(heard, math.inf if met == here else RETRY_S)
 
@@ -210,8 +274,13 @@ class QuorumRecovery:
                 kept.append(self._set_aside())
 
         audit = dict(self._replica.state.audit)
+        outline = raft.outline
+        state_epoch = self._replica.state.epoch
         is_done = False
         while not is_done:
+            if epoch < self._replica.raft.epoch:  # this node has just forced a higher one, and the others follow it
+                self._outranked_by = None
+                return
             try:
                 await self._replica.start_blank(forget, epoch)
                 is_done = True
@@ -225,18 +294,33 @@ class QuorumRecovery:
             f"{cause}; its old log is archived in {kept[0]}, and it now follows the new Raft group",
             Severity.ERROR,
         )
-        if audit:
-            await self._report_discarded(audit, kept[0])
+        await self._wait_for_new_state()
+        self._report_discarded(audit, kept[0])
+        await self._leave_epoch_behind(state_epoch, outline)
 
-    async def _report_discarded(self, audit: Mapping[LogIndex, AuditRecord], archive: str) -> None:
-        """Wait for the state of the new group, and report the changes in the old `audit` log that it lacks."""
+    async def _wait_for_new_state(self) -> None:
         while self._outranked_by is None:
             try:
                 await self._replica.read_barrier()
-                break
+                return
             except OrcaError:
                 await trio.sleep(COMPARE_INTERVAL_S)
 
+    async def _leave_epoch_behind(self, state_epoch: int, discarded: LogOutline) -> None:
+        """Raise the state's epoch if the `discarded` history had reached it too, as when both forced a quorum.
+
+        This node's members of failover groups would otherwise ignore the versions that they have already stored.
+        """
+        while self._outranked_by is None and self._replica.state.epoch <= state_epoch:
+            if not self._replica.raft.outline.contradicts(discarded):
+                return
+            with suppress(OrcaError):
+                await self._replica.propose(self._epoch_command(state_epoch + 1))
+                return
+            await trio.sleep(RETRY_S)
+
+    def _report_discarded(self, audit: Mapping[LogIndex, AuditRecord], archive: str) -> None:
+        """Report the changes in the old `audit` log that the state of the new group lacks."""
         if lost := discarded_changes(audit, self._replica.state.audit):
             shown = "; ".join(f"{change.action} {change.subject} by {change.actor}" for change in lost[-CHANGES_SHOWN:])
             message = f"acknowledged changes were discarded ({len(lost)} in all, archived in {archive}): {shown}"

@@ -26,6 +26,7 @@ from consensus.feed import (
 )
 from consensus.feed.divergence import contradicts, entry_checksum
 from consensus.raft import EntriesLearned, SnapshotLearned
+from consensus.raft.events import OutlineLearned
 from node.cluster.replication.state_staleness import Freshness
 from node.core.wakeup import Wakeup
 from node.mesh.chunk_stream import ChunkStream
@@ -100,9 +101,12 @@ class StateFeed:
             raise PeerProtocolError(f"expected a follow request from {peer}")
         cursor, source = Cursor(follow), LocalLog(lambda: self._replica.raft, lambda: self._replica.applied_index)
         while True:
-            if cursor.index == follow.after and contradicts(self._replica.raft, follow):
-                await frames.send((encode_feed(replace(self._current(), has_diverged=True)),))
-                return
+            if cursor.index == follow.after:
+                if self._report_other_history(peer, follow):
+                    return  # entries or a snapshot would overwrite that history, before anything has set it aside
+                if contradicts(self._replica.raft, follow):
+                    await frames.send((encode_feed(replace(self._current(), has_diverged=True)),))
+                    return
             message = cursor.next(source)
             if message is not None:
                 await ChunkStream(frames, peer, SILENCE_S).send(encode_feed(message))
@@ -110,6 +114,14 @@ class StateFeed:
             await frames.send((encode_feed(self._current()),))
             with trio.move_on_after(CURRENT_INTERVAL_S):
                 await self._replica.wait_applied(LogIndex(max(cursor.index, self._replica.applied_index) + 1))
+
+    def _report_other_history(self, peer: NodeId, follow: Follow) -> bool:
+        """Return whether the reader's outline proves it to be of another history, and tell Raft if so."""
+        raft = self._replica.raft
+        if follow.outline is None or follow.epoch != raft.epoch or not raft.is_contradicted_by(follow.outline):
+            return False
+        self._replica.learn(OutlineLearned(node=peer, epoch=follow.epoch, outline=follow.outline))
+        return True
 
     def _current(self) -> Current:
         raft = self._replica.raft
@@ -150,7 +162,7 @@ class StateFeed:
         raft = self._replica.raft
         last = raft.commit_index  # a node that has just started has yet to apply its log
         reader = FeedReader(raft.epoch, last, raft.term_of(last) or Term(0))
-        follow = replace(reader.follow(), checksum=entry_checksum(raft, last))
+        follow = replace(reader.follow(), checksum=entry_checksum(raft, last), outline=raft.outline)
         async with self._connect(source, Purpose.INTENT) as frames:
             self.source = source
             await frames.send((encode_feed(follow),))
@@ -162,7 +174,10 @@ class StateFeed:
                     raise NodeUnreachableError(f"{source} stopped sending")
                 for payload in batch:
                     known = await self._handle(source, reader, payload, known)
-                if self._freshness.age_s(self._clock.now()) > STALE_S and len(list(self._others())) > 1:
+
+                # A node that was away is stale until its snapshot is complete, which is not the source's fault.
+                is_stale = self._freshness.age_s(self._clock.now()) > STALE_S and reader.follow().partial is None
+                if is_stale and len(list(self._others())) > 1:
                     raise NodeUnreachableError(f"{source} is stale")
 
     async def _handle(

@@ -72,8 +72,10 @@ RULES: Final = (
         raised_by=frozenset({_K.GROUP_DISCARDED}),
         window_s=60 * MINUTE,
         calm_s=60 * MINUTE,
-        headline="The cluster went on without acknowledged changes that {name} had.",
-        causes=(("the quorum was recovered from an older log", "its log was set aside", "orca events"),),
+        headline="The cluster went on without acknowledged changes, as {name} has found.",
+        causes=(
+            ("a voter was restored, or the quorum recovered from an older log", "a log was set aside", "orca events"),
+        ),
     ),
     RuleSpec(
         rule=AlertRule.FIREWALL_BROKEN,

@@ -1,5 +1,9 @@
 """A witness among real daemons. `tests/system/witness` has the trials with data."""
 
+import shutil
+
+import pytest
+
 from tests.process.cluster.test_worker import SAY_ENVIRONMENT
 from tests.support.local_cluster import SETTLE_S, Peer, running_cluster
 from tests.support.waiting import until
@@ -43,3 +47,43 @@ def test_witness_votes_but_runs_nothing_and_changes_its_role_without_abandoning_
 
         cluster.wait_leader(other_than=witness).kill()
         until(lambda: cluster.leader() not in (None, witness), "the other server leads", SETTLE_S)
+
+
+@pytest.mark.long
+def test_cluster_comes_to_one_history_after_a_restored_witness_has_elected_the_stale_server(tmp_path):
+    with running_cluster(2) as cluster:
+        stale, survivor = cluster.nodes
+        witness = Peer(tmp_path, name="tiny", options=("--witness",))
+        witness.peers = (stale.address,)
+        witness.token = stale.make_token()
+        cluster.nodes.append(witness)
+        witness.start()
+        cluster.wait_settled()
+        cluster.write("site", "common")
+        cluster.wait_values("site", ["common"])
+        assert witness.stop() == 0
+        shutil.copytree(witness.data, tmp_path / "image", ignore=shutil.ignore_patterns("*.sock"))
+        witness.start()
+        cluster.wait_settled()
+
+        stale.kill()
+        cluster.write("site", "lost", through=survivor)
+        assert survivor.stop() == 0
+        witness.kill()
+        shutil.rmtree(witness.data)
+        shutil.copytree(tmp_path / "image", witness.data)
+        witness.spawn()
+        stale.start()
+        witness.wait_up()
+        cluster.write("site", "kept", through=stale)
+
+        survivor.start()
+        cluster.wait_values("site", ["common", "kept"])
+        cluster.wait_settled()
+        (archive,) = (survivor.data / "set-aside").glob("log-*.jsonl")
+        assert "word:lost" in archive.read_text()
+        until(lambda: "changes-discarded" in stale.cli("alerts").out, "the alert fires", SETTLE_S)
+        assert "two histories" in stale.cli("events").good().out
+
+        cluster.write("site", "together", through=survivor)
+        cluster.wait_values("site", ["common", "kept", "together"])

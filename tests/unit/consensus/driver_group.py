@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import trio
+from msgspec.structs import replace
 
 from consensus.driver import ReplicaDriver
 from consensus.log_store_interface import LoadedLog, LogWrite, MemoryLogStore
@@ -14,8 +15,10 @@ from consensus.replica import AppliedCommand, Replica
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.cluster import Outcome
 from consensus.state.commands import AdmitNode
+from node.cluster.replication.quorum_recovery import QuorumRecovery
 from node.core.wakeup import Wakeup
 from orca.errors import OrcaError, StoreFullError
+from orca.model.event import EventKind
 from orca.model.ids import NodeId
 from orca.model.units import Instant, WallMs
 from tests.support.consensus.desired_state import CountingIds
@@ -47,6 +50,7 @@ class Peer:
         self.fault: OrcaError | None = None
         """What the disk says from now on; the first write that hears it is on the disk all the same."""
         self.refusals: list[str] = []
+        self.events: dict[EventKind, str] = {}
         self.regrouped, self.decided = Wakeup(), Wakeup()
         """Rung as a node's wiring does."""
         self.driver = self.make()
@@ -132,6 +136,30 @@ class Peer:
         self.store.write(LogWrite(hard_state=disk.hard_state, snapshot=disk.snapshot))
         self.store.write(LogWrite(entries=disk.entries, commit_index=disk.commit_index))
 
+    def keep_one_history(self) -> QuorumRecovery:
+        """Run the node's task that ends a divergence, for the present driver."""
+
+        def record(kind: EventKind, message: str, _severity: object) -> None:
+            self.events[kind] = message
+
+        def set_aside() -> str:
+            self.set_aside()
+            return "archive"
+
+        recovery = QuorumRecovery(
+            self.driver,
+            None,
+            Clock(),
+            self.group.rng,
+            CountingIds(),
+            alive=lambda: [node for node in self.group.peers if node != self.node],
+            set_aside=set_aside,
+            record=record,
+            changed=self.decided,
+        )
+        self.group.nursery.start_soon(recovery.keep_one_history)
+        return recovery
+
     async def admit(self, name: str, deadline_s: float = 10.0) -> Outcome:
         command = AdmitNode(node=NodeId(f"n-{name}"), name=name, at_ms=WallMs(0))
         return await self.driver.propose(command, deadline_s=deadline_s)
@@ -166,9 +194,14 @@ class Group:
         self.log_entries_kept = log_entries_kept
         self.peers: dict[NodeId, Peer] = {}
         self.observed = ObservedState()
+        self.released: set[NodeId] = set()
+        """The nodes that neither send nor read outlines, like those of 0.5.0."""
         self.cut: Callable[[NodeId, NodeId], bool] = lambda _source, _target: False
 
     def carry(self, sender: NodeId, to: NodeId, message: Message) -> None:
+        if self.released & {sender, to} and hasattr(message, "outline"):
+            message = replace(message, outline=None)
+
         async def arrive() -> None:
             await trio.sleep(0.002)
             if to in self.peers and not self.cut(sender, to):

@@ -115,7 +115,8 @@ async def test_node_without_peers_starts_from_its_disk_but_asks_before_it_votes(
         assert victim.driver.raft.is_recovering
 
 
-async def test_founder_restored_to_before_the_group_grew_discards_what_it_decided_alone(autojump_clock):
+@pytest.mark.parametrize("is_released", [False, True])
+async def test_founder_restored_to_before_the_group_grew_discards_what_it_decided_alone(autojump_clock, is_released):
     async with group(1) as (made, (founder,)):
         await trio.sleep(1)
         disk = founder.store.load()
@@ -130,7 +131,14 @@ async def test_founder_restored_to_before_the_group_grew_discards_what_it_decide
         founder.restart()
         await trio.sleep(5)
         await founder.admit("diverged")
+        made.released = {peer.node for peer in others if is_released}
+        for peer in (founder, *others):
+            peer.keep_one_history()
         made.heal()
+        await until(lambda: founder.outranked_by, "it is outranked")
+        if not is_released:  # the group has forced a new quorum, which voter selection would grow again
+            leader = await made.leader()
+            await leader.driver.change_membership(AddLearner(node=founder.node))
         await until(lambda: founder.names == {"real"}, "it has the group's state")
         assert [peer.names for peer in others] == [{"real"}, {"real"}]
         assert founder.lost.entries

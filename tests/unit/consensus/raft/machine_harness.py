@@ -2,6 +2,8 @@
 
 import random
 
+from msgspec.structs import replace
+
 from consensus.log_store_interface import HardState, LoadedLog
 from consensus.raft import (
     Effect,
@@ -84,7 +86,9 @@ class Bench:
 
 
 def sent(effects: list[Effect], to: NodeId | None = None) -> list[Message]:
-    return [e.message for e in effects if isinstance(e, SendMessage) and to in (None, e.to)]
+    """Return the messages without their outlines, which `test_divergence` is about."""
+    messages = [e.message for e in effects if isinstance(e, SendMessage) and to in (None, e.to)]
+    return [replace(message, outline=None) if hasattr(message, "outline") else message for message in messages]
 
 
 def vote_request(term: int, last_index: int, last_term: int, *, is_transfer: bool = False) -> RequestVote:

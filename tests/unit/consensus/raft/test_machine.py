@@ -191,7 +191,8 @@ def test_compaction_drops_entries_covered_by_the_snapshot() -> None:
     assert (machine.tail_entries, machine.tail_bytes) == (3, first_bytes + 5)
     effects = machine.step(SnapshotTaken(upto=LogIndex(2), payload=b"state"), NOW)
     group = Membership(voters=(NODE,))
-    meta = SnapshotMeta(last_index=LogIndex(2), last_term=Term(1), membership=group)
+    landmarks = machine.outline.landmarks[:2]
+    meta = SnapshotMeta(last_index=LogIndex(2), last_term=Term(1), membership=group, landmarks=landmarks)
     assert effects == [SaveSnapshot(snapshot=Snapshot(meta=meta, payload=b"state"))]
     assert (machine.snapshot_index, machine.tail_entries, machine.tail_bytes) == (2, 1, 2)
     machine.check_invariants()

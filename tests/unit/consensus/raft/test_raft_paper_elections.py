@@ -88,7 +88,7 @@ def test_follower_pre_votes_before_incrementing_its_term() -> None:
     assert deadline is not None
     assert START + T <= deadline <= START + 2 * T
     effects = bench.time_out()
-    asked = PreVote(term=Term(1), epoch=0, last_index=LogIndex(2), last_term=Term(1))
+    asked = PreVote(term=Term(1), epoch=0, last_index=LogIndex(2), last_term=Term(1), outline=bench.machine.outline)
     assert effects == [SendMessage(to=B, message=asked), SendMessage(to=C, message=asked)]
     assert bench.machine.term == 1
 

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.failover.ownership import in_quorum
 from consensus.state.failover_records import FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.journal import Journal
@@ -39,6 +40,8 @@ def offer(number, **fields):
         (record(), "a", offer(1, epoch=EPOCH - 1), "it follows another owner"),
         (record(), "a", offer(1, epoch=EPOCH + 1), "it follows another owner"),
         (record(), "a", offer(1, group="g2"), "it follows another owner"),
+        (record(), "a", offer(1, mount=MOUNT), ""),
+        (record(), "a", offer(1, mount="restored"), "it follows another history"),
         (record("a"), "a", offer(1), "it follows another owner"),
     ],
 )
@@ -56,6 +59,40 @@ def test_former_owner_keeps_only_what_the_new_data_descends_from():
     taken_over = group(version=12, epoch=12, owner="b", ancestors=(BASE, *snapshots(2)))
     after = record("a", snapshots=(BASE, *snapshots(1, 2, 3)), has_live=True).adopted(taken_over)
     assert (after.snapshots, after.has_live) == ((BASE, *snapshots(1, 2)), False)
+
+
+RECOVERING = in_quorum(group(), 1, 0)
+RECOVERED = RECOVERING.revised(
+    epoch=RECOVERING.version + 1, phase=FailoverPhase.SERVING, ancestors=(BASE, *snapshots(3))
+)
+
+
+@pytest.mark.parametrize("later", [RECOVERING, RECOVERED])
+@pytest.mark.parametrize("node", ["b", "c"])
+def test_data_of_another_history_is_not_taken_for_the_groups_although_its_epoch_is_the_same(node, later):
+    """`a` and `b` both took over in this epoch, and each named its snapshots 1, 2 and so on."""
+    member = record(node, group=group(owner="b", mount="other"), snapshots=(BASE, *snapshots(2)), has_live=node == "b")
+    assert not member.is_included_in(later), "it is set aside"
+    after = member.adopted(later)
+    assert (after.snapshots, after.has_live, after.position) == ((), False, None)
+
+
+@pytest.mark.parametrize("node", ["a", "b"])
+def test_members_of_the_recovered_ownership_keep_their_data(node):
+    member = record(node, snapshots=(BASE, *snapshots(3)), has_live=node == "a")
+    for later in (RECOVERING, RECOVERED, RECOVERED.revised(), RECOVERED.revised(epoch=RECOVERED.version + 1)):
+        assert member.is_included_in(later)
+        member = member.adopted(later)
+    assert (member.snapshots, member.has_live) == ((BASE, *snapshots(3)), node == "a")
+
+
+def test_data_of_a_discarded_takeover_can_win_the_recovery_but_is_no_parent_if_it_loses():
+    later_snapshot = SnapshotId(EPOCH + 5, 1)
+    member = record(group=group(version=EPOCH + 5, epoch=EPOCH + 5), snapshots=(*snapshots(2), later_snapshot))
+    member = member.adopted(RECOVERING)
+    assert member.position == later_snapshot
+    assert member.adopted(replace(RECOVERED, owner="b", ancestors=(later_snapshot,))).newest == later_snapshot
+    assert member.adopted(RECOVERED).snapshots == ()
 
 
 @pytest.mark.parametrize(

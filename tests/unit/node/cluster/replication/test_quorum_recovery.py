@@ -13,6 +13,7 @@ from node.cluster.replication.quorum_recovery import QuorumRecovery
 from node.core.supervisor import supervise
 from node.core.wakeup import Wakeup
 from orca.model.event import EventKind, Severity
+from tests.unit.consensus.raft.machine_harness import Bench
 
 
 async def test_superseded_epoch_is_remembered_across_a_task_restart(autojump_clock: trio.abc.Clock) -> None:
@@ -27,7 +28,9 @@ async def test_superseded_epoch_is_remembered_across_a_task_restart(autojump_clo
             raise RuntimeError("a defect")
         forget()
 
-    around: Any = SimpleNamespace(start_blank=start_blank, raft=SimpleNamespace(epoch=0), state=ClusterState())
+    around: Any = SimpleNamespace(
+        start_blank=start_blank, read_barrier=trio.lowlevel.checkpoint, raft=Bench().machine, state=ClusterState()
+    )
     recovery = QuorumRecovery(
         around, around, around, around, around, alive=list, set_aside=str, record=record, changed=Wakeup()
     )
@@ -55,7 +58,7 @@ async def test_only_changes_that_the_new_group_lacks_are_reported(kept, is_lost,
     def record(kind, message, severity):
         events[kind] = message
 
-    replica = SimpleNamespace(start_blank=start_blank, read_barrier=read_barrier, raft=SimpleNamespace(epoch=0))
+    replica = SimpleNamespace(start_blank=start_blank, read_barrier=read_barrier, raft=Bench().machine)
     replica.state = audited({1: "a", 2: "b"})
     recovery = QuorumRecovery(
         replica, None, None, None, None, alive=list, set_aside=str, record=record, changed=Wakeup()

@@ -115,7 +115,12 @@ async def restart_voter(feeds, voter):
 
 @pytest.mark.parametrize("is_same_term", [False, True])
 @pytest.mark.parametrize("new_writes", [0, 3, 6])
-async def test_follower_of_a_restored_sole_voter_archives_its_log_and_follows(autojump_clock, is_same_term, new_writes):
+@pytest.mark.parametrize("is_released", [False, True])
+async def test_follower_of_a_restored_sole_voter_archives_its_log_and_follows(
+    autojump_clock, monkeypatch, is_same_term, new_writes, is_released
+):
+    if is_released:  # such a source does not read the follower's outline
+        monkeypatch.setattr(StateFeed, "_report_other_history", lambda *_: False)
     async with group(1) as (made, (voter,)):
         feeds, follower = Feeds(made), made.add("w", frozenset())
         for number in range(BATCH_ENTRIES):  # so that the log is replayed in more than one batch
@@ -139,6 +144,7 @@ async def test_follower_of_a_restored_sole_voter_archives_its_log_and_follows(au
         await restart_voter(feeds, voter)
         for number in range(new_writes):
             await voter.admit(f"new{number}")
+        voter.keep_one_history()
         seen = []
         follower.restored = lambda: seen.append(follower.names)
         feeds.away.clear()
