@@ -18,6 +18,8 @@ entry that it lacks, and then goes through the same phases.
 
 A snapshot from when the node was the only voter lets it lead at once if no other node responds. If a leader of the
 grown group then contacts it, its log has diverged, and it is *outranked* as after a forced quorum.
+
+`divergence` deals with the restores that go unnoticed here. It comes first wherever both nodes send outlines.
 """
 
 from typing import Final

@@ -167,7 +167,8 @@ class StateFeed:
             self.source = source
             await frames.send((encode_feed(follow),))
             known = (raft.term, raft.leader)
-            while not is_fed(self._replica.raft, self._clock.now()):
+            # A log that has been discarded meanwhile needs everything again, from a new stream.
+            while self._replica.raft is raft and not is_fed(raft, self._clock.now()):
                 with trio.move_on_after(SILENCE_S) as scope:
                     batch = await frames.receive_some()
                 if scope.cancelled_caught or not batch:
