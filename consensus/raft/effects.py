@@ -124,7 +124,7 @@ class Outranked(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Contradicted(msgspec.Struct, frozen=True, kw_only=True):
-    """This leader has proof that the log of `node` is of another history. Only a new epoch can end that."""
+    """The leader has proof that the log of `node` is of another history. Only a new epoch can end that."""
 
     node: NodeId
 

@@ -5,8 +5,8 @@ from typing import TypeAlias
 import msgspec
 
 from consensus.log_store_interface import Entry, Snapshot
-from consensus.raft.messages import Message
 from consensus.raft.log_outline import LogOutline
+from consensus.raft.messages import Message
 from consensus.raft.request_ids_and_rejections import ProposalId, ReadId
 from orca.model.ids import LogIndex, NodeId, Term
 

@@ -54,8 +54,8 @@ class LogOutline(msgspec.Struct, frozen=True, kw_only=True):
 
         has_differed = False
         for index in sorted(checksums | other_checksums):
-            term = self._term_at(index)
-            other_term = other._term_at(index)
+            term = self.term_at(index)
+            other_term = other.term_at(index)
             if term is None or other_term is None:
                 continue
 
@@ -66,7 +66,7 @@ class LogOutline(msgspec.Struct, frozen=True, kw_only=True):
                 return True
         return False
 
-    def _term_at(self, index: LogIndex) -> Term | None:
+    def term_at(self, index: LogIndex) -> Term | None:
         """Return the term of entry `index`; None if that is before the first landmark, or after the log."""
         count = bisect_right(self.landmarks, index, key=lambda landmark: landmark.index)
         if not count or index > self.last_index:

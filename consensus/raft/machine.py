@@ -106,7 +106,7 @@ class RaftMachine(FeedCatchup):
         if self.membership.voters != (self.node,):
             self._restart_election_timer()
 
-    def _handle(self, event: Event) -> None:  # noqa: C901 - one case per kind of event
+    def _handle(self, event: Event) -> None:  # noqa: C901, PLR0912 - one case per kind of event
         match event:
             case MessageReceived():
                 self._on_message(event.sender, event.message)

@@ -15,7 +15,17 @@
 from collections.abc import Callable
 from typing import Final
 
-from simulations.scenarios import failover, gossip, postgres, quorum_recovery, raft, restored_voter, services, volumes, voter_selection
+from simulations.scenarios import (
+    failover,
+    gossip,
+    postgres,
+    quorum_recovery,
+    raft,
+    restored_voter,
+    services,
+    volumes,
+    voter_selection,
+)
 from simulations.scenarios.raft_fault_plans import PLANS, Plan
 from simulations.scenarios.report import Report
 

@@ -1,4 +1,4 @@
-"""A voter returns from an image while the only node that could tell it is down, and the cluster goes on without that."""
+"""A voter returns from an image while the only node that could tell it is down, which leaves two histories."""
 
 import pytest
 import trio
