@@ -13,6 +13,7 @@ Rules.
   therefore starts a new term.
 - A healthy leader is not disrupted: a node that heard from it within an election timeout ignores candidates (§4.2.3). A
   leader that loses contact with a quorum steps down (§6.2).
+- The election timeout grows while elections keep failing, so that a slow group still gets a leader.
 - A leader commits entries of earlier terms only together with one of its own, so it first appends a no-op (§3.6.2).
   Committing the no-op also enables reads (§6.4).
 - A follower discards an entry only if it conflicts with the leader's (§3.5). It crashes rather than discard a committed

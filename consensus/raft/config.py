@@ -23,6 +23,10 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     Stalls. A node that has stalled waits `stall_factor` times that long for silent peers, up to `stall_s_max` in all.
     They react to the same events, so they probably stall too, and an election would only add to their work.
 
+    Backoff. On starved hosts a vote can take longer than the timeout, so that every election fails. From the third term
+    in a row without a commit, the timeout doubles with each term, up to `election_backoff_max` times. The first two
+    cover an ordinary failover with a split vote. Pre-votes begin no term, so a node that is cut off does not back off.
+
     Restarts. A restarted voter waits up to `restart_wait_s` for voters that do not respond before it trusts its disk
     (`rollback_recovery`). That covers a few attempts to connect, and delays only a group that has lost another voter.
 
@@ -41,6 +45,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     heartbeat_s: float = 0.3
     election_timeout_s: float = 0.75
+    election_backoff_max: int = 8
     stall_factor: float = 4.0
     stall_s_max: float = 10.0
     restart_wait_s: float = 5.0

@@ -171,7 +171,7 @@ class Elections(MembershipChanges):
     def _on_heartbeat_timeout(self) -> None:
         """Send heartbeats, or step down if no quorum responds, since another leader may exist (§6.2)."""
         if not self._has_quorum_contact() and not self.is_in_doubt and not self._fall_back():
-            self._note(f"stepping down: no response from a quorum for {self.config.election_timeout_s:g} s")
+            self._note(f"stepping down: no response from a quorum for {self._election_timeout_s:g} s")
             self._become_follower(self.term, None)
             return
         if self._transfer_to is not None and self._now >= self._transfer_until:

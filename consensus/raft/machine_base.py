@@ -43,6 +43,7 @@ from orca.model.ids import LogIndex, NodeId, Term
 from orca.model.units import Instant
 
 NO_TIMER: Final = Instant(float("inf"))
+_TERMS_WITHOUT_BACKOFF: Final = 2
 _Response = ProposalRejected | ProposalLost | Accepted
 _ReadResponse = ReadReady | ReadRejected
 
@@ -130,6 +131,7 @@ class RaftCore:
         self._is_outranked = False
         self._is_passive = False
         self._has_started = False
+        self._term_at_start = self.term
         self._elect_at = Instant(0.0)
         self._heartbeat_at = NO_TIMER
         self._now = Instant(0.0)
@@ -413,13 +415,25 @@ class RaftCore:
         if not self._may_campaign:
             self._elect_at = NO_TIMER
             return
-        timeout_s = self.config.election_timeout_s
+        timeout_s = self._election_timeout_s
         self._elect_at = Instant(self._now + self._rng.uniform(least * timeout_s, most * timeout_s))
+
+    @property
+    def _election_timeout_s(self) -> float:
+        """The election timeout, which grows while term after term commits nothing; see `RaftConfig`.
+
+        Voters and a new leader back off too. They would otherwise give up on the winner before it is heard from.
+        """
+        committed_term = self._log.term_at(self._commit_index) or 0
+        failed_terms = self.term - max(committed_term, self._term_at_start)
+        limit = self.config.election_backoff_max
+        doublings = min(max(0, failed_terms - _TERMS_WITHOUT_BACKOFF), limit)
+        return self.config.election_timeout_s * min(1 << doublings, limit)
 
     def _has_quorum_contact(self, group: Membership | None = None) -> bool:
         """Return whether a quorum of `group` (default: the latest) responded within an election timeout (§6.2)."""
         contacts = [self._contact_at(voter) for voter in (group or self._log.membership).voters]
-        return reached_by_quorum(contacts) >= self._now - self.config.election_timeout_s
+        return reached_by_quorum(contacts) >= self._now - self._election_timeout_s
 
     def _contact_at(self, voter: NodeId) -> Instant:
         if voter == self.node:
