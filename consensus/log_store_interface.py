@@ -90,7 +90,7 @@ class Landmark(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=Fa
     checksum: int
 
 
-class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
     """The last entry that a snapshot covers.
 
     `membership` is as of that entry. It is None in snapshots from releases that supported only one voter.

@@ -71,7 +71,7 @@ class PreVoteReply(_Message, frozen=True, kw_only=True, omit_defaults=True, tag=
     report: LogReport | None = None
 
 
-class RequestVote(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="RequestVote"):
+class RequestVote(_Message, frozen=True, kw_only=True, tag="RequestVote"):
     """Requests a vote in `term` (§3.4).
 
     `is_transfer` means that the leader requested this election, so voters need not protect it (§4.2.3).
@@ -89,7 +89,7 @@ class VoteReply(_Message, frozen=True, kw_only=True, tag="VoteReply"):
     is_granted: bool
 
 
-class AppendEntries(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="AppendEntries"):
+class AppendEntries(_Message, frozen=True, kw_only=True, tag="AppendEntries"):
     """Entries that follow entry `prev_index` of `prev_term` (§3.5)."""
 
     prev_index: _Index
@@ -99,7 +99,7 @@ class AppendEntries(_Message, frozen=True, kw_only=True, omit_defaults=True, tag
     outline: LogOutline | None = None
 
 
-class AppendReply(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="AppendReply"):
+class AppendReply(_Message, frozen=True, kw_only=True, tag="AppendReply"):
     """If accepted, the log up to `index` is persisted and matches the leader's.
 
     Otherwise `index` is the rejected `prev_index`, and (`hint_index`, `hint_term`) is the follower's last entry that
@@ -113,7 +113,7 @@ class AppendReply(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="
     outline: LogOutline | None = None
 
 
-class Heartbeat(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="Heartbeat"):
+class Heartbeat(_Message, frozen=True, kw_only=True, tag="Heartbeat"):
     """Asserts leadership and reports that the recipient's log is committed up to `commit_index`.
 
     `round` increases with each heartbeat; 0 requests no reply.
@@ -130,7 +130,7 @@ class HeartbeatReply(_Message, frozen=True, kw_only=True, tag="HeartbeatReply"):
     round: _Count
 
 
-class InstallSnapshot(_Message, frozen=True, kw_only=True, omit_defaults=True, tag="InstallSnapshot"):
+class InstallSnapshot(_Message, frozen=True, kw_only=True, tag="InstallSnapshot"):
     """A snapshot chunk starting at `offset` (§5.3). `checksum` is the CRC-32 of all `size` bytes."""
 
     meta: SnapshotMeta
