@@ -36,7 +36,7 @@ from tests.support.oidc.provider import (
 pytestmark = [pytest.mark.steps, pytest.mark.medium]
 # pytest groups tests by the position of their parameter. If a release had another position in one of these lists, its
 # steps would run out of order, and on a second cluster.
-RELEASES_SINCE_0_4 = [LAST_RELEASE, pytest.param(RELEASE_0_4, marks=pytest.mark.long)]
+RELEASES_SINCE_0_4 = [LAST_RELEASE, pytest.param(RELEASE_0_4, marks=pytest.mark.nightly)]
 RELEASES = [*RELEASES_SINCE_0_4, pytest.param(RELEASE_0_3, marks=pytest.mark.nightly)]
 only_since_0_4 = pytest.mark.parametrize("commit", RELEASES_SINCE_0_4, indirect=True)
 SWITCHOVERS_MAX = 3
