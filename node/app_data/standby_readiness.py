@@ -108,6 +108,8 @@ class StandbyReadiness:
             # Fetching an image that has no pin could ask its registry every time.
             if not need.is_fetched or pin_of(need.spec).digest:
                 await self._fetch(need.spec)
+            if not need.is_fetched:
+                need.problem = ""  # or the download would be reported for as long as the binds are being checked
             need.is_fetched = True
             need.report_at = 0.0
             await self._check_binds(need.spec)

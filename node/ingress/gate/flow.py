@@ -44,7 +44,8 @@ class Endpoint:
         # Otherwise the kernel counts the unread bytes only up to an urgent one.
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 1)
         # This host answers the probes of the two sides, so it must find a peer that has vanished for them.
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEP_ALIVE_AFTER_S)
+        idle_s = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)  # a link has a shorter time already
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, min(idle_s, KEEP_ALIVE_AFTER_S))
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         reset_on_close(connected)
 

@@ -21,6 +21,8 @@ from orca.errors import UNREADABLE
 
 CONNECT_S: Final = 1.5
 """Long enough for one lost packet."""
+KEEP_ALIVE_AFTER_S: Final = 30
+"""A busy tunnel drops packets, and a reset is sent only once. The other end then finds out by its next probe."""
 ACCEPTED: Final = b"\x01"
 _LENGTH_BYTES: Final = 2
 _REQUEST_BYTES_MAX: Final = 1024
@@ -44,6 +46,7 @@ async def open_link(peer: Peer, request: LinkRequest) -> trio.SocketStream:
     link = trio.socket.socket()
     try:
         use_whole_port_range(link)
+        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEP_ALIVE_AFTER_S)
         try:
             with trio.fail_after(CONNECT_S):
                 await link.connect((peer.host, peer.port))
@@ -71,6 +74,7 @@ async def read_request(link: socket.socket, key: bytes) -> LinkRequest:
 
     if not (key and hmac.compare_digest(request.key, key)):
         raise PermissionError("the request lacks this node's key")
+    link.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEP_ALIVE_AFTER_S)
     return request
 
 

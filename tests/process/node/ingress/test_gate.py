@@ -1,5 +1,6 @@
 """The gate's processes with real sockets: what they release, and what they survive."""
 
+import re
 import socket
 import threading
 from functools import partial
@@ -250,6 +251,23 @@ async def test_connection_stays_with_the_ownership_under_which_it_reached_its_re
         await daemon.apply(table_for(app.port, LOCAL, replace(HOLD, epoch=2)))
         await assert_reset(client)
         assert daemon.holds == [HOLD, HOLD]
+
+
+async def test_both_ends_of_an_idle_link_probe_sooner_than_those_of_other_connections(tmp_path, world, app):
+    """That is how a gate learns of a reset that the tunnel has dropped."""
+    async with (
+        running_daemon(tmp_path / "owner", table_for(app.port), delay_s=0) as owner,
+        running_daemon(tmp_path / "other", table_through(app.port, owner.gate_port)) as other,
+    ):
+        await assert_echoes(await reach(world, other.port))
+
+        async def timers(selector):
+            listing = await trio.run_process(["ss", "-tnoH", "state", "established", selector], capture_stdout=True)
+            return re.findall(r"keepalive,\d+(min|sec)", listing.stdout.decode())
+
+        await trio.sleep(0.3)  # until the last bytes are acknowledged, the timers are those for resending them
+        assert await timers(f"sport = :{owner.gate_port} or dport = :{owner.gate_port}") == ["sec", "sec"]
+        assert await timers(f"sport = :{other.port}") == ["min"]
 
 
 async def test_link_needs_the_key_a_known_replica_and_the_hold_that_its_sender_expects(tmp_path, app):

@@ -33,6 +33,21 @@ async def test_download_is_reported_only_if_it_takes_long(nursery, autojump_cloc
         assert node.facts.unready == expected
 
 
+async def test_finished_download_is_not_reported_while_the_binds_are_checked(
+    nursery, autojump_clock, monkeypatch, tmp_path
+):
+    async def fetch(_spec):
+        """The image is there."""
+
+    async def check_slowly(*_):
+        await trio.sleep(10)
+
+    monkeypatch.setattr(StandbyReadiness, "_check_binds", check_slowly)
+    node = start_standby(nursery, PINNED, fetch, tmp_path)
+    await trio.sleep(9)
+    assert node.facts.unready == {}
+
+
 async def test_failing_download_is_reported_sooner(nursery, autojump_clock, tmp_path):
     async def fetch(_spec):
         raise ImageNotFoundError("no such image")
