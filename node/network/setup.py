@@ -130,7 +130,7 @@ class Network:
 
     def feature(self) -> Feature:
         """Return the mesh handlers and tasks."""
-        docker_tasks = {
+        docker_tasks: dict[str, Callable[[], Awaitable[None]]] = {
             "Docker's firewall rules": self._engine_firewall.run,
             "routing rules": partial(self._client_addresses.keep_rules, lambda: True),
             "unheld calls": self._report_unheld_calls,
