@@ -9,6 +9,7 @@ from tests.support.images import ensure_image
 from tests.support.service_files import HELLO_WAT, module, worker
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.long
 PATIENCE_S = 90.0
 FAILING_WAT = HELLO_WAT.replace("content-type: text/plain\\n\\nmodule\\n", "status: 500\\ncontent-type: a/b\\n\\n")
 

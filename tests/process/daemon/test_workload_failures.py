@@ -16,7 +16,7 @@ from tests.support.images import WEB_IMAGE, docker
 from tests.support.service_files import container, worker
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.docker, pytest.mark.long]
 
 
 DEADLINE = '[service.deploy]\ndeadline = "30s"\n'

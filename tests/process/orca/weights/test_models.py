@@ -26,6 +26,7 @@ from tests.process.orca.weights.hub import COMMIT, running_hub
 from tests.support.llama_model import TinyModel, some_text
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.long
 PATIENCE_S = 240.0
 LETTERS = "cdefghijklmnopqrstuvwxyz"
 
