@@ -37,7 +37,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def allocations(self) -> list[AllocationId]:
-        """Those of the replicas."""
+        """The allocation of each replica."""
         return [replica.allocation for replica in self.replicas]
 
 

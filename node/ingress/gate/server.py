@@ -65,6 +65,8 @@ class GateServer:
 
     def set_table(self, table: Table) -> None:
         """Use `table` for new connections, and reset those that it makes unsafe or hopeless."""
+        if table == self.table:
+            return  # The daemon repeats its table as a probe, which must not cost a look at every connection.
         self.table = table
         for connection, path in list(self._connections.items()):
             if path.is_outdated(self.table):

@@ -107,7 +107,7 @@ async def test_two_leaders_that_exchange_no_raft_messages_come_to_one_history(au
         await trio.sleep(0.5)
         assert first.driver.state.epoch == second.driver.state.epoch == 1
 
-        # A node compares epochs again when gossip reports its peer anew.
+        # A node compares epochs again when gossip reports that its peer has returned.
         for peer in (first, second):
             made.nursery.start_soon(peer.keep_one_history().compare_epochs)
         await until(lambda: first.names == second.names, "both have one state")
