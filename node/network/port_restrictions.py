@@ -7,7 +7,7 @@ admit too many clients, and reports each closed port in its facts. The package `
 Nodes talk only after a restriction has changed or a daemon has started. Without such ports, a node reads no rules.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -92,6 +92,7 @@ class PortRestrictions:
         self._decisions: dict[ServedPort, Decision] = {}
         self._answers: dict[tuple[int, int], Decision] = {}
         self._listen_failures: dict[int, str] = {}
+        self._gate_failures: dict[int, str] = {}
         self._closed: tuple[ClosedPort, ...] = ()
         self.changed = Hook[[]]()
         """Called when an answer of `may_open` or `banned` has changed."""
@@ -116,6 +117,11 @@ class PortRestrictions:
         if reason != self._listen_failures.get(port, ""):
             self._listen_failures[port] = reason
             self._report()
+
+    def set_gate_failure(self, ports: Iterable[int], reason: str) -> None:
+        """Record why no gate serves the clients at `ports`. An empty `reason` means that one does."""
+        self._gate_failures = dict.fromkeys(ports, reason)
+        self._report()
 
     async def check(self, specs: Sequence[ServiceSpec]) -> dict[NodeId, list[ClosedPort]]:
         """Return the new ports of `specs` that each node's firewall would close.
@@ -242,6 +248,9 @@ class PortRestrictions:
             found = by_service.setdefault(port.service, {})
             if may_open and (reason := self._listen_failures.get(number)):
                 fix = f"see what has the port with `ss -ltnp sport = :{number}`, and free it or publish another"
+                found[number] = ClosedPort(port=number, reason=reason, fix=fix)
+            elif may_open and (reason := self._gate_failures.get(number)):
+                fix = "the node repairs this by itself; if it lasts, read the node's log"
                 found[number] = ClosedPort(port=number, reason=reason, fix=fix)
             elif closed is not None:
                 found.setdefault(number, closed)

@@ -216,8 +216,7 @@ class Gate:
             self._context.record(EventKind.PORT_REFUSED, message, Severity.WARNING)
 
     def _on_gate_failure(self, reason: str) -> None:
-        for port in self._table.ports:
-            self._network.port_restrictions.set_listen_failure(port, reason)
+        self._network.port_restrictions.set_gate_failure(self._table.ports, reason)
 
     # What the gates ask for.
 

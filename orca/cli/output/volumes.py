@@ -91,8 +91,8 @@ def leftover_lines(volume: VolumeView) -> list[str]:
     for one in volume.leftovers:
         if one.path:
             lines.append(
-                f"old data is set aside on {one.node_name} in {one.path}; "
-                f"delete it with `orca volume rm {volume.id} --set-aside`"
+                f"data is set aside on {one.node_name} in {one.path}, and may have writes that exist nowhere else; "
+                f"take what you need from there before you delete it with `orca volume rm {volume.id} --set-aside`"
             )
         elif one.failure:
             lines.append(f"{one.node_name} cannot clean up its old data: {one.failure}")
@@ -114,8 +114,12 @@ def removal_line(
     nodes = ", ".join(one.node_name for one in volume.locations) or "every node"
     if is_set_aside:
         places = ", ".join(f"{one.path} on {one.node_name}" for one in volume.leftovers if one.path)
-        action = f"deletes the set-aside data of volume {volume.id} ({places or 'none'})"
-    elif volume.path or volume.docker_name:
+        # The volume's backups were made from the data that is in use, so they say nothing about this data.
+        return (
+            f"This deletes the set-aside data of volume {volume.id} ({places or 'none'}), "
+            "including writes that no other copy or backup has."
+        )
+    if volume.path or volume.docker_name:
         action = f"forgets volume {volume.id}; its files stay on {nodes}"
     else:
         action = f"deletes volume {volume.id} and its data on {nodes}"

@@ -145,6 +145,20 @@ async def test_failure_to_listen_is_reported_until_it_ends(cluster):
     assert await node.diagnose() == []
 
 
+async def test_failure_of_the_gate_has_its_own_fix_and_leaves_a_port_in_use_reported(cluster):
+    node = cluster.start("n1")
+    await node.diagnose()
+    node.set_gate_failure([7002], "the gate does not respond")
+    (limit,) = await node.diagnose()
+    assert limit.problem == "published port 7002 is closed: the gate does not respond"
+    assert "ss -ltnp" not in repr(limit)
+
+    node.set_listen_failure(7002, "another program has it")
+    node.set_gate_failure([7002], "")
+    (limit,) = await node.diagnose()
+    assert "ss -ltnp" in repr(limit)
+
+
 @pytest.mark.parametrize("way_back", ["service rollback", "project rollback", "restore"])
 async def test_return_to_a_revision_is_refused_if_it_would_open_a_port(cluster, way_back):
     world = RestoreWorld.running(SPEC)
