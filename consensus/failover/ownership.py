@@ -153,6 +153,9 @@ def _supervise(group: FailoverGroup, owner: CopyReport, evidence: Evidence) -> F
         group = replace(group, guarantors=group.synchronous, is_protected=True, alone_since_ms=None)
 
     following = following_standbys(group, evidence.reports)
+    if group.is_asynchronous and group.has_had_standby:
+        # A standby that was given up for being slow follows again as soon as the project is idle.
+        following = [node for node in following if not evidence.reports[node].is_slow]
     if not following:
         return _without_standby(group, evidence)
     group = replace(group, since_ms=None)

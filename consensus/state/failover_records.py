@@ -81,8 +81,8 @@ class FailoverGroup(Record, frozen=True, kw_only=True):
     volumes lasts until its `deletion` can no longer be undone.
 
     Since schema 6, `stalled_since_ms` is when the project stopped working on an owner that seems healthy. It
-    `is_on_trial` from a move for that reason until it has worked. Beside a witness, `alone_since_ms` is when the
-    owner began to confirm writes that are still on no other node.
+    `is_on_trial` after a move for that reason, and a long stall then stays on record until the trial ends. Beside a
+    witness, `alone_since_ms` is when the owner began to confirm writes that are still on no other node.
     """
 
     id: str

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from consensus.scheduler.observed_state import ObservedState
 from consensus.state.tracked_table import TrackedTable
-from node.core.sick_nodes import Sickness, sick_nodes, symptoms_of
+from node.core.sick_nodes import UNSTEADY_S, Sickness, sick_nodes, symptoms_of
 from orca.model.allocation import AllocationStatus
 from orca.model.ids import AllocationId, NodeId, ServiceId
 from orca.model.node import NodeFacts
@@ -43,6 +43,10 @@ class ObservedTable:
         self._reported: dict[NodeId, NodeFacts] = {}
         """The facts as their nodes have sent them. In `_nodes`, one that is sick accepts no work."""
         self._sick: dict[NodeId, Sickness] = {}
+        self._returned: dict[NodeId, WallMs] = {}
+        """When gossip last found a node that it had lost."""
+        self._departed_sick: dict[NodeId, WallMs] = {}
+        """Since when a departed node had been sick. A starved one comes and goes, and must not start afresh."""
         self._statuses: dict[AllocationId, AllocationStatus] = {}
         self._expired: set[AllocationId] = set()
         self._changes = 0
@@ -106,8 +110,8 @@ class ObservedTable:
         before = self._reported.get(facts.id)
         if before == facts:
             return False
-        if facts.id in self._departed and len(self._nodes) <= len(self._departed):
-            self._restart_absences(self._departed[facts.id])
+        if facts.id in self._departed:
+            self._on_return(facts.id)
 
         self._reported[facts.id] = facts
         self._show(facts)
@@ -115,6 +119,7 @@ class ObservedTable:
             self._find_sick_nodes()
 
         self._departed.pop(facts.id, None)
+        self._departed_sick.pop(facts.id, None)
         self._last_facts.pop(facts.id, None)
         self._host_responses.pop(facts.id, None)
         for allocation in sorted(self._expired):
@@ -127,6 +132,8 @@ class ObservedTable:
         if node in self._nodes:
             self._last_facts[node] = self._nodes.pop(node)
             self._departed[node] = self._wall()
+            if node in self._sick:
+                self._departed_sick[node] = min(self._runtime_outages[node, kind] for kind in RuntimeKind)
             del self._stable_since[node]
             del self._reported[node]
             self._track_outages(node, set(), self._wall())
@@ -141,24 +148,32 @@ class ObservedTable:
         """Return the time. If it went back, so do the recorded times, or a takeover would wait for it to catch up."""
         now_ms = self._read_clock()
         if now_ms < self._last_read_ms:
-            for times in (self._departed, self._host_responses, self._stable_since):
+            for times in (self._departed, self._host_responses, self._stable_since, self._returned):
                 times.update({node: min(at_ms, now_ms) for node, at_ms in times.items()})
             self._runtime_outages |= {key: min(at_ms, now_ms) for key, at_ms in self._runtime_outages.items()}
         self._last_read_ms = now_ms
         return now_ms
 
-    def _restart_absences(self, lost_at_ms: WallMs) -> None:
-        """Count the absence of the nodes that were lost at about `lost_at_ms` from now.
+    def _on_return(self, node: NodeId) -> None:
+        """Record that a departed node is back."""
+        now_ms = self._wall()
+        self._returned[node] = now_ms
+        if len(self._nodes) > len(self._departed):
+            return
 
-        This node lacked a majority, so it may have been the one that was cut off, while they kept working.
-        """
-        for node, departed_at_ms in self._departed.items():
+        # This node lacked a majority, so its side may have been the one that was cut off, while the others kept
+        # working. The absence of those that were lost at about the same time therefore counts from now.
+        self._returned.update(dict.fromkeys(self._nodes, now_ms))
+        lost_at_ms = self._departed[node]
+        for other, departed_at_ms in self._departed.items():
             if abs(departed_at_ms - lost_at_ms) <= LOST_TOGETHER_MS:
-                self._departed[node] = self._wall()
+                self._departed[other] = now_ms
 
     def _find_sick_nodes(self) -> None:
         before = self._sick
-        self._sick = sick_nodes(self._reported)
+        earliest_ms = self._wall() - UNSTEADY_S * 1000
+        self._returned = {node: at_ms for node, at_ms in self._returned.items() if at_ms > earliest_ms}
+        self._sick = sick_nodes(self._reported, self._returned)
         for node in before | self._sick:
             if node in self._reported:
                 self._show(self._reported[node])
@@ -172,6 +187,7 @@ class ObservedTable:
             facts = replace(facts, accepts_work=False, refusal=facts.refusal or sickness.reason)
             down = set(RuntimeKind)
             down_since_ms = WallMs(down_since_ms - round(sickness.unreported_s * 1000))
+            down_since_ms = min(down_since_ms, self._departed_sick.get(facts.id, down_since_ms))
         self._track_outages(facts.id, down, down_since_ms)
 
         before = self._nodes.get(facts.id)

@@ -1,12 +1,12 @@
 """Find the nodes that gossip has as alive, but that cannot do their work. No I/O.
 
-A node is *sick* if it cannot exchange data with its peers, or cannot write to its own disk. Every node reaches this
-verdict from the same facts, and needs no word from a node whose links have failed. Work can only move to a node that is
-better off, so a fault that half of the nodes have makes none of them sick.
+A node is *sick* if it cannot exchange data with its peers in time, or cannot write to its own disk. Every node reaches
+this verdict from the same facts, and needs no word from a node whose links have failed. Work can only move to a node
+that is better off, so a fault that half of the nodes have makes none of them sick.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from orca.model.ids import NodeId
@@ -14,6 +14,8 @@ from orca.model.node import NodeFacts
 
 LINK_FAILED_S: Final = 12.0
 """How long a link has failed when a node reports it."""
+UNSTEADY_S: Final = 20.0
+"""A failed link is remembered through an absence of this length, and a node counts as just returned for as long."""
 DISK_CHECK_S: Final = 4.0
 """How often a node looks at its disks."""
 
@@ -30,9 +32,9 @@ def symptoms_of(facts: NodeFacts) -> object:
     return facts.failed_links, facts.store_problem, facts.disk_problem
 
 
-def sick_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
-    """Return the sick ones among the nodes that are `alive`."""
-    cut_off = _cut_off_nodes(alive)
+def sick_nodes(alive: Mapping[NodeId, NodeFacts], returned: Collection[NodeId] = ()) -> dict[NodeId, Sickness]:
+    """Return the sick ones among the nodes that are `alive`. Gossip had lost those that have just `returned`."""
+    cut_off = _cut_off_nodes(alive, returned)
     unwritable = {}
     for node, facts in alive.items():
         if facts.store_problem:
@@ -46,22 +48,26 @@ def sick_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
     return {}
 
 
-def _cut_off_nodes(alive: Mapping[NodeId, NodeFacts]) -> dict[NodeId, Sickness]:
+def _cut_off_nodes(alive: Mapping[NodeId, NodeFacts], returned: Collection[NodeId]) -> dict[NodeId, Sickness]:
     """Return few nodes without which all the others reach each other.
 
     A failed link does not show which of its ends is at fault. So the node with the most such links is given up first,
-    and among equals, the one that is missed least.
+    and among equals, one that has just returned, or else the one that is missed least.
     """
     reported: set[tuple[NodeId, NodeId]] = set()
     for node, facts in alive.items():
-        reported.update((min(node, peer), max(node, peer)) for peer in facts.failed_links if peer in alive)
+        # Its report may be from its absence. If the links still fail, their other ends report that too.
+        if node not in returned:
+            reported.update((min(node, peer), max(node, peer)) for peer in facts.failed_links if peer in alive)
 
     links = sorted(reported)
     cut_off = {}
     while links:
         counts = Counter(node for link in links for node in link)
-        worst = min(counts, key=lambda node: (-counts[node], _importance(alive[node]), node))
-        cut_off[worst] = Sickness("its connections to other nodes fail; see `orca doctor`", LINK_FAILED_S)
+        worst = min(counts, key=lambda node: (-counts[node], node not in returned, _importance(alive[node]), node))
+        cut_off[worst] = Sickness(
+            "its connections to other nodes fail or are too slow; see `orca doctor`", LINK_FAILED_S
+        )
         links = [link for link in links if worst not in link]
     return cut_off
 

@@ -120,14 +120,15 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `final` is its newest snapshot. It is set only in an election, when it can no longer change, and has everything that
     was written before `final_at_ms`. `problem` explains the `fault`, or else why responses cannot be confirmed.
     `was_damaged` stays set for an hour after a damaged copy was found, and decides nothing. `daily_write_bytes` is what
-    the member's snapshots would write to its disk in a day, at the rate of the last minutes.
+    the member's snapshots would write to its disk in a day, at the rate of the last minutes. A member `is_slow` if its
+    own small writes keep taking long. A standby times those only when the project has stalled.
 
     The other fields are the owner's. `following` are the standbys that accept its snapshots, and `failures` says why
     others do not. Those in `behind_since_ms` are more than a few seconds behind, and lack what was written since then.
     `is_confirmed` means that a synchronous standby has all that was written before `version`, and `has_stepped_down`
     that the writers have stopped and the successor has everything. `warning` is set while a preview is out of space.
-    `delay` says whether responses have waited long for a standby. `is_stuck` means that sending to every standby fails
-    or stands still.
+    `delay` says whether responses have waited long for a standby. `is_stuck` means that the owner is slow, or that
+    sending to every standby fails, stands still or is slow.
     """
 
     group: str
@@ -149,6 +150,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     daily_write_bytes: int = 0
     delay: HoldDelay = HoldDelay.NONE
     is_stuck: bool = False
+    is_slow: bool = False
 
 
 class PoolReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

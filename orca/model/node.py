@@ -85,7 +85,7 @@ class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):
     unheld_networks: dict[str, str] = {}
     """The same for single networks, by their cluster-wide identity."""
     failed_links: tuple[NodeId, ...] = ()
-    """The live nodes with which it cannot exchange data."""
+    """The nodes with which it cannot exchange data in time. They are alive, or were a moment ago."""
     disk_problem: str = ""
     """Why its containers cannot write outside their volumes."""
     is_witness: bool = False

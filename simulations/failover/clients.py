@@ -70,6 +70,8 @@ class Clients:
     def _request(self, ingress: Machine, service: ServiceId) -> Steps:
         if is_shut(ingress.state, PROJECT):
             return  # a client that waits at the gate is like one that comes later
+        if ingress.suffers("paused_gate"):
+            return
         record = ingress.state.services.get(service)
         if record is None or not ingress.has_daemon or (target := self._find(ingress, service)) is None:
             return

@@ -15,17 +15,20 @@ from node.cluster.membership.link_health import LinkHealth
 from orca.model.allocation import AllocationStatus
 from orca.model.failover import CopyFault, CopyReport, PoolReport
 from orca.model.ids import AllocationId
-from orca.model.node import NodeFacts
+from orca.model.node import ClosedPort, NodeFacts
 from simulations.control_plane import facts_of
 from simulations.failover.containers import Containers
 from simulations.failover.ledger import Ledger
-from simulations.failover.machine import DATABASE, Machine
+from simulations.failover.machine import DATABASE, STARVED_S, Machine
 from simulations.failover.member import Member
 from simulations.failover.pool import MemberDirectory
 from simulations.failover.sender import Peers
 
 REPLAYED_MAX: Final = 6
 """How many entries a daemon may not know to be committed after a restart."""
+STARVED_RUNS_S: Final = 1.0
+CHECK_EVERY_S: Final = 2.0
+GATE_FAILURE: Final = ClosedPort(port=80, reason="the gate does not respond", fix="")
 
 
 class Host:
@@ -40,6 +43,7 @@ class Host:
         self._gate = StartGate(machine.node)
         self._fence = OwnershipFence(machine.node, machine.served_at)
         self._links = LinkHealth(machine.node)
+        self._next_check_at = 0.0
         self._quorum_at = 0.0
         self._stored = 0
         """The last position in the log that is on its disk."""
@@ -86,6 +90,8 @@ class Host:
         machine = self.machine
         if not (machine.has_daemon and machine.rng.happens(0.8)):
             return
+        if machine.suffers("starved_cpu") and not self._gets_processor():
+            return
         if machine.has_quorum:
             self._quorum_at, last = machine.plane.world.now, len(machine.plane.log) - 1
             if machine.applied < last and not machine.suffers("late_state"):
@@ -106,11 +112,26 @@ class Host:
             self.containers.reconcile(hold_back_unstored(machine.state, permits, self._unstored_allocations()))
         self._publish(is_hung=is_hung)
 
+    def _gets_processor(self) -> bool:
+        """Let a starved daemon run for a moment between long waits, in which gossip may lose it."""
+        machine = self.machine
+        now = machine.plane.world.now
+        if now >= machine.runs_at + STARVED_RUNS_S:
+            machine.runs_at = now + machine.rng.uniform(*STARVED_S)
+        return now >= machine.runs_at
+
+    def _is_check_in_time(self, peer: Machine) -> bool:
+        is_starved = peer is not self.machine and (self.machine.suffers("starved_cpu") or peer.suffers("starved_cpu"))
+        return self.machine.talks_to(peer) and not (is_starved and self.machine.rng.happens(0.9))
+
     def _check_links(self) -> None:
         machine = self.machine
         now = machine.plane.world.now
+        if now < self._next_check_at:
+            return
+        self._next_check_at = now + CHECK_EVERY_S
         alive = machine.plane.observed.nodes if machine.is_in_touch else {}
-        working = frozenset(node for node in alive if machine.talks_to(self._peers.machines[node]))
+        working = frozenset(node for node in alive if self._is_check_in_time(self._peers.machines[node]))
         due = self._links.due(alive, {node: 0.0 for node in alive if node not in working}, now)
         self._links.record(due, working.intersection(due), now)
 
@@ -164,6 +185,8 @@ class Host:
             runtimes=(replace(self._facts.runtimes[0], is_available=not self.machine.suffers("killed_engine")),),
             failed_links=self._links.failed,
             disk_problem="its disk is full" if self.machine.suffers("full_disk") else "",
+            closed_ports=(GATE_FAILURE,) if self.machine.suffers("paused_gate") else (),
+            redirect_problem="its rules were replaced" if self.machine.suffers("old_firewall_rules") else "",
         )
         if self.machine.node in witnesses(self.machine.state):
             facts = replace(facts, is_witness=True, accepts_work=False, runtimes=(), pool=None)

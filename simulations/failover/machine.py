@@ -17,6 +17,10 @@ VOLUME: Final = "shop/data"
 CUTS: Final = ("partition", "blip", "new_address")
 MESH_FAULTS: Final = ("large_packets", "rejected_certificate")
 """Gossip goes on during these."""
+SLOW_WRITE_S: Final = (1.5, 4.0)
+"""The range of the time that a slow disk takes for one sync."""
+STARVED_S: Final = (1.0, 5.0)
+"""The range of the time for which a starved daemon does not run."""
 
 
 def volume_of(project: ProjectName) -> str:
@@ -44,6 +48,8 @@ class Machine:
         """The revision at which it last began to hand its data over. It is stored outside the pool."""
         self.has_quorum = True
         self.clock_step_ms = self.rng.pick((-1, 1)) * self.rng.pick((60_000, 86_400_000))
+        self.runs_at = 0.0
+        """When its daemon next gets the processor, if that is starved."""
         self.has_endless_leases = False
         """Whether it takes every lease for valid, which is the worst that a wrong clock can do."""
 
@@ -65,7 +71,8 @@ class Machine:
     @property
     def is_in_touch(self) -> bool:
         """Whether gossip and Raft reach its daemon."""
-        return not self.suffers("removed", "power", "hang", "daemon", "lost_control", "mute", *CUTS)
+        is_waiting = self.plane.world.now < self.runs_at and self.suffers("starved_cpu")
+        return not (is_waiting or self.suffers("removed", "power", "hang", "daemon", "lost_control", "mute", *CUTS))
 
     @property
     def is_current(self) -> bool:
@@ -95,6 +102,12 @@ class Machine:
     def _has_mesh_fault(self, other: "Machine", *, is_large: bool) -> bool:
         faults = MESH_FAULTS if is_large else ("rejected_certificate",)
         return other is not self and (self.suffers(*faults) or other.suffers(*faults))
+
+    def write_delay_s(self, syncs: int = 1) -> float:
+        """Return how much longer than usual it takes to write something."""
+        if self.suffers("starved_cpu"):
+            return syncs * self.rng.uniform(*STARVED_S)
+        return syncs * self.rng.uniform(*SLOW_WRITE_S) if self.suffers("slow_disk") else 0.0
 
     def wall(self) -> WallMs:
         """Return the time on its clock."""

@@ -6,6 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
+from node.app_data.replication.trial_writes import TRIAL_EVERY_S, TrialWrites
 from orca.model.failover import NO_SNAPSHOT, CopyReport, WriteHold
 from orca.model.ids import NodeId
 from simulations.failover.ledger import Ledger
@@ -33,18 +34,21 @@ class Member:
         self.receiver = Receiver(machine, directory)
         self.sender: Sender | None = None
         self.ownership: Ownership | None = None
+        self._trial_writes = TrialWrites()
+        self._next_trial_at = 0.0
 
     def report(self) -> CopyReport:
         """Return what it tells the leader."""
         record = self.directory.record
+        now = self._machine.plane.world.now
         own = self.receiver.journal.report(record.report(self._machine.mount), record)
         if not record.is_owner:
-            own = self.receiver.lease.report(own, record.group, self._machine.plane.world.now)
+            own = self.receiver.lease.report(own, record.group, now)
+            own = replace(own, is_slow=self._trial_writes.pace.is_slow(now))
         own = own if self.ownership is None else self.ownership.report(own)
         if self.sender is None:
             return own
-        own = replace(own, is_stuck=self.sender.shipping.is_stuck(self._machine.plane.world.now))
-        return self.sender.shipping.report(own, self._machine.wall())
+        return self.sender.shipping.report(own, now, self._machine.wall())
 
     def confirm(
         self, hold: WriteHold, standby: NodeId | None = None, *, may_journal: bool = False, may_use_lease: bool = False
@@ -80,6 +84,7 @@ class Member:
             directory.live = Volume(writes, writes)
             directory.store(replace(directory.record, has_live=True, seal=0))
         self._start_tasks()
+        self._time_write(group)
         for task in (self.ownership, self.sender, self.receiver):
             if task is not None:
                 task.tick()
@@ -106,6 +111,15 @@ class Member:
         self._machine.plane.world.note(f"{self._machine.node} adopts {group.version} with {after.snapshots}")
         if self.sender is not None:
             self.sender.shipping.adopt(group)
+
+    def _time_write(self, group: FailoverGroup | None) -> None:
+        world = self._machine.plane.world
+        pace = self._trial_writes.pace
+        if world.now >= self._next_trial_at and self._trial_writes.is_wanted(self.directory.record, group, world.now):
+            ends_at = world.now + self._machine.write_delay_s()
+            self._next_trial_at = ends_at + TRIAL_EVERY_S
+            pace.begin(world.now)
+            world.at(ends_at, partial(pace.end, ends_at, has_written=True))
 
     def _drop_live(self) -> None:
         """Containers that still run go on writing to the data where it is set aside."""

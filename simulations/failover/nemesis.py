@@ -15,6 +15,7 @@ from simulations.failover.cluster import Cluster
 from simulations.failover.machine import PROJECT
 from simulations.failover.pool import MemberDirectory
 
+SLOWNESSES: Final = ("slow_disk", "starved_cpu")
 SICKNESSES: Final = (
     "large_packets",
     "rejected_certificate",
@@ -25,6 +26,7 @@ SICKNESSES: Final = (
     "new_address",
     "failing_send",
     "failing_start",
+    *SLOWNESSES,
 )
 """Faults of a host that keeps running. A `mute` one receives packets, but none of its own arrive."""
 NEW_ADDRESS_S: Final = 15.0
@@ -44,10 +46,13 @@ HOST_FAULTS: Final = (
     "slow_network",
     "failing_replay",
     "full_store",
+    "paused_gate",
+    "old_firewall_rules",
 )
 """With `lost_control`, gossip and Raft fail while all other connections work.
 
-With `full_store`, a host applies Raft's entries without storing them.
+With `full_store`, a host applies Raft's entries without storing them. The last two are repaired by drivers that do
+not run here, so only what the node reports about them is played.
 """
 EVENTS: Final = (*HOST_FAULTS, "one_way", "no_quorum", "crash", "drain", "switchover", "turn_off", "settings")
 DESTRUCTIONS: Final = ("wipe", "restore", "damage", "remove")

@@ -19,6 +19,7 @@ from simulations.failover.receiver import Receiver
 
 RESPONSE_TIMEOUT_S: Final = 10.0
 SYNC_S: Final = 0.02
+SYNCS_PER_SNAPSHOT: Final = 3
 LARGE_SHARE: Final = 0.1
 """The part of the snapshots whose stream is too large for an increment."""
 _NO_MEMBER: Final = "it has no copy of the project"
@@ -50,6 +51,7 @@ class Sender:
         self._world = machine.plane.world
         self.shipping = Shipping(directory.record, self._world.now)
         self._end_round: Callable[[], None] | None = None
+        self._round_ends_at = 0.0
         self._attempts: dict[NodeId, _Attempt] = {}
 
     def close(self) -> None:
@@ -67,11 +69,12 @@ class Sender:
         if shipping.next_milestone_at() <= now:
             shipping.make_milestone()
             self._directory.store(self._directory.record)
-        if self._end_round is not None:
+        if self._end_round is None:
+            if shipping.next_round_at(now) <= now:
+                self._end_round = self._begin_round()
+        elif now >= self._round_ends_at:
             self._end_round()
             self._end_round = None
-        elif shipping.next_round_at(now) <= now:
-            self._end_round = self._begin_round()
 
         for node, lane in shipping.lanes.items():
             attempt = self._attempts.get(node)
@@ -96,12 +99,13 @@ class Sender:
         increment = None
         if shipping.needs_snapshot or directory.live.writes != directory.newest:
             increment = self._take_snapshot(directory.live.writes, at_ms)
+            self._round_ends_at = self._world.now + self._machine.write_delay_s(SYNCS_PER_SNAPSHOT)
 
         record = directory.record
         assert record.newest is not None, "without a snapshot, the data counts as changed"
         ended = Round(tickets, record.newest, at_ms, at_ms)
         keeps_previous = record.history.entry_of(previous) is not None
-        return partial(shipping.end_round, ended, increment, keeps_previous=keeps_previous)
+        return lambda: shipping.end_round(ended, self._world.now, increment, keeps_previous=keeps_previous)
 
     def _take_snapshot(self, writes: Writes, at_ms: WallMs) -> Increment | None:
         shipping = self.shipping
@@ -140,7 +144,8 @@ class Sender:
                 send_back(_NO_MEMBER)
                 return
             handle(receiver)
-            self._world.after(standby.rng.pause_s(SYNC_S), partial(finish, receiver))
+            delay_s = standby.write_delay_s(2) if has_data else 0.0
+            self._world.after(standby.rng.pause_s(SYNC_S) + delay_s, partial(finish, receiver))
 
         has_data = bool(attempt.offer.increments or attempt.lane.requested)
         self._machine.send(standby, serve, is_large=has_data)
@@ -170,6 +175,7 @@ class Sender:
         if parent is None:
             self._ledger.on_whole_copy(attempt.node)
         attempt.parent = parent
+        attempt.lane.on_data_sent(len(as_stream(changed)))
         attempt.deadline = self._world.now + RESPONSE_TIMEOUT_S
         self._call(
             attempt, partial(Receiver.on_data, sender=self._machine.node, offer=offer, parent=parent, changed=changed)

@@ -76,19 +76,19 @@ class CountsAnEarlierRound:
     """Confirms a ticket with a round that began before it was taken."""
 
     @staticmethod
-    def put(shipping: Shipping, ended: Round, increment: Increment | None, *, keeps_previous: bool) -> None:
+    def put(shipping: Shipping, ended: Round, now: float, increment: Increment | None, *, keeps_previous: bool) -> None:
         """Count the tickets when the round ends."""
         ended = ended._replace(tickets=shipping._tickets)  # noqa: SLF001
-        _end_round(shipping, ended, increment, keeps_previous=keeps_previous)
+        _end_round(shipping, ended, now, increment, keeps_previous=keeps_previous)
 
 
 class ConfirmsUnchangedAlone:
     """Confirms a snapshot that a standby has already, without asking it again."""
 
     @staticmethod
-    def put(shipping: Shipping, ended: Round, increment: Increment | None, *, keeps_previous: bool) -> None:
+    def put(shipping: Shipping, ended: Round, now: float, increment: Increment | None, *, keeps_previous: bool) -> None:
         """Count the round as acknowledged wherever its snapshot was."""
-        _end_round(shipping, ended, increment, keeps_previous=keeps_previous)
+        _end_round(shipping, ended, now, increment, keeps_previous=keeps_previous)
         for lane in shipping.lanes.values():
             if lane.acknowledged is not None and lane.acknowledged.snapshot == ended.snapshot:
                 lane.acknowledged = ended

@@ -8,10 +8,12 @@ removal. Most clusters of two servers also have a witness.
 
 from collections.abc import Callable
 from functools import partial
+from itertools import groupby
 from typing import Final
 
 from consensus.failover.ownership import is_pausing
 from consensus.failover.reports import can_fail_over, owner_report, reports_of
+from consensus.scheduler.failover.owner_health import TRIAL_MS
 from consensus.state.commands.failover import SwitchProject
 from consensus.state.commands.restores import ForgetReplacedData
 from consensus.state.commands.services_and_plans import RemoveServices
@@ -25,7 +27,7 @@ from simulations.checker_base import CheckerSet
 from simulations.failover.cluster import Cluster
 from simulations.failover.host import Host
 from simulations.failover.machine import DATABASE, FRONTEND, PROJECT, VOLUME
-from simulations.failover.nemesis import DESTRUCTIONS, EVENTS, SICKNESSES, Nemesis
+from simulations.failover.nemesis import DESTRUCTIONS, EVENTS, SICKNESSES, SLOWNESSES, Nemesis
 from simulations.fault_selection import FaultMix
 from simulations.scenarios.report import Report
 from simulations.world import World
@@ -38,8 +40,10 @@ RESTING_S: Final = 6.0
 TAKEOVER_WITHIN_S: Final = 20.0
 RESUMES_WITHIN_S: Final = 45.0
 """With two healthy nodes, writes must resume in this time, and without a command."""
+SLOW_RESUMES_WITHIN_S: Final = 60.0
+"""The same beside a slow node, which takes longer to prove."""
 KNOBS: Final = (*EVENTS, *DESTRUCTIONS)
-_HARMLESS_S: Final = {"daemon": 12.0, "blip": 3.0, "no_quorum": 45.0}
+_HARMLESS_S: Final = {"daemon": 12.0, "blip": 3.0, "no_quorum": 45.0, "paused_gate": 45.0, "old_firewall_rules": 45.0}
 """The faults that must move nothing, and how long they last."""
 
 
@@ -67,7 +71,8 @@ class Failover:
             self._pass(5.0)
         cluster.deploy(self._nemesis.settings)
         is_good = self._rng.happens(0.3) or self._settle("the first deploy")
-        _ = is_good and all(self._disturb() for _ in range(ROUNDS)) and all(one() for one in self._single_faults())
+        if is_good and all(self._disturb() for _ in range(ROUNDS)):
+            all(map(self._moves_at_most_once, self._single_faults()))
         return Report(
             scenario=NAME,
             seed=self.world.seed,
@@ -122,6 +127,18 @@ class Failover:
             partial(self._destroy_one_copy, self._rng.pick(("wipe", "restore", "damage"))),
             self._remove_project,
         ]
+
+    def _moves_at_most_once(self, suffer: Callable[[], bool]) -> bool:
+        first_entry = len(self.cluster.log) - 1
+        if suffer() and len(owners := self._owners_since(first_entry)) > 2:
+            self._checks.report("stability", f"one fault has moved the project along {', '.join(owners)}")
+        return not self._checks.violations
+
+    def _owners_since(self, first_entry: int) -> list[NodeId]:
+        """Return the owners in the log from that position on, with one item for each stay."""
+        states = self.cluster.log[first_entry:]
+        owners = (state.failover[PROJECT].owner for state in states if PROJECT in state.failover)
+        return [owner for owner, _ in groupby(owners)]
 
     def _move_nothing(self, fault: str) -> bool:
         def placement() -> object:
@@ -185,15 +202,24 @@ class Failover:
 
     def _resume_beside_a_sick_host(self) -> bool:
         cluster = self.cluster
+        # After an earlier move for a stall, the project rightly stays where it is for a while.
+        if self._group.is_on_trial:
+            self.world.run(self.world.now + TRIAL_MS / 1000, lambda: not self._group.is_on_trial)
+        if self._group.is_on_trial:
+            return True
+
         owner = self._group.owner
-        fault = self._rng.pick(SICKNESSES)
+        fault = self._rng.pick((*SICKNESSES, *SLOWNESSES, *SLOWNESSES))
+        within_s = SLOW_RESUMES_WITHIN_S if fault in SLOWNESSES else RESUMES_WITHIN_S
         sick = owner if self._rng.happens(0.7) else self._rng.pick(self._group.standbys)
         healthy = [cluster.hosts[node] for node in cluster.state.nodes if node != sick]
         undo = self._nemesis.begin(fault, sick)
 
         # Success must still hold at the end, because some faults take a while to show.
-        if not self._takes_writes_after(RESUMES_WITHIN_S, healthy):
-            self._checks.report("resumes", f"no write succeeds {RESUMES_WITHIN_S:g} s after the {fault} of {sick}")
+        if not self._takes_writes_after(within_s, healthy):
+            self._checks.report("resumes", f"no write succeeds {within_s:g} s after the {fault} of {sick}")
+        if fault in SLOWNESSES and (self._group.owner == sick or self._group.synchronous == (sick,)):
+            self._checks.report("resumes", f"writes still wait for {sick} {within_s:g} s after its {fault}")
         if fault == "killed_engine" and cluster.hosts[sick].containers.is_volume_in_use():
             self._checks.report("resumes", f"the database still runs on {sick}, which has no engine")
         undo()
@@ -211,7 +237,8 @@ class Failover:
 
     def _suffer_everywhere(self) -> bool:
         """A fault that shows on every node moves nothing. One that shows only on the owner moves the project once."""
-        fault = self._rng.pick(("killed_engine", "full_disk", "large_packets", "failing_send", "failing_start"))
+        faults = ("killed_engine", "full_disk", "large_packets", "slow_disk", "failing_send", "failing_start")
+        fault = self._rng.pick(faults)
         first_entry = len(self.cluster.log) - 1
         ends = [self._nemesis.begin(fault, node) for node in self.cluster.state.nodes]
         self._pass(70.0)

@@ -74,10 +74,8 @@ def plan_failover(situation: SchedulingContext, ids: IdSource, only: Collection[
         else:
             evidence = gather_evidence(situation, project, before)
             after = _step(situation, project, before, evidence, ids)
-            wakes += [
-                wake_at_ms(before, now_ms),
-                OwnerHealth(situation, project, before, evidence.reports).lost_at_ms(),
-            ]
+            health = OwnerHealth(situation, project, before, evidence.reports)
+            wakes += [wake_at_ms(before, now_ms), health.lost_at_ms(), health.trial_ends_at_ms()]
             wakes.append(None if before.deletion is None else before.deletion.until_ms)
             if before.deletion is not None and situation.observed.clock_jump_ms:
                 wakes.append(WallMs(now_ms + 60_000))  # nothing announces the end of the doubt
@@ -107,7 +105,7 @@ def gather_evidence(situation: SchedulingContext, project: FailoverProject, grou
     is_lost = lost_at_ms is not None and situation.now_ms >= lost_at_ms
     volumes = group.volume_ids if group.change is None else group.change.volume_ids
     leaving = leaving_members(situation, project, group, reports)
-    out_of_order = frozenset(node for node in group.standbys if health.outage_since_ms(node) is not None)
+    out_of_order = frozenset(node for node in group.standbys if not health.could_serve(node))
     return Evidence(
         reports=reports,
         now_ms=situation.now_ms,

@@ -118,6 +118,8 @@ def rebuild_times(
             yield node, situation.now_ms
         elif node not in following and (node, RuntimeKind.DOCKER) in situation.places.runtime_outages:
             yield node, WallMs(situation.places.runtime_outages[node, RuntimeKind.DOCKER] + wait_ms)
+        elif not following and node in reports and reports[node].is_slow:
+            yield node, situation.now_ms  # it has been slow for a while, and writes wait for it
 
 
 def adjust_members(

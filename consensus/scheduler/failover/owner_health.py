@@ -4,8 +4,9 @@ An owner that gossip has lost is *dead*. One that is alive is given up once the 
 `GIVE_UP_MS`, whatever the cause. There are two kinds of evidence:
 
 - An *outage* is the node's own: it has lost its engine, or is sick (`node.core.sick_nodes`).
-- A *stall* is seen only in the project: no standby gets its writes, or a replica that used to run cannot be started.
-  The cause may travel with the project, so it does not move again for a stall until it has worked.
+- A *stall* is seen only in the project: no standby gets its writes in time, or a replica that used to run cannot be
+  started. The cause may travel with the project, so it is *on trial* after such a move, and no stall moves it again.
+  The trial lasts until it works, and at least `TRIAL_MS`. If the stall has come back, it lasts `FAILED_TRIAL_MS`.
 
 Neither counts unless a standby is better off. An app that starts and then fails is no evidence about its node.
 Whether a standby may take over, and which, is for the election to decide (`consensus.failover`).
@@ -27,11 +28,14 @@ from orca.model.allocation import AllocationStatus, DesiredStatus
 from orca.model.core_api_view import RolloutState
 from orca.model.failover import CopyFault
 from orca.model.ids import NodeId, display_name
-from orca.model.units import WallMs
+from orca.model.units import WallMs, is_in_future
 
 TAKEOVER_AFTER_MS: Final = 5_000
 """How long the owner's host must have been given up by gossip. A takeover restarts the app, which a blip must not."""
 GIVE_UP_MS: Final = RESTART_GRACE_MS
+TRIAL_MS: Final = 60_000
+"""Long enough for the replicas to start, and for the work that has caused a stall to begin again."""
+FAILED_TRIAL_MS: Final = 1_800_000
 
 
 class OwnerHealth:
@@ -76,6 +80,11 @@ class OwnerHealth:
         outages = self._situation.places.runtime_outages
         return earliest(*(outages.get((node, runtime)) for runtime in self._runtimes))
 
+    def could_serve(self, node: NodeId) -> bool:
+        """Return whether a standby has no outage and is not slow."""
+        report = self._reports.get(node)
+        return self.outage_since_ms(node) is None and not (report is not None and report.is_slow)
+
     def could_move(self) -> bool:
         """Return whether a stall would move the project: a standby is ready, and two other nodes are healthy."""
         group = self._group
@@ -88,12 +97,26 @@ class OwnerHealth:
         """Return the group after recording that a stall has begun or ended, or that its trial is over."""
         group = self._group
         now_ms = self._situation.now_ms
-        if group.phase is FailoverPhase.ELECTING:
-            return group  # an owner sends nothing in an election, so it would seem to have recovered
+        # An owner sends nothing in an election, and reports nothing while gossip has lost it. Neither is a recovery.
+        if group.phase is FailoverPhase.ELECTING or group.owner in self._situation.places.away:
+            return group
 
         if self._stall() and (group.is_on_trial or self.could_move()):
             return replace(group, stalled_since_ms=earliest(group.stalled_since_ms, now_ms))
-        return replace(group, stalled_since_ms=None, is_on_trial=group.is_on_trial and not self._has_worked())
+        if not group.is_on_trial:
+            return replace(group, stalled_since_ms=None)
+
+        ends_at_ms = self.trial_ends_at_ms()
+        if (ends_at_ms is None or now_ms >= ends_at_ms) and self._has_worked():
+            return replace(group, stalled_since_ms=None, is_on_trial=False)
+        return group if self._has_failed_trial() else replace(group, stalled_since_ms=None)
+
+    def trial_ends_at_ms(self) -> WallMs | None:
+        """Return the earliest end of the project's trial; None if it has none, or if that may end at any time."""
+        takeover = self._group.takeover
+        if not self._group.is_on_trial or takeover is None or is_in_future(takeover.at_ms, self._situation.now_ms):
+            return None
+        return WallMs(takeover.at_ms + (FAILED_TRIAL_MS if self._has_failed_trial() else TRIAL_MS))
 
     def fault(self) -> str:
         """Return what is wrong with an owner that is alive; empty if nothing is known."""
@@ -102,14 +125,16 @@ class OwnerHealth:
             return "its container engine is down"
         if self.outage_since_ms(group.owner) is not None:
             return self._situation.observed.nodes[group.owner].refusal
-        return "" if group.stalled_since_ms is None else self._stall() or "the project has stalled there"
+        if group.stalled_since_ms is None:
+            return ""
+        return self._stall() or ("" if group.is_on_trial else "the project has stalled there")
 
     def reason_to_stay(self) -> str:
         """Return why a project that does not work is not moved; empty if it works or will move."""
         group = self._group
         if self._has_lost_engine() and self.lost_at_ms() is None:
             return "It stays there, because no standby is in better shape"
-        if group.is_on_trial and group.stalled_since_ms is not None and group.takeover is not None:
+        if group.is_on_trial and group.stalled_since_ms is not None and group.takeover is not None and self._stall():
             return f"It stays there, because the move from {group.takeover.source_name} has not helped"
         return ""
 
@@ -118,19 +143,30 @@ class OwnerHealth:
         runtimes = () if facts is None else facts.runtimes
         return any(runtime.kind in self._runtimes and not runtime.is_available for runtime in runtimes)
 
+    def _has_failed_trial(self) -> bool:
+        """Return whether a stall has lasted as long as the one that moved the project. It then stays on record."""
+        since_ms = self._group.stalled_since_ms
+        return since_ms is not None and self._situation.now_ms >= since_ms + GIVE_UP_MS
+
     def _is_healthy(self, node: NodeId) -> bool:
         report = self._reports.get(node)
-        return self.outage_since_ms(node) is None and (report is None or report.fault is CopyFault.NONE)
+        return self.could_serve(node) and (report is None or report.fault is CopyFault.NONE)
 
     def _successors(self) -> list[NodeId]:
-        return [node for node in self._group.guarantors if self.outage_since_ms(node) is None]
+        """Return the guarantors that are better off. Even a slow one is, if the owner has an outage."""
+        guarantors = self._group.guarantors
+        if self.outage_since_ms(self._group.owner) is None:
+            return [node for node in guarantors if self.could_serve(node)]
+        return [node for node in guarantors if self.outage_since_ms(node) is None]
 
     def _stall(self) -> str:
         """Return the present sign of a stall; empty if there is none."""
         group = self._group
         owner = owner_report(group, self._reports)
         if owner is not None and owner.is_stuck and not group.is_asynchronous:
-            return "no standby receives its writes"
+            return (
+                "its disk or its processor is too slow" if owner.is_slow else "no standby receives its writes in time"
+            )
         if running_restore(self._situation.state, group.project) is None:
             for status in self._proven_replicas():
                 if status is not None and status.has_failed_to_start:

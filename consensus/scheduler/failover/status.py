@@ -268,6 +268,8 @@ class _GroupStatus:
         report, owner, is_alive = self._reports.get(node), self._owner, node in self._situation.places.sites
         problem = "" if report is None else _describe_fault(report)
         behind_since_ms = None if owner is None else owner.behind_since_ms.get(node)
+        if not problem and report is not None and report.is_slow:
+            problem = "its disk or its processor is too slow"
         if not problem and owner is not None:
             problem = owner.failures.get(node, "")
         # A standby lacks a whole interval of writes when a snapshot is taken, however fast it receives that.

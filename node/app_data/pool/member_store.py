@@ -119,6 +119,12 @@ class MemberStore:
         """Store the changes of `update_later`."""
         await self.update(lambda record: record)
 
+    async def rewrite(self) -> None:
+        """Write the record that is on disk once more, which shows how long a small write takes."""
+        async with self._lock:
+            with self.pool.writing():
+                await on_disk(write_durably, self.directory / RECORD, msgspec.json.encode(self._on_disk))
+
     @contextmanager
     def measuring_wear(self) -> Generator[None, None, None]:
         """Count what the pool writes during the block as this member's. Blocks that overlap count it once.
@@ -295,7 +301,8 @@ class MemberStore:
         await self.update(lambda record: msgspec.structs.replace(record, snapshots=(), has_live=False))
         await self.collect_garbage()
         await self.delete_replacement()
-        await on_disk(safe_paths.remove, self.directory)
+        async with self._lock:  # a record that is being written again would stay behind
+            await on_disk(safe_paths.remove, self.directory)
 
 
 async def load_store(pool: Pool, aside: SetAsideArea, directory: Path) -> MemberStore | None:

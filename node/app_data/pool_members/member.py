@@ -22,6 +22,7 @@ from node.app_data.replication.confirmation import OnProgress
 from node.app_data.replication.patience import Patience, RecentDelays
 from node.app_data.replication.receiver import Receiver
 from node.app_data.replication.sender import NESTED, Sender
+from node.app_data.replication.trial_writes import TRIAL_EVERY_S, TrialWrites
 from node.app_data.volumes.transfer.context import failure_text
 from node.app_data.volumes.transfer.local_volumes import on_disk
 from node.core.stoppable_task import StoppableTask
@@ -69,6 +70,7 @@ class Member:
         self._send_failure_until = 0.0
         self._is_checked = False
         self._delays = RecentDelays()
+        self._trial_writes = TrialWrites()
 
     def report(self) -> CopyReport | None:
         """Return the report; None until the member's data has been checked against its record."""
@@ -82,6 +84,7 @@ class Member:
         own = self.receiver.journal.report(record.report(pool.mount), record)
         if not record.is_owner:
             own = self.receiver.lease.report(own, record.group, now)
+            own = replace(own, is_slow=self._trial_writes.pace.is_slow(now))
         own = replace(own, daily_write_bytes=self.store.wear.daily_bytes(now))
         if own.final is not None and not record.is_owner and self.receiver.current_at_ms is not None:
             own = replace(own, final_at_ms=max(self.receiver.current_at_ms, own.final_at_ms or 0))
@@ -95,8 +98,8 @@ class Member:
         if self.ownership is not None:
             own = self.ownership.report(own, now)
         if self.sender is not None:
-            own = self.sender.shipping.report(own, self._context.clock.wall())
-            own = replace(own, delay=self._delays.worst(now), is_stuck=self.sender.shipping.is_stuck(now))
+            own = self.sender.shipping.report(own, now, self._context.clock.wall())
+            own = replace(own, delay=self._delays.worst(now))
             if self.sender.has_nested_subvolumes:
                 own = replace(own, problem=NESTED)
         return own
@@ -127,7 +130,7 @@ class Member:
                 now = trio.current_time()
                 if now >= look_at:
                     look_at = now + patience.look_every_s
-                    if self.sender is not None and patience.look(self.sender.progress_at, now):
+                    if self.sender is not None and patience.look(self.sender.progress_at(now), now):
                         await on_progress()
                     if now >= patience.deadline:
                         raise NotAvailableError("no standby has confirmed the data")
@@ -178,6 +181,7 @@ class Member:
             nursery.start_soon(self._publish_progress)
             nursery.start_soon(self.history.run)
             nursery.start_soon(self.receiver.run)
+            nursery.start_soon(self._time_writes)
             while True:
                 seen = self._group_in_state()
                 try:
@@ -428,6 +432,19 @@ class Member:
                 self._changed.notify()
             await trio.sleep(PUBLISH_PAUSE_S)
             await self._progress.wait(heard)
+
+    async def _time_writes(self) -> None:
+        pace = self._trial_writes.pace
+        while True:
+            await trio.sleep(TRIAL_EVERY_S)
+            if self._trial_writes.is_wanted(self.store.record, self._group_in_state(), trio.current_time()):
+                pace.begin(trio.current_time())
+                try:
+                    await self.store.rewrite()
+                except OrcaError:  # the next change of the record reports this
+                    pace.abandon()
+                else:
+                    pace.end(trio.current_time(), has_written=True)
 
     async def _collect_garbage(self) -> None:
         while True:

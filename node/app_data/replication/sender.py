@@ -119,10 +119,9 @@ class Sender:
             lambda: all(lane.failures or shipping.has_reached(ticket, node) for node, lane in shipping.lanes.items())
         )
 
-    @property
-    def progress_at(self) -> float:
-        """When data last moved towards the confirmation of a new ticket."""
-        return -math.inf if self.has_nested_subvolumes else self.shipping.progress_at
+    def progress_at(self, now: float) -> float:
+        """Return when data last moved towards the confirmation of a new ticket."""
+        return -math.inf if self.has_nested_subvolumes else self.shipping.progress_at(now)
 
     def with_current(self, record: MemberRecord) -> MemberRecord:
         """Return `record` with the last time at which its newest snapshot was found to have everything."""
@@ -148,6 +147,7 @@ class Sender:
                 await self._run_round()
                 self.failure = ""
             except OrcaError as error:
+                self.shipping.on_round_failed()
                 self.failure = f"cannot take a snapshot: {error.message}"
 
             if self._outcome() != before:
@@ -185,7 +185,8 @@ class Sender:
         assert record.newest is not None, "without a snapshot, the data counts as changed"
         entry = record.history.entry_of(record.newest)
         ended = Round(tickets, record.newest, began_ms, None if entry is None else entry.at_ms)
-        shipping.end_round(ended, increment, keeps_previous=record.history.entry_of(previous) is not None)
+        keeps_previous = record.history.entry_of(previous) is not None
+        shipping.end_round(ended, trio.current_time(), increment, keeps_previous=keeps_previous)
         if increment is not None:
             self._increment_added.notify()
 
@@ -306,6 +307,7 @@ class Sender:
     ) -> None:
         async def send(chunk: bytes) -> None:
             await stream.send(chunk)
+            lane.on_data_sent(len(chunk))
             lane.heard_at = trio.current_time()
             lane.progress_at = lane.heard_at
 

@@ -13,7 +13,7 @@ needs it stored, if the owner's history keeps it, or if the journals have become
 """
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from consensus.state.failover_records import FailoverGroup, FailoverPhase
 from node.app_data.pool.member_record import MemberRecord
 from node.app_data.replication.messages import Increment, Inventory, Offer, Standing, standing_of
+from node.app_data.replication.pace import Pace
 from orca.model.failover import CopyFault, CopyReport, SnapshotId
 from orca.model.ids import NodeId
 from orca.model.units import WallMs
@@ -57,14 +58,16 @@ HOPELESS_AFTER_FAILURES: Final = 3
 BEHIND_MS: Final = 5_000
 STILL_S: Final = 5.0
 """An offer stands still after this time without progress."""
-ROUND_STILL_S: Final = 15.0
-ROUND_PROGRESS_BYTES: Final = 8 * 2**20
-"""A round stands still unless the disk takes this much in that time. Then it is flushing the app's own writes.
+LATE_S: Final = 3.0
+"""A round or an offer with little data is late after this time (`pace`). Clients wait for both."""
+DISK_BYTES_PER_S: Final = 512 * 2**10
+"""A round may take longer while the disk takes this much. Then it is flushing the app's own writes.
 
 Those may be gigabytes, as after a dump. A takeover would not help, because the next owner would have to write them too.
 """
-ROUND_S_MAX: Final = 900.0
-"""The disk's writes may also be another project's, which must not hide for good that a round hangs."""
+STREAM_BYTES_PER_S: Final = 64 * 2**10
+"""The same for an offer. A stream is small for what it costs a standby if it creates or deletes many files."""
+SLOW: Final = "it takes seconds to confirm each write"
 
 
 class Round(NamedTuple):
@@ -110,6 +113,9 @@ class Lane:
     lacks_since_ms: WallMs | None = None
     """When the live data was last known to equal the standby's; None while it has the latest snapshot."""
     verified_at_ms: WallMs | None = None
+    pace: Pace = field(default_factory=lambda: Pace(LATE_S, STREAM_BYTES_PER_S))
+    has_sent_data: bool = False
+    """Whether the last offer had increments or a stream."""
 
     @property
     def has_journal(self) -> bool:
@@ -117,10 +123,17 @@ class Lane:
         return self.is_journal_open and self.has_applied_increment
 
     def is_stuck(self, now: float) -> bool:
-        """Return whether its offers fail or stand still. A retry proves itself by succeeding, or by going on."""
+        """Return whether its offers fail, stand still or are slow. A retry proves itself by succeeding or going on."""
+        if self.pace.is_slow(now):
+            return True
         if self.sending is None or now - self.offered_at < STILL_S:
             return self.failures > 0
         return not self.is_delivered and now - self.progress_at >= STILL_S
+
+    def on_data_sent(self, size_bytes: int) -> None:
+        """Record that the present offer has taken some data to it."""
+        self.has_sent_data = True
+        self.pace.on_data(size_bytes)
 
     def acknowledge(self, offered: Round, lease_s: float) -> None:
         """Record that it has the snapshot of the last offer, and the lease that it has granted with its response."""
@@ -172,10 +185,9 @@ class Shipping:
         self._fastest: NodeId | None = None
         """The standby whose response last confirmed tickets."""
         self._began_at = -math.inf
-        self._is_in_round = False
-        self._flushed_at = -math.inf
-        """When the disk last showed that a round is making progress."""
-        self._flushed_bytes: int | None = None
+        self._pace = Pace(LATE_S, DISK_BYTES_PER_S)
+        """That of the rounds."""
+        self._written_bytes: int | None = None
         self._created_at = now
         self._waiting_since: list[float] = []
         """When the first and the last ticket since the last round began were taken."""
@@ -217,12 +229,18 @@ class Shipping:
         lane = self.lanes.get(node)
         return lane is not None and lane.acknowledged is not None and lane.acknowledged.tickets >= ticket
 
-    @property
-    def progress_at(self) -> float:
-        """When data last moved towards a standby that can confirm writes: in its stream, or into a snapshot."""
+    def progress_at(self, now: float) -> float:
+        """Return when data last moved towards a standby that can confirm writes.
+
+        That includes the time which this node's disk or the standby's may need for a large snapshot.
+        """
         lanes = [self.lanes[node] for node in self.group.synchronous if node in self.lanes]
-        hopeful = [lane.progress_at for lane in lanes if lane.failures < HOPELESS_AFTER_FAILURES]
-        return max(self._flushed_at, *hopeful) if hopeful else -math.inf
+        hopeful = [lane for lane in lanes if lane.failures < HOPELESS_AFTER_FAILURES]
+        if not hopeful:
+            return -math.inf
+        if self._pace.is_busy(now) or any(lane.is_delivered and lane.pace.is_busy(now) for lane in hopeful):
+            return now
+        return max(lane.progress_at for lane in hopeful)
 
     @property
     def has_new_tickets(self) -> bool:
@@ -265,27 +283,28 @@ class Shipping:
         has_journal = any(lane.has_journal for lane in self.lanes.values())
         self.wants_increment = is_only_for_responses and has_journal and not self.needs_snapshot
         self._began_at = now
-        self._is_in_round = True
-        self._flushed_bytes = None
+        self._pace.begin(now)
         self._waiting_since = []
         return self._tickets
 
-    def on_disk_writes(self, written_bytes: int, now: float) -> None:
+    def on_disk_writes(self, written_bytes: int) -> None:
         """Record how much the pool's disk has written in all. Call it regularly."""
-        if not self._is_in_round or now - self._began_at >= ROUND_S_MAX:
-            return
-        if self._flushed_bytes is None:
-            self._flushed_bytes = written_bytes
-        elif written_bytes - self._flushed_bytes >= ROUND_PROGRESS_BYTES:
-            self._flushed_bytes = written_bytes
-            self._flushed_at = now
+        if self._written_bytes is not None:
+            self._pace.on_data(max(0, written_bytes - self._written_bytes))
+        self._written_bytes = written_bytes
 
-    def end_round(self, ended: Round, increment: Increment | None = None, *, keeps_previous: bool = False) -> None:
+    def on_round_failed(self) -> None:
+        """Record that the round has ended without a snapshot."""
+        self._pace.abandon()
+
+    def end_round(
+        self, ended: Round, now: float, increment: Increment | None = None, *, keeps_previous: bool = False
+    ) -> None:
         """Record a round whose snapshot is on disk. `keeps_previous` says that the history keeps the one before it."""
         previous = self.latest
         self.latest = ended
-        self._is_in_round = False
         self._has_changed = previous is None or previous.snapshot != ended.snapshot
+        self._pace.end(now, has_written=self._has_changed)
         if not self._has_changed:
             if not self.wants_increment:
                 self._set_milestone(ended)
@@ -378,6 +397,8 @@ class Shipping:
         assert milestone is not None, "the first round is a milestone"
         lane = self.lanes[node]
         lane.offered_at = now
+        lane.pace.begin(now)
+        lane.has_sent_data = False
         lane.is_delivered = False
         lane.needs_renewal = False
         lane.sending = latest
@@ -391,6 +412,8 @@ class Shipping:
         assert lane.acknowledged is not None, "it has stored the milestone"
         position = lane.acknowledged.snapshot
         increments = tuple(increment for increment in self._increments if increment.snapshot > position)
+        for increment in increments:
+            lane.on_data_sent(len(increment.stream))
         return replace(self.offer_of(latest, record), may_journal=True, increments=increments)
 
     def offer_of(self, offered: Round, record: MemberRecord) -> Offer:
@@ -438,6 +461,7 @@ class Shipping:
             if node in self.group.synchronous and not self.is_confirmed(offered.tickets):
                 self._fastest = node
             lane.acknowledge(offered, inventory.lease_s)
+            lane.pace.end(now, has_written=lane.has_sent_data)
             if standing is Standing.STORED:
                 lane.stored = offered
             lane.sending = None
@@ -451,6 +475,7 @@ class Shipping:
         lane = self.lanes[node]
         lane.retry_at = now + min(RETRY_MAX_S, RETRY_MIN_S * 2 ** min(lane.failures, 10))
         lane.sending = None
+        lane.pace.abandon()
         lane.lease_until = -math.inf
         lane.has_applied_increment = False
         lane.failures += 1
@@ -480,22 +505,26 @@ class Shipping:
         return now - max([self._created_at, *heard_at])
 
     def is_stuck(self, now: float) -> bool:
-        """Return whether no write could reach a standby, because the round or every lane has stopped."""
-        if self._is_in_round and now - max(self._began_at, self._flushed_at) >= ROUND_STILL_S:
-            return True
-        return bool(self.lanes) and all(lane.is_stuck(now) for lane in self.lanes.values())
+        """Return whether no write could reach a standby in time, because of the rounds or of every lane."""
+        return self._pace.is_slow(now) or (bool(self.lanes) and all(lane.is_stuck(now) for lane in self.lanes.values()))
 
-    def report(self, own: CopyReport, now_ms: WallMs) -> CopyReport:
+    def report(self, own: CopyReport, now: float, now_ms: WallMs) -> CopyReport:
         """Add what only the owner knows to its report."""
         if self.is_outdated:
             return replace(own, fault=CopyFault.MISSING, problem="a standby has later data than its pool")
 
         lanes = self.lanes.items()
         has_version_arrived = any(self.has_reached(self._version_ticket, node) for node in self.group.synchronous)
+        is_slow = self._pace.is_slow(now)
+        # An owner that is slow itself would find every standby slow.
+        failures = {node: SLOW for node, lane in lanes if lane.pace.is_slow(now) and not is_slow}
+        failures |= {node: lane.failure for node, lane in lanes if lane.failures}
         return replace(
             own,
-            following=tuple(node for node, lane in lanes if lane.acknowledged is not None and not lane.failures),
-            failures={node: lane.failure for node, lane in lanes if lane.failure},
+            is_slow=is_slow,
+            is_stuck=self.is_stuck(now),
+            following=tuple(node for node, lane in lanes if lane.acknowledged is not None and node not in failures),
+            failures=failures,
             behind_since_ms={
                 node: lane.lacks_since_ms
                 for node, lane in lanes

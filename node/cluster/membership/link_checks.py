@@ -7,7 +7,7 @@ import trio
 
 from consensus.state.cluster import ClusterState
 from consensus.state.schema_gates import SchemaGate
-from node.cluster.membership.link_health import CHECK_TIMEOUT_S, SILENT_S, LinkHealth
+from node.cluster.membership.link_health import CHECK_TIMEOUT_S, SILENT_S, SLOW_ROUND_TRIP_S, LinkHealth
 from node.core.observed_state import ObservedTable
 from node.mesh.driver import Mesh
 from node.mesh.length_prefixed_stream import FrameStream
@@ -56,9 +56,9 @@ class LinkChecks:
             if self._state().schema < SchemaGate.SICK_NODES:
                 continue
 
+            before = health.failed
             due = health.due(self._observed.nodes, self._doubts(), trio.current_time())
             passed = await ask_all(due, self._check, CHECK_TIMEOUT_S) if due else {}
-            before = health.failed
             health.record(due, frozenset(passed), trio.current_time())
             if health.failed != before:
                 self._report(health.failed)
@@ -68,7 +68,7 @@ class LinkChecks:
         for peer in self._mesh.peers():
             if peer.silent_s >= SILENT_S:
                 doubts[peer.node] = SILENT_S
-            elif peer.last_error and not peer.is_connected:
+            elif (peer.last_error and not peer.is_connected) or (peer.round_trip_s or 0) >= SLOW_ROUND_TRIP_S:
                 doubts.setdefault(peer.node, 0.0)
         return doubts
 

@@ -147,10 +147,11 @@ class VoterController:
             return replace(peer, may_lead=False)
         responds = progress is not None and self._clock.now() - progress.contact_at <= INTERVAL_S
         is_stopping = facts.ingress is not None and facts.ingress.is_stopping
+        has_failed_links = not self._facts().keys().isdisjoint(facts.failed_links)
         return replace(
             peer,
-            may_lead=responds and not (is_stopping or facts.failed_links),
-            is_cut_off=bool(facts.failed_links) and not facts.accepts_work,
+            may_lead=responds and not (is_stopping or has_failed_links),
+            is_cut_off=has_failed_links and not facts.accepts_work,
         )
 
     def _store_problem(self, node: NodeId) -> str:

@@ -3,9 +3,6 @@
 from node.mesh.session.limits import Limits
 from orca.model.units import Instant
 
-_MEASURED_TIMES = 6
-"""An active peer is still pinged every this many intervals, to measure the round trip."""
-
 
 class Heartbeat:
     """The ping timers of one session. Pings carry a counter, so stale replies are ignored."""
@@ -44,15 +41,14 @@ class Heartbeat:
         return Instant(self._began_at + self._limits.hello_s)
 
     def ping_deadline(self) -> Instant | None:
-        """Return the time of the next ping, or None if one is outstanding."""
+        """Return the time of the next ping, or None if one is outstanding. Even an active peer may be a slow one."""
         if self._ping_at is not None:
             return None
-        interval_s = self._limits.ping_interval_s
-        return Instant(min(self.heard_at + interval_s, self._measured_at + _MEASURED_TIMES * interval_s))
+        return Instant(self._measured_at + self._limits.ping_interval_s)
 
     def death_deadline(self) -> Instant | None:
         """Return the time at which the peer is considered dead, or None if no ping is outstanding."""
         if self._ping_at is None:
             return None
-        silent_since = max(self.heard_at, self._ping_at)
-        return Instant(silent_since + self._limits.silence_s - self._limits.ping_interval_s)
+        silent_since = max(self.heard_at, self._ping_at - self._limits.ping_interval_s)
+        return Instant(silent_since + self._limits.silence_s)

@@ -1,6 +1,7 @@
 """Run the random system test by hand. Needs root."""
 
 import argparse
+import contextlib
 import functools
 import itertools
 import secrets
@@ -33,10 +34,13 @@ def parse_arguments():
         text = f"aim every episode at {description}"
         aims.add_argument(option, dest="only", action="store_const", const=subject, default="", help=text)
     aims.add_argument("--busy", action="store_true", help="write heavily for --minutes, with no fault and no takeover")
+    parser.add_argument("--slow-disks", action="store_true", help="with --busy: let each disk write only 5 MiB/s")
     parser.add_argument("--list", action="store_true", help="print the episodes of --seed and run nothing")
     arguments = parser.parse_args()
     if arguments.busy and not arguments.minutes:
         parser.error("--busy needs --minutes")
+    if arguments.slow_disks and not arguments.busy:
+        parser.error("--slow-disks needs --busy")
     if arguments.list and arguments.seed is None:
         parser.error("--list needs --seed")
     if arguments.only == REPLICATED and not has_replication(arguments.commit):
@@ -58,7 +62,8 @@ def passes(seed, arguments, ends_at):
         try:
             run.start()
             if arguments.busy:
-                run.stay_busy(time.monotonic() + 60 * arguments.minutes)
+                with run.on_slow_disks() if arguments.slow_disks else contextlib.nullcontext():
+                    run.stay_busy(time.monotonic() + 60 * arguments.minutes)
             while run.played < arguments.episodes and time.monotonic() < ends_at:
                 run.play_episode()
         except Exception:  # noqa: BLE001 - the hosts' logs are gone once the block ends

@@ -9,10 +9,12 @@ import time
 from pathlib import Path
 
 from tests.support.hosts.registry import PGDATA
-from tests.system.chaos.workload import ALL_DATABASES, REPLICATED, protocols_of, role_of
+from tests.system.chaos.workload import ALL_DATABASES, PRESS, REPLICATED, protocols_of, role_of
 
 RESUMES_S = 45
 """With two healthy hosts, writes must resume in this time."""
+SLOW_RESUMES_S = 60
+"""The same beside a slow host, which takes longer to prove."""
 UNRESPONSIVE_S = 30
 """How long a node may call a service healthy that its own host cannot reach. Detecting a failure takes time."""
 
@@ -81,6 +83,33 @@ class JobRuns:
         if first := self.hosts.get(outcome.name):
             self._history.violate(f"repeated job: {outcome.name} ran on {first}, and again on {outcome.host}")
         self.hosts[outcome.name] = outcome.host
+
+
+class Moves:
+    """A project changes its owner at most once for each fault, or for each command that asks for it."""
+
+    def __init__(self, history):
+        self._history = history
+        self.last_at = -math.inf
+        self._seen = set()
+        self._sources = []
+        self._causes = 0
+
+    def begin_episode(self, causes):
+        self._sources = []
+        self._causes = causes
+
+    def observe(self, views):
+        """Take the projects that a node reports. Each has its last change of owner."""
+        for view in views:
+            takeover = view.get("takeover")
+            if view["project"] != PRESS or not takeover or takeover["at_ms"] in self._seen:
+                continue
+            self.last_at = time.monotonic()
+            self._seen.add(takeover["at_ms"])
+            self._sources.append(takeover["source"])
+            if len(self._sources) > self._causes:
+                self._history.violate(f"needless move: {PRESS} has left {self._sources} for {self._causes} causes")
 
 
 def check_one_server_per_volume(tag, history):

@@ -1,13 +1,16 @@
 """Break hosts, and undo it. Each fault is a method that takes the host and the step."""
 
+import collections
 import contextlib
 import os
 import signal
 import time
 from pathlib import Path
 
+from tests.support.hosts.slowness import processes_of, slow_disk, starved_cpu
 from tests.support.hosts.wall_clock import set_wall_clock
 from tests.support.waiting import pause
+from tests.system.chaos.schedule import SLOWNESSES
 
 GOSSIP_PORT = "7946"
 MESH_PORT = "6881"
@@ -16,17 +19,16 @@ LARGE = ("-m", "length", "--length", "1401:65535")
 
 def processes_named(host, name):
     """Return the processes of that name below the host's init."""
-    parents, found = {}, []
-    for stat in Path("/proc").glob("[0-9]*/stat"):
+    return [pid for pid, found in processes_of(host).items() if found == name]
+
+
+def _gates_on(host):
+    gates = []
+    for pid in processes_of(host):
         with contextlib.suppress(OSError):
-            head, _, tail = stat.read_text().rpartition(") ")
-            parents[pid := int(stat.parent.name)] = int(tail.split()[1])
-            found += [pid] if head.endswith(f"({name}") else []
-
-    def is_on_host(pid):
-        return pid == host.init or (pid in parents and is_on_host(parents[pid]))
-
-    return list(filter(is_on_host, found))
+            if b"node.ingress.gate" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                gates.append(pid)
+    return gates
 
 
 def _signal(processes, number):
@@ -46,19 +48,25 @@ class Faults:
         self.hung = set()
         self.helpless = set()
         """The hosts whose daemon cannot stop a container."""
+        self.kinds = []
+        """Those of the faults since the last `heal`."""
         self.struck_at = 0
         self._cluster = cluster
         self._history = history
         self._undo = []
         self._kept_full = set()
+        self._slowness = collections.defaultdict(contextlib.ExitStack)
         self._may_have_ended = set()
 
     def inject(self, host, step):
         self._history.note(f"fault: {step.kind} ({step.variant}) on {host.name}")
         self.affected.add(host)
         self.struck_at = time.time()
-        if step.kind in {"power", "daemon", "hung_daemon", "hung_disk"}:
+        self.kinds.append(step.kind)
+        if step.kind in {"power", "daemon", "hung_daemon", "hung_disk", *SLOWNESSES}:
             self.helpless.add(host)
+        if step.kind in {"power", "restored_disk"}:
+            self._slowness[host].close()
         getattr(self, step.kind)(host, step.variant)
 
     def power(self, host, variant):
@@ -137,6 +145,24 @@ class Faults:
         host.disk.freeze()
         self._undo.append(host.disk.thaw)
 
+    def slow_disk(self, host, kib_per_s):
+        self._slowness[host].enter_context(slow_disk(host, int(kib_per_s) * 1024))
+
+    def starved_cpu(self, host, percent):
+        self._slowness[host].enter_context(starved_cpu(host, int(percent)))
+
+    def paused_gate(self, host, _):
+        """A host has a gate only while a published port or a call is held, as with `--failover`."""
+        gates = _gates_on(host)
+        self._history.note(f"  {host.name} has {len(gates)} gates")
+        _signal(gates, signal.SIGSTOP)
+        self._undo.append(lambda: _signal(_gates_on(host), signal.SIGCONT))
+
+    def old_firewall_rules(self, host, _):
+        """Load rules that were saved before Orca had any. Nothing undoes that but the node itself."""
+        rules = host.run("iptables-save").good().out.splitlines(keepends=True)
+        host.run("iptables-restore", stdin="".join(line for line in rules if "ORCA-" not in line)).good()
+
     def hung_databases(self, host, _):
         self.hung.add(host)
         processes = processes_named(host, "postgres")
@@ -163,6 +189,7 @@ class Faults:
 
     def heal(self):
         """Undo every fault, and wait for the members. A daemon that exited without being killed fails the run."""
+        self.end_slowness()
         for host in self._cluster.hosts:
             host.network.unblock()
         while self._undo:
@@ -176,6 +203,12 @@ class Faults:
         self._may_have_ended.clear()
         self._cluster.wait_for_members()
         self.affected.clear()
+        self.kinds.clear()
+
+    def end_slowness(self):
+        """Lift the limits, which would outlast the hosts."""
+        for limits in self._slowness.values():
+            limits.close()
 
     @staticmethod
     def _boot(host):

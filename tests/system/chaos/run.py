@@ -8,19 +8,23 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
+from consensus.scheduler.failover.owner_health import TRIAL_MS
 from tests.support.apps.failover import failover_view, start_write
 from tests.support.hosts.cluster import powered_off_cluster
 from tests.support.hosts.engines import current_docker
 from tests.support.hosts.host import WAIT_S
 from tests.support.hosts.releases import export_commit
+from tests.support.hosts.slowness import slow_disk
 from tests.support.hosts.wall_clock import install_wall_clock
 from tests.support.paths import ROOT
 from tests.support.waiting import pause
 from tests.system.chaos.actions import Operator
 from tests.system.chaos.checks import (
     RESUMES_S,
+    SLOW_RESUMES_S,
     Health,
     JobRuns,
+    Moves,
     Responses,
     Rows,
     check_one_server_per_volume,
@@ -29,7 +33,16 @@ from tests.system.chaos.checks import (
 from tests.system.chaos.faults import Faults, processes_named
 from tests.system.chaos.going_back import GoingBack
 from tests.system.chaos.history import History
-from tests.system.chaos.schedule import EXPECTATIONS, FAULT_KINDS, GOING_BACK, RESTORES, UPDATES, UPDATING, episodes
+from tests.system.chaos.schedule import (
+    EXPECTATIONS,
+    FAULT_KINDS,
+    GOING_BACK,
+    RESTORES,
+    SLOWNESSES,
+    UPDATES,
+    UPDATING,
+    episodes,
+)
 from tests.system.chaos.streams import Streams
 from tests.system.chaos.traffic import REPORT_PORT, Traffic
 from tests.system.chaos.updates import Updates
@@ -37,6 +50,9 @@ from tests.system.chaos.uploads import Uploads
 from tests.system.chaos.workload import CLIENT, DATABASES, PRESS, REPLICATED, SEED_JOB, Workload, protocols_of, role_of
 
 BALLAST = "DROP TABLE IF EXISTS ballast; CREATE TABLE ballast AS SELECT md5(n::text) FROM generate_series(1, 500000) n"
+CHEAP_DISK_BYTES_PER_S = 5 * 2**20
+MOVING = {*FAULT_KINDS, "switch_over", "drain"} - {"snapshot", "paused_gate", "old_firewall_rules"}
+"""The steps that may change the owner of the project that fails over."""
 VISITOR_EVERY_S = 4
 SHOWS_WITHIN_S = 30
 """Some faults let writes succeed at first, and the takeover interrupts them."""
@@ -116,6 +132,7 @@ class Run:
         )
         self._responses, self._rows, self._health = Responses(self._workload, history), Rows(history), Health(history)
         self._job_runs = JobRuns(history)
+        self._moves = Moves(history)
         self._uploads = Uploads(cluster, history) if has_failover(commit) else None
         holds_streams = _has_package(commit, "node/proxy/held_output.py")
         self._streams = Streams(cluster, history) if only in {PRESS, UPDATES} and holds_streams else None
@@ -137,6 +154,7 @@ class Run:
         return self
 
     def __exit__(self, *_):
+        self._faults.end_slowness()
         self._stopping.set()
         for thread in self._threads:
             thread.join()
@@ -165,6 +183,28 @@ class Run:
             self._cluster.orca("switchover", self._workload.services[REPLICATED].id, "--to", homes[PRESS].name)
             self._converge()
 
+    @contextlib.contextmanager
+    def on_slow_disks(self):
+        """Give every host the disk of a cheap virtual server."""
+        with contextlib.ExitStack() as limits:
+            for host in self._cluster.hosts:
+                limits.enter_context(slow_disk(host, CHEAP_DISK_BYTES_PER_S))
+            yield
+
+    def dump(self):
+        """Write a file that takes each slow disk longer than a stall or a hold may last. Nothing may move or fail."""
+        site = self._uploads.site
+        epoch = failover_view(site)["epoch"]
+        self._moves.begin_episode(0)
+        with self._reporting():
+            with self.on_slow_disks():
+                site.execute("db", "head -c 200M /dev/urandom > /var/lib/mysql/dump")
+                written = start_write(site, self._operator.homes[PRESS])
+                self._wait(written.is_set, "a write is acknowledged behind the dump")
+            site.execute("db", "rm /var/lib/mysql/dump")
+            self._converge()
+            assert failover_view(site)["epoch"] == epoch
+
     def stay_busy(self, ends_at):
         """Add heavy writes to the traffic until that time, without any fault. Nothing may change its owner."""
         site = self._uploads.site
@@ -187,6 +227,7 @@ class Run:
         self.played += 1
         with self._reporting():
             self._history.note(f"episode {self.played}: {'; '.join(map(str, episode.steps))}")
+            self._moves.begin_episode(sum(step.kind in MOVING for step in episode.steps))
             self._play(episode.steps)
             ends_at = time.monotonic() + (episode.hold_s if self._faults.affected else 2)
             self._wait(lambda: time.monotonic() > ends_at, "the faults have lasted")
@@ -217,6 +258,8 @@ class Run:
                     self._faults.inject(operator.host_of(step), step)
                     action.result()
                 return
+            if step.kind in SLOWNESSES:
+                self._outlast_trial()
             if step.kind in FAULT_KINDS:
                 self._faults.inject(operator.host_of(step), step)
             elif step.kind in EXPECTATIONS:
@@ -224,6 +267,11 @@ class Run:
                 getattr(self, f"_{step.kind}")(self._workload.subject(step.subject))
             else:
                 self._perform(step)
+
+    def _outlast_trial(self):
+        """A stall right after a move would show that moving does not help, and so rightly not move the project."""
+        ends_at = self._moves.last_at + TRIAL_MS / 1000
+        self._wait(lambda: time.monotonic() > ends_at, "the last move has proved itself")
 
     def _perform(self, step):
         if step.kind in UPDATING:
@@ -244,6 +292,7 @@ class Run:
         (sick,) = self._faults.affected
         hosts = [host for host in self._cluster.hosts if host is not sick]
         struck_at = self._faults.struck_at
+        within_s = RESUMES_S if set(SLOWNESSES).isdisjoint(self._faults.kinds) else SLOW_RESUMES_S
         self._wait(lambda: time.time() > struck_at + SHOWS_WITHIN_S, "the fault has shown")
         uploads = {host.name: [] for host in hosts if self._uploads}
         waited_for = ["nothing"]
@@ -259,8 +308,8 @@ class Run:
                     if len(uploads[host.name]) * VISITOR_EVERY_S <= time.time() - struck_at - SHOWS_WITHIN_S:
                         uploads[host.name].append(start_write(self._uploads.site, host))
             waited_for[:] = missing or waited_for
-            if missing and time.time() > struck_at + RESUMES_S:
-                self._history.violate(f"no writes {RESUMES_S} s after the fault of {sick.name}: {', '.join(missing)}")
+            if missing and time.time() > struck_at + within_s:
+                self._history.violate(f"no writes {within_s} s after the fault of {sick.name}: {', '.join(missing)}")
             return not missing
 
         self._wait(has_resumed, "writes resume")
@@ -435,9 +484,11 @@ class Run:
             check.judge(outcome)
 
     def _observe(self, host):
-        views = ()
+        reply = {}
         with contextlib.suppress(OSError):
-            views = () if host in self._faults.affected else host.ask("/v1/services").get("services", ())
+            reply = {} if host in self._faults.affected else host.ask("/v1/services")
+        self._moves.observe(reply.get("failover", ()))
+        views = reply.get("services", ())
         # The plain databases have no health check, so nothing can show that their running process is stuck.
         unchecked = {role for role in DATABASES if self._operator.homes.get(role) in self._faults.hung}
         self._health.observe(host.name, [view for view in views if role_of(view["name"]) not in unchecked])

@@ -22,8 +22,13 @@ FAULTS = {
     "hung_disk": ("frozen",),
     "hung_databases": ("stopped",),
     "blip": ("2", "5", "8"),
+    "slow_disk": ("100",),
+    "starved_cpu": ("2", "4"),
+    "paused_gate": ("stopped",),
+    "old_firewall_rules": ("loaded",),
 }
-"""The variants of each fault."""
+"""The variants of each fault. That of a slow disk is its KiB per second, and that of a CPU its percent of a core."""
+SLOWNESSES = ("slow_disk", "starved_cpu")
 SICKNESSES = (
     ("large_packets", "both ways"),
     ("dockerd", "killed"),
@@ -32,6 +37,8 @@ SICKNESSES = (
     ("clock_step", "365"),
     ("new_address", "leased"),
     ("partition", "one way"),
+    ("starved_cpu", "2"),
+    ("slow_disk", "100"),
     ("partition", "the other way"),
     ("large_packets", "incoming"),
     ("large_packets", "outgoing"),
@@ -339,6 +346,13 @@ def _copy_is_restored(rng):
     return [Step("snapshot", PRESS, host=host), *between, Step("restored_disk", PRESS, host=host), _UPLOADS]
 
 
+def _voter_is_restored_without_a_quorum(rng):
+    """The host forgets a release that only the owner's host has too, and returns while the third is still away."""
+    deploy = _action(rng, ("deploy",), rng.choice(SERVERS))
+    away = Step("power", PRESS, "off", host=2)
+    return [Step("snapshot", PRESS, host=1), away, deploy, Step("restored_disk", PRESS, host=1)]
+
+
 def _owner_is_lost(rng):
     """The fault lasts until the other hosts accept uploads, so a standby must take over."""
     return [rng.choice((Step("power", PRESS, "off"), Step("partition", PRESS, "both ways"))), _UPLOADS]
@@ -433,7 +447,13 @@ _RESTORE_PATTERNS = {
 }
 _RESUMES = Step("resumes", PRESS)
 _UPLOADS = Step("accepts_uploads", PRESS)
-_PRESS_PATTERNS = {_copy_fails: 4, _copy_is_restored: 1, _next_owner_fails_too: 1, _press_action_and_fault: 3}
+_PRESS_PATTERNS = {
+    _copy_fails: 4,
+    _copy_is_restored: 1,
+    _voter_is_restored_without_a_quorum: 1,
+    _next_owner_fails_too: 1,
+    _press_action_and_fault: 3,
+}
 _WRITES = Step("accepts_writes", REPLICATED)
 _REPLICATED_PATTERNS = {
     _member_fails: 4,

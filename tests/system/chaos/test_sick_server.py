@@ -20,6 +20,10 @@ def test_workload_starts_and_responds_on_every_host(run):
     run.start()
 
 
+def test_dump_on_slow_disks_moves_nothing_and_fails_no_write(run):
+    run.dump()
+
+
 @pytest.mark.parametrize(("kind", "variant"), first_only(SICKNESSES, len(dict(SICKNESSES))))
 def test_writes_resume_without_a_command_and_none_is_lost(run, kind, variant):
     run.move_primary_to_owner()

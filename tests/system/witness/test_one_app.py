@@ -1,7 +1,7 @@
 """Isso on two servers and a witness, beside a neighbour: an update that is undone, a sick owner and a power cut.
 
 This is the short scenario that CI runs for each of them. The longer ones use more apps, and set the hosts up with
-`orca init`.
+`orca init`. Its last step, which CI leaves out, restores the witness from an image.
 """
 
 import pytest
@@ -108,3 +108,39 @@ def test_power_cut_of_the_owner_loses_no_acknowledged_write(cluster, site, neigh
 
     assert "writes are only on" in failover_view(site)["problem"]
     neighbour.check()
+
+
+def start(host):
+    host.boot()
+    if host.engine:
+        host.wait_engine()
+    host.spawn("up")
+
+
+@pytest.mark.long
+def test_witness_from_an_image_leads_to_one_history_and_deletes_no_write(cluster, servers, site):
+    """The witness forgets a takeover while the survivor is down, and so lets the stale copy serve."""
+    witness = cluster.hosts[2]
+    (lost,) = (host for host in servers.hosts if host not in servers.live)
+    start(lost)
+    first = wait_for_protection(site)
+    (survivor,) = servers.others(first)
+    witness.disk.take_snapshot()
+
+    first.cut_power()
+    wait_for(lambda: site.visitors.write_once(survivor), "the survivor takes writes")
+    forgotten = site.visitors.acknowledged[-1]
+    survivor.cut_power()
+    witness.cut_power()
+    witness.disk.restore_snapshot()
+    start(witness)
+    start(first)
+    wait_for(lambda: site.visitors.write_once(first), "the stale copy serves")
+
+    start(survivor)
+    cluster.wait_for_members()
+    assert wait_for_protection(site) is first
+    wait_for(lambda: "changes-discarded" in cluster.orca("alerts").out, "an alert reports the second history")
+    wait_for(lambda: "writes that exist nowhere else" in " ".join(cluster.orca("volumes").out.split()), "it is listed")
+    set_aside = str(survivor.pool_file.with_name("mnt") / "set-aside")
+    survivor.run("grep", "-rqF", forgotten, set_aside).good()

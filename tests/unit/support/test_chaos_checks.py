@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.system.chaos.checks import UNRESPONSIVE_S, Health, Responses, Rows
+from tests.system.chaos.checks import UNRESPONSIVE_S, Health, Moves, Responses, Rows
 from tests.system.chaos.history import History, ViolationError
 from tests.system.chaos.lineage import Lineage, Upload
 from tests.system.chaos.schedule import (
@@ -108,6 +108,18 @@ def test_name_that_stays_on_a_standby_is_a_violation_even_if_the_service_is_not_
         health.judge(outcome(time.time() + delay_s, name="ledger", error="in a read-only transaction"))
         health.observe("n1", [{"name": "ledger", "is_stopped": False, "blocked": "waiting"}])
     with pytest.raises(ViolationError, match="read-only"):
+        history.check()
+
+
+def test_second_move_for_one_fault_is_a_violation():
+    history = History()
+    moves = Moves(history)
+    moves.begin_episode(1)
+    for _ in range(3):
+        moves.observe([{"project": "press", "takeover": {"at_ms": 1, "source": "n1"}}])
+    history.check()
+    moves.observe([{"project": "press", "takeover": {"at_ms": 2, "source": "n2"}}])
+    with pytest.raises(ViolationError, match="needless move"):
         history.check()
 
 

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.scheduler.failover.owner_health import FAILED_TRIAL_MS
 from node.app_data.failover_events import FailoverEvents
 from node.app_data.pool_members.start_gate import StartGate
 from orca.model.allocation import Phase
@@ -24,6 +25,8 @@ class FailingWorld(FailoverWorld):
         for allocation, status in list(self.statuses.items()):
             if status.node in self.failing and status.phase is Phase.RUNNING:
                 self.statuses[allocation] = replace(status, phase=Phase.BACKOFF, is_ready=False, **self.failure)
+            elif status.phase is Phase.RUNNING and status.started_at_ms is None:
+                self.statuses[allocation] = replace(status, started_at_ms=self.at_ms)
 
 
 def running(failover=SETTING, schema=6):
@@ -94,6 +97,72 @@ def test_project_that_is_no_better_after_a_move_stays_with_one_alert():
     assert world.group.epoch == epoch
     assert [event.kind for event in recorded] == [EventKind.FAILOVER_DOWN]
     assert f"the move from {name} has not helped" in recorded[0].message
+
+
+SLOW = {"is_slow": True}
+
+
+def stall(world, seconds):
+    """Let the present owner be slow for that long, and return whether the project has moved."""
+    owner = world.group.owner
+    world.faults = {world.view().owner_name: {"is_stuck": True, **SLOW}}
+    world.run(seconds)
+    world.faults = {}
+    return world.group.owner != owner
+
+
+def test_move_that_has_helped_for_a_minute_does_not_delay_the_next():
+    world, _, _ = running()
+    assert stall(world, 21)
+    assert not stall(world, 5)
+    world.run(60)
+    assert stall(world, 21)
+
+
+def test_stall_that_comes_back_after_a_move_delays_the_next_for_half_an_hour():
+    world, _, _ = running()
+    assert stall(world, 21)
+    for _ in range(3):
+        world.run(15)
+        assert (world.view().can_confirm, world.view().warnings) == (True, ())
+        assert not stall(world, 40)
+
+    world.at_ms += FAILED_TRIAL_MS
+    world.run(1)
+    assert stall(world, 21)
+
+
+def test_stall_is_remembered_while_gossip_loses_the_owner_for_a_moment():
+    world, owner, name = running()
+    world.faults = {name: STUCK}
+    nodes = world.nodes
+    for _ in range(3):
+        world.run(5)
+        world.nodes, world.departed = tuple(one for one in nodes if one.id != owner), {owner: world.at_ms}
+        world.run(2)
+        world.nodes, world.departed = nodes, {}
+    world.run(1)
+    assert world.group.owner != owner
+
+
+def test_slow_owner_stays_if_the_standbys_are_slow_too():
+    world, owner, name = running()
+    world.faults = dict.fromkeys("abc", SLOW) | {name: {"is_stuck": True, **SLOW}}
+    world.run(60)
+    assert world.group.owner == owner
+
+
+def test_only_standby_is_replaced_if_it_is_slow():
+    world, owner, name = running(replace(SETTING, standbys=1))
+    (slow,) = world.view().standbys
+    world.faults = {name: STUCK, slow.node_name: SLOW}
+    world.run(30)
+    assert (world.group.owner, len(world.group.standbys)) == (owner, 2)
+
+    (added,) = set(world.group.standbys) - {slow.node}
+    world.faults[name] = {"following": (added,), "is_confirmed": True}
+    world.run(5)
+    assert world.group.standbys == (added,)
 
 
 def test_waits_that_began_on_a_clock_that_was_ahead_still_end():

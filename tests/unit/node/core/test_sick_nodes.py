@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.cluster.membership.link_health import LinkHealth
+from node.cluster.membership.link_health import CHECK_TIMEOUT_S, SILENT_S, LinkHealth
 from node.core.observed_state import ObservedTable
 from node.core.public_address.eligibility import Rank, candidates
 from node.core.sick_nodes import sick_nodes
@@ -77,9 +77,66 @@ def test_link_is_reported_only_while_it_has_failed_for_long():
     assert (health.failed, health.cut_off_s(3, 30)) == (("b", "c"), 30)
 
     health.record(health.due(cluster(), {}, 30), frozenset("b"), 30)
-    assert (health.failed, health.cut_off_s(3, 30)) == (("c",), 0)
-    health.record(health.due(cluster("ab"), {}, 32), frozenset(), 32)
-    assert not health.failed, "a node that is gone starts afresh when it returns"
+    assert (health.failed, health.cut_off_s(3, 30)) == (("b", "c"), 0), "a starved node passes one check now and then"
+    health.record(health.due(cluster(), {}, 32), frozenset("b"), 32)
+    assert health.failed == ("c",)
+
+    health.record(health.due(cluster("ab"), {}, 34), frozenset(), 34)
+    assert health.failed == ("c",)
+    health.record(health.due(cluster("ab"), {}, 60), frozenset(), 60)
+    assert not health.failed, "a node that is gone for long starts afresh when it returns"
+
+
+def test_link_to_a_node_that_comes_and_goes_fails_although_no_stay_is_long():
+    health = LinkHealth("a")
+    for now in range(0, 24, 2):
+        alive = cluster("abc" if now % 6 == 0 else "ab")
+        health.record(health.due(alive, {}, now), frozenset("b"), now)
+    assert health.failed == ("c",)
+
+
+def test_silence_from_before_a_return_does_not_count():
+    health = LinkHealth("a")
+    health.due(cluster(), {}, 0)
+    health.due(cluster("ab"), {}, 2)
+    health.record(health.due(cluster(), {"c": SILENT_S}, 60), frozenset(), 60 + CHECK_TIMEOUT_S)
+    assert not health.failed
+
+
+class Observer:
+    """The table of a node, whose clock the test sets."""
+
+    def __init__(self):
+        self.now_ms = 100_000
+        self.table = ObservedTable(lambda: self.now_ms)
+        self.hear("abc")
+
+    def hear(self, names, **failed_links):
+        for name in names:
+            self.table.put_node(cluster(**failed_links)[name])
+
+    @property
+    def sick_since(self):
+        return {node: since_ms for (node, _), since_ms in self.table.view().runtime_outages.items()}
+
+
+@pytest.mark.parametrize("lost", ["c", "ab"], ids=["seen by the majority", "seen by itself"])
+def test_node_that_returns_from_a_partition_is_not_sick_for_what_it_reported_there(lost):
+    observer = Observer()
+    for node in lost:
+        observer.table.drop_node(node)
+    observer.now_ms += 15_000
+    observer.hear("cab", c="ab")
+    assert not observer.sick_since
+
+
+def test_node_that_comes_and_goes_is_blamed_for_a_link_and_stays_sick_since_the_first_time():
+    observer = Observer()
+    for _ in range(3):
+        observer.table.drop_node("c")
+        observer.now_ms += 3_000
+        observer.hear("ca", a="c")
+        assert observer.sick_since == {"c": 91_000}
 
 
 def test_third_node_checks_both_ends_but_not_everyone_whom_a_sick_node_blames():

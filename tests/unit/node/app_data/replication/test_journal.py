@@ -149,7 +149,7 @@ def test_corruption_is_not_taken_for_the_end_of_the_file(tmp_path, file, place):
 def shipping():
     """Both standbys have stored snapshot 1 as an increment."""
     shipping = Shipping(OWNER, 0.0)
-    shipping.end_round(Round(shipping.begin_round(0.0), snapshot(1), 0))
+    shipping.end_round(Round(shipping.begin_round(0.0), snapshot(1), 0), 0.0)
     for node, lane in shipping.lanes.items():
         respond(shipping, node, stored=1)
         lane.has_applied_increment = True
@@ -172,7 +172,7 @@ def write(shipping, number, *, may_journal=True, stream=b"stream", keeps_previou
     ended = Round(shipping.begin_round(0.0), snapshot(number), 0)
     is_new = not shipping.is_latest(ended.snapshot)
     added = increment(number, stream) if shipping.wants_increment and is_new else None
-    shipping.end_round(ended, added, keeps_previous=keeps_previous)
+    shipping.end_round(ended, 0.0, added, keeps_previous=keeps_previous)
     return ticket
 
 

@@ -36,7 +36,7 @@ def after_response(inventory=WITH_LEASE, arrives_at=0.0, **changes):
 def confirms_alone(shipping, now, snapshot=FIRST):
     ticket = shipping.take_ticket(now, may_journal=True, may_use_lease=True)
     assert not shipping.is_confirmed(ticket), "nothing has looked at the data yet"
-    shipping.end_round(Round(shipping.begin_round(now), snapshot, 1000))
+    shipping.end_round(Round(shipping.begin_round(now), snapshot, 1000), now)
     return shipping.is_confirmed(ticket)
 
 

@@ -47,10 +47,10 @@ def test_data_for_a_standby_that_cannot_confirm_or_keeps_failing_is_no_progress(
     shipping = Shipping(MemberRecord(node="a", group=group(synchronous=("b",)), has_live=True), 0.0)
     shipping.lanes["b"].progress_at = 1.0
     shipping.lanes["c"].progress_at = 2.0
-    assert shipping.progress_at == 1.0
+    assert shipping.progress_at(3.0) == 1.0
     for _ in range(HOPELESS_AFTER_FAILURES):
         shipping.on_failure("b", "it cannot apply the stream", 3.0)
-    assert shipping.progress_at == -math.inf
+    assert shipping.progress_at(3.0) == -math.inf
 
 
 def confirmations(nursery, node, confirm_here):

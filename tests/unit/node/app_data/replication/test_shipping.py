@@ -13,8 +13,6 @@ from node.app_data.replication.shipping import (
     HEARTBEAT_S,
     OVERLAP_AFTER_S,
     RETRY_MAX_S,
-    ROUND_S_MAX,
-    ROUND_STILL_S,
     Round,
     Shipping,
 )
@@ -29,7 +27,7 @@ def shipping_of(**changes):
 
 
 def run_round(shipping, number):
-    shipping.end_round(Round(shipping.begin_round(0.0), SnapshotId(EPOCH, number), 1000))
+    shipping.end_round(Round(shipping.begin_round(0.0), SnapshotId(EPOCH, number), 1000), 0.0)
 
 
 def respond(shipping, node, *numbers):
@@ -40,7 +38,7 @@ def respond(shipping, node, *numbers):
 
 
 def report(shipping, version=VERSION):
-    return shipping.report(CopyReport(group="g1", version=version), 1000)
+    return shipping.report(CopyReport(group="g1", version=version), 0.0, 1000)
 
 
 @pytest.mark.parametrize(
@@ -59,7 +57,7 @@ def test_round_that_began_before_a_ticket_does_not_confirm_it():
     shipping = shipping_of()
     covered = shipping.begin_round(0.0)
     ticket = shipping.take_ticket(0.0)
-    shipping.end_round(Round(covered, SnapshotId(EPOCH, 2), 1000))
+    shipping.end_round(Round(covered, SnapshotId(EPOCH, 2), 1000), 0.0)
     respond(shipping, "b", 2)
     assert not shipping.is_confirmed(ticket)
     assert shipping.has_new_tickets
@@ -160,27 +158,3 @@ def test_snapshot_whose_response_was_lost_is_kept_as_a_parent():
 
 def test_first_copy_is_kept_as_a_parent_after_the_owner_has_restarted():
     assert with_taken(RECORD, *snapshots(2), 1000, shipping_of().holdings(), ()).snapshots == snapshots(1, 2)
-
-
-@pytest.mark.parametrize(
-    ("bytes_per_s", "stuck_after_s"),
-    [(0, ROUND_STILL_S), (50_000, ROUND_STILL_S), (5 * 2**20, ROUND_S_MAX + ROUND_STILL_S)],
-    ids=["hung", "failing", "flushing a dump"],
-)
-def test_long_round_is_stuck_unless_the_disk_is_taking_its_data(bytes_per_s, stuck_after_s):
-    shipping = shipping_of(synchronous=("b",))
-    shipping.begin_round(0.0)
-    now = 0.0
-    while not shipping.is_stuck(now):
-        now += 1
-        shipping.on_disk_writes(10**12 + int(now) * bytes_per_s, now)
-    assert now == pytest.approx(stuck_after_s, abs=2)
-
-
-@pytest.mark.parametrize(("synchronous", "progress_at"), [(("b",), 40.0), ((), -math.inf)])
-def test_responses_keep_waiting_for_a_long_flush_only_if_a_standby_could_confirm_it(synchronous, progress_at):
-    shipping = shipping_of(synchronous=synchronous)
-    shipping.begin_round(0.0)
-    for now in (1.0, 40.0):
-        shipping.on_disk_writes(int(now) * 2**20, now)
-    assert shipping.progress_at == progress_at
