@@ -118,8 +118,17 @@ def rebuild_times(
             yield node, situation.now_ms
         elif node not in following and (node, RuntimeKind.DOCKER) in situation.places.runtime_outages:
             yield node, WallMs(situation.places.runtime_outages[node, RuntimeKind.DOCKER] + wait_ms)
-        elif not following and node in reports and reports[node].is_slow:
-            yield node, situation.now_ms  # it has been slow for a while, and writes wait for it
+        elif not following and _has_proved_slow(situation.state, group, reports, node):
+            yield node, situation.now_ms
+
+
+def _has_proved_slow(state: ClusterState, group: FailoverGroup, reports: Reports, node: NodeId) -> bool:
+    """Return whether a standby is slow, or is the owner that the project has just left for a stall."""
+    if node in reports and reports[node].is_slow:
+        return True
+    if not group.is_on_trial or group.takeover is None or node not in state.nodes:
+        return False
+    return state.nodes[node].name == group.takeover.source_name
 
 
 def adjust_members(

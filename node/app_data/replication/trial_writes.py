@@ -26,4 +26,4 @@ class TrialWrites:
         if record.is_owner or group is None:
             return False
         # Without further writes, a slow standby would seem to have recovered.
-        return self.pace.is_slow(now) or (group.stalled_since_ms is not None and not group.is_on_trial)
+        return self.pace.is_slow(now) or group.stalled_since_ms is not None

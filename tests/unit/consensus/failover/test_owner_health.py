@@ -165,6 +165,13 @@ def test_only_standby_is_replaced_if_it_is_slow():
     assert world.group.standbys == (added,)
 
 
+def test_project_with_one_standby_does_not_wait_for_the_slow_owner_that_it_has_left():
+    world, owner, _ = running(replace(SETTING, standbys=1))
+    world.faults = dict.fromkeys("abc", STUCK)
+    world.run(21)
+    assert (world.group.owner != owner, len(world.group.standbys)) == (True, 2)
+
+
 def test_waits_that_began_on_a_clock_that_was_ahead_still_end():
     world, owner, name = running()
     tomorrow = world.at_ms + 86_400_000

@@ -7,17 +7,13 @@ import signal
 from simulations.bench.system.incidents.images import load_images
 from tests.support.hosts.cluster import powered_off_cluster
 from tests.support.hosts.engines import old_docker
-from tests.system.chaos.faults import own_disk
 
 
 @contextlib.contextmanager
 def bench_cluster(options, images):
     """Run a cluster whose hosts have the images and a disk that can fill up. It is removed on SIGTERM too."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with powered_off_cluster([old_docker()] * 3) as cluster, contextlib.ExitStack() as stack:
-        for host in cluster.hosts:
-            stack.enter_context(own_disk(host))
-            stack.callback(host.cut_power)
+    with powered_off_cluster([old_docker()] * 3, has_disks=True) as cluster:
         cluster.provision(cluster.hosts)
         for host in cluster.hosts:
             load_images(images, host.docker)
