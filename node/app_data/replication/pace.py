@@ -14,7 +14,7 @@ LASTING_S: Final = 5.0
 """A part is slow once its steps have been late for this long."""
 REMEMBERED_S: Final = 8.0
 QUICK_STEPS: Final = 2
-"""It has recovered when no step was late for `REMEMBERED_S`, or when this many that wrote something were on time."""
+"""It has recovered when no step was late for `REMEMBERED_S`, or when this many wrote within half their time."""
 
 
 class Pace:
@@ -43,7 +43,7 @@ class Pace:
         if now >= self._due_at:
             self._late_since, self._late_until = self._late_span(now)
             self._quick_steps = 0
-        elif has_written:
+        elif has_written and now - self._began_at <= self._due_at - now:
             self._quick_steps += 1
         self.abandon()
 

@@ -58,8 +58,9 @@ HOPELESS_AFTER_FAILURES: Final = 3
 BEHIND_MS: Final = 5_000
 STILL_S: Final = 5.0
 """An offer stands still after this time without progress."""
-LATE_S: Final = 3.0
-"""A round or an offer with little data is late after this time (`pace`). Clients wait for both."""
+ROUND_LATE_S: Final = 2.0
+OFFER_LATE_S: Final = 3.0
+"""With little data, a round and an offer are late after these times (`pace`). Clients wait for both."""
 DISK_BYTES_PER_S: Final = 512 * 2**10
 """A round may take longer while the disk takes this much. Then it is flushing the app's own writes.
 
@@ -113,7 +114,7 @@ class Lane:
     lacks_since_ms: WallMs | None = None
     """When the live data was last known to equal the standby's; None while it has the latest snapshot."""
     verified_at_ms: WallMs | None = None
-    pace: Pace = field(default_factory=lambda: Pace(LATE_S, STREAM_BYTES_PER_S))
+    pace: Pace = field(default_factory=lambda: Pace(OFFER_LATE_S, STREAM_BYTES_PER_S))
     has_sent_data: bool = False
     """Whether the last offer had increments or a stream."""
 
@@ -185,7 +186,7 @@ class Shipping:
         self._fastest: NodeId | None = None
         """The standby whose response last confirmed tickets."""
         self._began_at = -math.inf
-        self._pace = Pace(LATE_S, DISK_BYTES_PER_S)
+        self._pace = Pace(ROUND_LATE_S, DISK_BYTES_PER_S)
         """That of the rounds."""
         self._written_bytes: int | None = None
         self._created_at = now

@@ -6,7 +6,7 @@ import pytest
 
 from node.app_data.replication.messages import Inventory
 from node.app_data.replication.pace import LASTING_S, REMEMBERED_S, STEP_S_MAX, Pace
-from node.app_data.replication.shipping import LATE_S, SLOW, Round
+from node.app_data.replication.shipping import OFFER_LATE_S, ROUND_LATE_S, SLOW, Round
 from orca.model.failover import CopyReport, SnapshotId
 from tests.unit.consensus.failover.groups import EPOCH, VERSION, snapshots
 from tests.unit.node.app_data.replication.test_shipping import RECORD, shipping_of
@@ -14,12 +14,12 @@ from tests.unit.node.app_data.replication.test_shipping import RECORD, shipping_
 
 def paced(*seconds, has_written=True):
     """Return a part after steps of these lengths, and the time."""
-    pace = Pace(LATE_S)
+    pace = Pace(OFFER_LATE_S)
     now = 0.0
     for length_s in seconds:
         pace.begin(now)
         now += length_s
-        pace.end(now, has_written=has_written or length_s > LATE_S)
+        pace.end(now, has_written=has_written or length_s > OFFER_LATE_S)
     return pace, now
 
 
@@ -32,6 +32,7 @@ def paced(*seconds, has_written=True):
         pytest.param([4, 4, 4], True, id="always a little late"),
         pytest.param([4, 4, 4, 0.1], True, id="one quick step"),
         pytest.param([5, 0.1, 5, 0.1], True, id="every other step"),
+        pytest.param([4, 4, 4, 2, 2], True, id="just in time"),
         pytest.param([4, 4, 4, 0.1, 0.1], False, id="recovered"),
     ],
 )
@@ -56,7 +57,7 @@ def test_step_that_fails_late_does_not_make_a_part_slow():
 
 @pytest.mark.parametrize(
     ("bytes_per_s", "stuck_after_s"),
-    [(0, LATE_S + LASTING_S), (50_000, LATE_S + LASTING_S + 1), (5 * 2**20, STEP_S_MAX + LASTING_S)],
+    [(0, ROUND_LATE_S + LASTING_S), (50_000, ROUND_LATE_S + LASTING_S + 1), (5 * 2**20, STEP_S_MAX + LASTING_S)],
     ids=["hung", "failing", "flushing a dump"],
 )
 def test_long_round_is_stuck_unless_the_disk_is_taking_its_data(bytes_per_s, stuck_after_s):
