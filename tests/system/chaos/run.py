@@ -7,6 +7,7 @@ import threading
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 from consensus.scheduler.failover.owner_health import TRIAL_MS
 from tests.support.apps.failover import failover_view, start_write
@@ -197,10 +198,10 @@ class Run:
         epoch = failover_view(site)["epoch"]
         self._moves.begin_episode(0)
         with self._reporting():
-            with self.on_slow_disks():
+            with self.on_slow_disks(), mock.patch.object(site, "timeout_s", WAIT_S):
                 site.execute("db", "head -c 200M /dev/urandom > /var/lib/mysql/dump")
-                written = start_write(site, self._operator.homes[PRESS])
-                self._wait(written.is_set, "a write is acknowledged behind the dump")
+                response, is_acknowledged = self._uploads.write(self._operator.homes[PRESS], "behind-the-dump")
+                assert is_acknowledged, response
             site.execute("db", "rm /var/lib/mysql/dump")
             self._converge()
             assert failover_view(site)["epoch"] == epoch

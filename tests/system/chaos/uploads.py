@@ -31,7 +31,7 @@ class Uploads:
         self.acknowledged = []
         self._cluster = cluster
         self.site = Blog(cluster, name=PRESS)
-        self.site.visitors = Traffic(self.site, self._write, per_s=0.5)
+        self.site.visitors = Traffic(self.site, self.write, per_s=0.5)
         self._is_started = False
 
     @property
@@ -92,7 +92,7 @@ class Uploads:
         self.lineage.check(*self.read())
         self.site.check_integrity()
 
-    def _write(self, host, row):
+    def write(self, host, row):
         sent_at = time.time()
         response, is_acknowledged = self.site.write(host, row)
         if is_acknowledged:
