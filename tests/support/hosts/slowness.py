@@ -13,17 +13,20 @@ PERIOD_US = 100_000
 
 
 def processes_of(host):
-    """Return the name of each process below the host's init, by its ID."""
-    parents, names = {}, {}
+    """Return the name of each process of a host, by its ID. Its daemon is no child of its init."""
+    own_namespace = Path(f"/proc/{host.init}/ns/pid").readlink() if host.init else None
+    parents, names, outside_containers = {}, {}, set()
     for stat in Path("/proc").glob("[0-9]*/stat"):
         with contextlib.suppress(OSError):
             head, _, tail = stat.read_text().rpartition(") ")
             pid = int(stat.parent.name)
             parents[pid] = int(tail.split()[1])
             names[pid] = head.partition("(")[2]
+            if stat.with_name("ns").joinpath("pid").readlink() == own_namespace:
+                outside_containers.add(pid)
 
     def is_on_host(pid):
-        return pid == host.init or (pid in parents and is_on_host(parents[pid]))
+        return pid in outside_containers or (pid in parents and is_on_host(parents[pid]))
 
     return {pid: name for pid, name in names.items() if is_on_host(pid)}
 
