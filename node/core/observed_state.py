@@ -22,6 +22,10 @@ from orca.model.units import WallMs
 
 LOST_TOGETHER_MS: Final = 30_000
 """Gossip gives up on the nodes behind a partition one at a time, within this period."""
+SHORT_STAY_MS: Final = 10_000
+SHORT_STAYS_MAX: Final = 2
+"""After this many short stays in a row, a node counts as absent since before the first. A starved one does no work in
+them, and would otherwise never be away for long enough to be replaced."""
 
 
 class ObservedTable:
@@ -45,6 +49,8 @@ class ObservedTable:
         self._sick: dict[NodeId, Sickness] = {}
         self._returned: dict[NodeId, WallMs] = {}
         """When gossip last found a node that it had lost."""
+        self._departures: dict[NodeId, list[WallMs]] = {}
+        """A node's last departures, between which it has had only short stays."""
         self._departed_sick: dict[NodeId, WallMs] = {}
         """Since when a departed node had been sick. A starved one comes and goes, and must not start afresh."""
         self._statuses: dict[AllocationId, AllocationStatus] = {}
@@ -131,7 +137,7 @@ class ObservedTable:
         """Mark a node as no longer alive."""
         if node in self._nodes:
             self._last_facts[node] = self._nodes.pop(node)
-            self._departed[node] = self._wall()
+            self._on_departure(node)
             if node in self._sick:
                 self._departed_sick[node] = min(self._runtime_outages[node, kind] for kind in RuntimeKind)
             del self._stable_since[node]
@@ -154,6 +160,19 @@ class ObservedTable:
         self._last_read_ms = now_ms
         return now_ms
 
+    def _on_departure(self, node: NodeId) -> None:
+        """Record since when a node counts as absent."""
+        now_ms = self._wall()
+        returned_at_ms = self._returned.get(node)
+        was_short_stay = returned_at_ms is not None and now_ms - returned_at_ms < SHORT_STAY_MS
+        earlier = self._departures.get(node, []) if was_short_stay else []
+        self._departures[node] = [*earlier[:SHORT_STAYS_MAX], now_ms]
+
+        self._departed[node] = now_ms
+        if len(earlier) >= SHORT_STAYS_MAX:
+            self._departed[node] = min(earlier[0], now_ms)
+            self._host_responses[node] = now_ms
+
     def _on_return(self, node: NodeId) -> None:
         """Record that a departed node is back."""
         now_ms = self._wall()
@@ -164,6 +183,7 @@ class ObservedTable:
         # This node lacked a majority, so its side may have been the one that was cut off, while the others kept
         # working. The absence of those that were lost at about the same time therefore counts from now.
         self._returned.update(dict.fromkeys(self._nodes, now_ms))
+        self._departures.clear()
         lost_at_ms = self._departed[node]
         for other, departed_at_ms in self._departed.items():
             if abs(departed_at_ms - lost_at_ms) <= LOST_TOGETHER_MS:

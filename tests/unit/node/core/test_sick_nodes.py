@@ -130,6 +130,18 @@ def test_node_that_returns_from_a_partition_is_not_sick_for_what_it_reported_the
     assert not observer.sick_since
 
 
+@pytest.mark.parametrize(("stays_s", "absent_s"), [((4,), 0), ((4, 4), 18), ((4, 4, 4), 27), ((4, 15, 4), 0)], ids=str)
+def test_node_with_two_short_stays_counts_as_absent_since_before_them(stays_s, absent_s):
+    observer = Observer()
+    observer.table.drop_node("c")
+    for stay_s in stays_s:
+        observer.now_ms += 5_000
+        observer.hear("c")
+        observer.now_ms += stay_s * 1000
+        observer.table.drop_node("c")
+    assert observer.table.departed == {"c": observer.now_ms - absent_s * 1000}
+
+
 def test_node_that_comes_and_goes_is_blamed_for_a_link_and_stays_sick_since_the_first_time():
     observer = Observer()
     for _ in range(3):
