@@ -97,7 +97,11 @@ class LinkHealth:
 
     def cut_off_s(self, node_count: int, now: float) -> float:
         """Return for how long this node's links to most of the cluster have failed; 0 if they have not."""
-        failing = self._failing_since.keys() & self._alive_since.keys() - self._recovering
-        if 2 * len(failing) <= node_count:
+        failing_since = [
+            since
+            for peer, since in self._failing_since.items()
+            if peer in self._alive_since and peer not in self._recovering
+        ]
+        if 2 * len(failing_since) <= node_count:
             return 0.0
-        return now - max(self._failing_since[peer] for peer in failing)
+        return now - max(failing_since)
