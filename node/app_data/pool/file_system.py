@@ -268,6 +268,10 @@ class Pool:
         """Return how much has been written to the pool's devices. It never blocks."""
         return sum(int(counters[6]) * _SECTOR_BYTES for counters in self._device_counters())
 
+    def moved_bytes(self) -> int:
+        """Return how much has been read from the pool's devices or written to them. It never blocks."""
+        return sum((int(counters[2]) + int(counters[6])) * _SECTOR_BYTES for counters in self._device_counters())
+
     def _device_counters(self) -> list[list[str]]:
         """Return the fields of the kernel's `stat` file for each device; none if the pool is gone."""
         try:

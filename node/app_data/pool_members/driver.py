@@ -283,7 +283,7 @@ class PoolDriver:
             self._is_hung = pool.is_hung(now)
             for member in self._members.values():
                 if member.sender is not None:
-                    member.sender.shipping.on_disk_writes(pool.written_bytes())
+                    member.sender.shipping.on_disk_activity(pool.moved_bytes())
             self._publish()
             await trio.sleep(POLL_S if self._members else IDLE_POLL_S)
 

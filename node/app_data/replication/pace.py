@@ -9,7 +9,7 @@ import math
 from typing import Final
 
 STEP_S_MAX: Final = 900.0
-"""No data extends a step beyond this. A disk's writes may be another project's, which must not hide a hang for good."""
+"""No data extends a step beyond this. A disk's work may be another project's, which must not hide a hang for good."""
 LASTING_S: Final = 5.0
 """A part is slow once its steps have been late for this long."""
 REMEMBERED_S: Final = 8.0
@@ -43,7 +43,7 @@ class Pace:
         if now >= self._due_at:
             self._late_since, self._late_until = self._late_span(now)
             self._quick_steps = 0
-        elif has_written and now - self._began_at <= self._due_at - now:
+        elif has_written and 0 <= now - self._began_at <= self._due_at - now:
             self._quick_steps += 1
         self.abandon()
 

@@ -62,9 +62,9 @@ ROUND_LATE_S: Final = 2.0
 OFFER_LATE_S: Final = 3.0
 """With little data, a round and an offer are late after these times (`pace`). Clients wait for both."""
 DISK_BYTES_PER_S: Final = 512 * 2**10
-"""A round may take longer while the disk takes this much. Then it is flushing the app's own writes.
+"""A round may take longer while the disk moves this much. Then it is busy with the project's own data.
 
-Those may be gigabytes, as after a dump. A takeover would not help, because the next owner would have to write them too.
+That may be gigabytes, as for a dump or a backup. A takeover would not help, because the work would move too.
 """
 STREAM_BYTES_PER_S: Final = 64 * 2**10
 """The same for an offer. A stream is small for what it costs a standby if it creates or deletes many files."""
@@ -188,7 +188,7 @@ class Shipping:
         self._began_at = -math.inf
         self._pace = Pace(ROUND_LATE_S, DISK_BYTES_PER_S)
         """That of the rounds."""
-        self._written_bytes: int | None = None
+        self._moved_bytes: int | None = None
         self._created_at = now
         self._waiting_since: list[float] = []
         """When the first and the last ticket since the last round began were taken."""
@@ -288,11 +288,11 @@ class Shipping:
         self._waiting_since = []
         return self._tickets
 
-    def on_disk_writes(self, written_bytes: int) -> None:
-        """Record how much the pool's disk has written in all. Call it regularly."""
-        if self._written_bytes is not None:
-            self._pace.on_data(max(0, written_bytes - self._written_bytes))
-        self._written_bytes = written_bytes
+    def on_disk_activity(self, moved_bytes: int) -> None:
+        """Record how much the pool's disk has read and written in all. Call it regularly."""
+        if self._moved_bytes is not None:
+            self._pace.on_data(max(0, moved_bytes - self._moved_bytes))
+        self._moved_bytes = moved_bytes
 
     def on_round_failed(self) -> None:
         """Record that the round has ended without a snapshot."""
@@ -398,7 +398,8 @@ class Shipping:
         assert milestone is not None, "the first round is a milestone"
         lane = self.lanes[node]
         lane.offered_at = now
-        lane.pace.begin(now)
+        if lane.comparing is None:  # a comparison reads all the data, which keeps any disk busy
+            lane.pace.begin(now)
         lane.has_sent_data = False
         lane.is_delivered = False
         lane.needs_renewal = False

@@ -62,21 +62,21 @@ def test_step_that_fails_late_does_not_make_a_part_slow():
 )
 def test_long_round_is_stuck_unless_the_disk_is_taking_its_data(bytes_per_s, stuck_after_s):
     shipping = shipping_of(synchronous=("b",))
-    shipping.on_disk_writes(10**12)
+    shipping.on_disk_activity(10**12)
     shipping.begin_round(0.0)
     now = 0.0
     while not shipping.is_stuck(now):
         now += 1
-        shipping.on_disk_writes(10**12 + int(now) * bytes_per_s)
+        shipping.on_disk_activity(10**12 + int(now) * bytes_per_s)
     assert now == pytest.approx(stuck_after_s, abs=1)
 
 
 @pytest.mark.parametrize(("synchronous", "progress_at"), [(("b",), 40.0), ((), -math.inf)])
 def test_responses_keep_waiting_for_a_long_flush_only_if_a_standby_could_confirm_it(synchronous, progress_at):
     shipping = shipping_of(synchronous=synchronous)
-    shipping.on_disk_writes(0)
+    shipping.on_disk_activity(0)
     shipping.begin_round(0.0)
-    shipping.on_disk_writes(40 * 2**20)
+    shipping.on_disk_activity(40 * 2**20)
     assert shipping.progress_at(40.0) == progress_at
 
 
@@ -123,3 +123,11 @@ def test_standby_that_takes_long_for_a_small_write_does_not_follow(slow, followi
     own = report(shipping, 9.0)
     assert (own.following, own.failures) == (following, dict.fromkeys(slow, SLOW))
     assert (own.is_stuck, own.is_slow) == (not following, False)
+
+
+def test_standby_is_not_slow_while_it_compares_its_copy():
+    shipping = with_snapshot()
+    shipping.lanes["b"].comparing = SnapshotId(EPOCH, 1)
+    deliver(shipping, "b", 4096)
+    store(shipping, "b", 9.0)
+    assert report(shipping, 9.0).following == ("b",)
