@@ -105,7 +105,8 @@ class Failover:
         if (group := cluster.group) is None or (event == "remove" and server_count(cluster.state) <= 2):
             return
         is_pooled = bool(group.volumes) and group.change is None
-        if node != group.owner or (is_pooled and group.is_protected) or not (group.volumes or event == "remove"):
+        may_have_data = bool(group.volumes or group.closed_ids)
+        if node != group.owner or (is_pooled and group.is_protected) or not (may_have_data or event == "remove"):
             for directory in cluster.machines[node].directories.values():
                 cluster.ledger.weakened |= directory.durable | (0 if directory.live is None else directory.live.writes)
             self._nemesis.destroy(event, node)

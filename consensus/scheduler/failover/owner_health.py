@@ -82,8 +82,7 @@ class OwnerHealth:
 
     def could_serve(self, node: NodeId) -> bool:
         """Return whether a standby has no outage and is not slow."""
-        report = self._reports.get(node)
-        return self.outage_since_ms(node) is None and not (report is not None and report.is_slow)
+        return self.outage_since_ms(node) is None and not self._is_slow(node)
 
     def could_move(self) -> bool:
         """Return whether a stall would move the project: a standby is ready, and two other nodes are healthy."""
@@ -91,7 +90,7 @@ class OwnerHealth:
         if self._situation.state.schema < SchemaGate.SICK_NODES or not can_fail_over(group, self._reports):
             return False
         healthy = [node for node in self._situation.places.sites if node != group.owner and self._is_healthy(node)]
-        return not group.is_on_trial and len(healthy) >= 2 and bool(self._successors())
+        return not group.is_on_trial and len(healthy) >= 2 and any(map(self._may_be_better_off, group.guarantors))
 
     def with_stall(self) -> FailoverGroup:
         """Return the group after recording that a stall has begun or ended, or that its trial is over."""
@@ -150,7 +149,20 @@ class OwnerHealth:
 
     def _is_healthy(self, node: NodeId) -> bool:
         report = self._reports.get(node)
-        return self.could_serve(node) and (report is None or report.fault is CopyFault.NONE)
+        return self._may_be_better_off(node) and (report is None or report.fault is CopyFault.NONE)
+
+    def _may_be_better_off(self, node: NodeId) -> bool:
+        """The first report of a failed link may blame the wrong end, so an outage counts only once it has lasted.
+
+        Otherwise a sick owner would be told to go on alone, which it never hears, and nothing could take over from it.
+        """
+        since_ms = self.outage_since_ms(node)
+        has_lasting_outage = since_ms is not None and self._situation.now_ms >= since_ms + GIVE_UP_MS
+        return not (has_lasting_outage or self._is_slow(node))
+
+    def _is_slow(self, node: NodeId) -> bool:
+        report = self._reports.get(node)
+        return report is not None and report.is_slow
 
     def _successors(self) -> list[NodeId]:
         """Return the guarantors that are better off. Even a slow one is, if the owner has an outage."""

@@ -9,6 +9,7 @@ from node.app_data.pool_members.start_gate import StartGate
 from orca.model.allocation import Phase
 from orca.model.event import EventKind
 from orca.model.failover import CopyFault
+from orca.model.spec import RuntimeKind
 from tests.support.consensus.scheduler.failover_world import ALONE, SETTING, FailoverWorld, app
 
 STUCK = {"is_stuck": True, "following": (), "is_confirmed": False}
@@ -170,6 +171,20 @@ def test_project_with_one_standby_does_not_wait_for_the_slow_owner_that_it_has_l
     world.faults = dict.fromkeys("abc", STUCK)
     world.run(21)
     assert (world.group.owner != owner, len(world.group.standbys)) == (True, 2)
+
+
+def test_stuck_owner_does_not_go_on_alone_while_its_standby_is_wrongly_blamed_for_a_moment():
+    world, owner, name = running(replace(ALONE, standbys=1))
+    (standby,) = world.group.standbys
+    world.faults = {name: STUCK}
+    world.run(12)
+    world.runtime_outages = {(standby, RuntimeKind.DOCKER): world.at_ms - 12_000}
+    world.run(3)
+    assert not world.group.is_asynchronous
+
+    world.runtime_outages = {}
+    world.run(6)
+    assert world.group.owner != owner
 
 
 def test_waits_that_began_on_a_clock_that_was_ahead_still_end():
