@@ -43,6 +43,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """A switchover would undo the update, and could leave the snapshot for that behind."""
     lacking_room: frozenset[NodeId] = frozenset()
     could_move: bool = False
+    is_about_to_move: bool = False
+    """A time is set at which a standby takes over, unless the owner recovers."""
     has_witness: bool = False
 
 
@@ -183,7 +185,8 @@ def _without_standby(group: FailoverGroup, evidence: Evidence) -> FailoverGroup:
     if group.is_asynchronous:
         return replace(group, since_ms=None)
     # If the owner is at fault, it may never hear that it can go on alone, and no standby could take over any more.
-    if not _has_waited(group, evidence, SILENCE_MS if evidence.could_move else PATIENCE_MS):
+    wait_ms = SILENCE_MS if evidence.could_move else PATIENCE_MS
+    if evidence.is_about_to_move or not _has_waited(group, evidence, wait_ms):
         return replace(group, since_ms=group.since_ms or evidence.now_ms)
 
     if evidence.has_witness and group.holds_responses:

@@ -18,7 +18,7 @@ from consensus.failover.ownership import (
     with_settings,
     working_owner,
 )
-from consensus.failover.reports import Reports, following_standbys, reports_of
+from consensus.failover.reports import Reports, can_fail_over, following_standbys, reports_of
 from consensus.failover.volume_changes import advance_change, may_begin_change
 from consensus.scheduler.context import SchedulingContext, earliest
 from consensus.scheduler.failover.capacity import shortages
@@ -114,6 +114,7 @@ def gather_evidence(situation: SchedulingContext, project: FailoverProject, grou
         leaving=leaving,
         lacking_room=out_of_order | _poor_owners(situation, project, group, reports, leaving | out_of_order),
         could_move=health.could_move(),
+        is_about_to_move=lost_at_ms is not None and can_fail_over(group, reports),
         has_witness=relies_on_witness(state),
         is_being_updated=is_shut(state, group.project),
         may_stop=not any(_is_running_job(situation, one) for one in _unfinished(situation, group.owner, volumes)),

@@ -183,7 +183,8 @@ def test_stuck_owner_does_not_go_on_alone_while_its_standby_is_wrongly_blamed_fo
     assert not world.group.is_asynchronous
 
     world.runtime_outages = {}
-    world.run(6)
+    world.stable_since = {standby: world.at_ms}
+    world.run(21)
     assert world.group.owner != owner
 
 
