@@ -15,15 +15,14 @@ from tests.unit.simulations.test_mutations import search
 
 SEEDS = range(1, 25)
 FIRST_SEEDS = {
-    "ReceivesWhileElecting": 13,
-    "ResumesAfterReboot": 13,
-    "OutlastsItsLease": 3,
-    "ForgetsAGuarantor": 2,
+    "ReceivesWhileElecting": 6,
+    "ConfirmsUnchangedAlone": 3,
+    "LeasesDespiteFrontends": 91,
+    "ForgetsAGuarantor": 12,
     "FailsOverAfterGoingAlone": 4,
-    "StartsInAReplayedState": 5,
-    "ReportsBeforeTheReplay": 7,
-    "GivesUpAFailedReplay": 7,
-    "StartsWhatItCannotStore": 2,
+    "ReportsBeforeTheReplay": 5,
+    "GivesUpAFailedReplay": 5,
+    "StartsWhatItCannotStore": 7,
 }
 run = cache(failover.run)
 
