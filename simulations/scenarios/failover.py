@@ -262,9 +262,15 @@ class Failover:
         self._pass(3.0)
         undo = self._nemesis.begin("lost_control", before.owner)
         self._await_successor(before.owner, "lost_control")
-        for frontend in [one for host in cluster.hosts.values() for one in host.containers.running.values()]:
-            frontend.connection = frontend.connection if self._rng.happens(0.5) else None
-        cluster.clients.request(cluster.hosts[before.owner], FRONTEND)
+        # Any write to the former owner changes its data, after which the lease is not used.
+        only_to_new_owner = self._rng.happens(0.7)
+        containers = [one for host in cluster.hosts.values() for one in host.containers.running.values()]
+        for frontend in containers if only_to_new_owner else ():
+            frontend.connection = None
+            if frontend.volume is None and frontend.machine.node == before.owner:
+                frontend.is_running = False
+        for _ in range(4):
+            cluster.clients.request(cluster.hosts[before.owner], FRONTEND)
         self._pass(1.5)
         cluster.clients.is_quiet = False
         self._pass(8.0)

@@ -17,7 +17,7 @@ SEEDS = range(1, 25)
 FIRST_SEEDS = {
     "ReceivesWhileElecting": 6,
     "ConfirmsUnchangedAlone": 3,
-    "LeasesDespiteFrontends": 91,
+    "LeasesDespiteFrontends": 5,
     "ForgetsAGuarantor": 12,
     "FailsOverAfterGoingAlone": 4,
     "ReportsBeforeTheReplay": 5,
