@@ -55,6 +55,7 @@ nav:
       - cluster-network.md
   - "Guides: the cluster":
       - servers.md
+      - executable.md
       - contexts.md
       - operations.md
       - upgrades.md

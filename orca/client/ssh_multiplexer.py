@@ -1,6 +1,6 @@
 """Carry many connections over one SSH session.
 
-Both ends run this file. The client sends its text to the host's `python3`, so it uses only the standard library and
+Both ends run this file. The client sends its text to the host's Python, so it uses only the standard library and
 works with a node of any release. SSH's own forwarding cannot reach a socket through sudo, and sshd allows only ten
 sessions per connection.
 

@@ -29,7 +29,15 @@ PROMPT_S: Final = 120.0
 _LINE_BYTES_MAX: Final = 4096
 _IGNORE_INTERRUPT: Final = 'trap "" INT; exec "$@"'
 _WATCHDOG: Final = 'read -r _; kill "$1"; rm -r "$2"'
-_AS_OWNER: Final = 'if [ ! -w "$0" ] && sudo -n true 2>/dev/null; then exec sudo -n "$@"; else exec "$@"; fi'
+_AS_OWNER: Final = (
+    # A server may have no other Python than that of a release. The newest is taken, so that older ones can be deleted.
+    'python=python3 newest=""; '
+    'for list in "$HOME"/.local/share/orca-releases/*/parts.txt /opt/orca-releases/*/parts.txt; do '
+    'if [ -x "${list%/*}/bin/python" ] && { [ -z "$newest" ] || [ "$list" -nt "$newest" ]; }; '
+    "then newest=$list python=${list%/*}/bin/python; fi; done; "
+    'set -- "$python" "$@"; '
+    'if [ ! -w "$0" ] && sudo -n true 2>/dev/null; then exec sudo -n "$@"; else exec "$@"; fi'
+)
 
 _tunnels: "dict[tuple[SshDestination, str], _Tunnel]" = {}
 _logins: dict[tuple[SshDestination, str], threading.Lock] = {}
@@ -89,7 +97,7 @@ class _Tunnel:
         self, stack: contextlib.ExitStack, destination: SshDestination, socket_path: str, timeout_s: float
     ) -> None:
         program = Path(ssh_multiplexer.__file__).read_bytes()
-        python = ("python3", "-I", "-c", f"import sys; exec(sys.stdin.buffer.read({len(program)}))", socket_path)
+        python = ("-I", "-c", f"import sys; exec(sys.stdin.buffer.read({len(program)}))", socket_path)
         port = str(DEFAULT_PORT) if socket_path == DEFAULT_SOCKET else ""  # another socket's node has another port
         command = shlex.join(("sh", "-c", _AS_OWNER, str(Path(socket_path).parent), *python, port))
         options = () if MAY_PROMPT.get() else ("BatchMode=yes",)

@@ -1,8 +1,8 @@
 """The pinned, hashed dependencies in `.ci/`, and how they are regenerated.
 
 `constraints-node.txt` has what a node needs, with the `dns` extra, and `constraints-build.txt` what builds Orca.
-`constraints.txt` has both and what the checks need. `constraints-ai.txt` adds llama.cpp, and `constraints-ai-build.txt`
-has the tools that build it. All agree on versions, and hold for every supported Python.
+`constraints.txt` has both and what the checks need. `constraints-ai.txt` adds the tools that fetch and convert models.
+All agree on versions, and hold for every supported Python. `orca/bundle/lock.toml` has the same versions.
 They name no index, so any mirror or directory of wheels works. The resolver is uv.
 """
 
@@ -15,13 +15,12 @@ from pathlib import Path
 
 from packaging.markers import Marker
 
+from tests.support import bundle_lock
+
 ALL = Path(".ci/constraints.txt")
 NODE = Path(".ci/constraints-node.txt")
 BUILD = Path(".ci/constraints-build.txt")
 AI = Path(".ci/constraints-ai.txt")
-AI_BUILD = Path(".ci/constraints-ai-build.txt")
-AI_BUILD_TOOLS = ("scikit-build-core", "pip>=23.1")
-"""Debian 12's older pip ignores its cache of built wheels when it checks hashes, and would compile on every install."""
 OLDEST_PYTHON = "3.11"
 WITH_WHEELS = (
     "numpy>=2.6; python_version >= '3.15'",
@@ -29,7 +28,7 @@ WITH_WHEELS = (
     "pyyaml>=6.0.5; python_version >= '3.15'",
     "pyyaml; python_version < '3.15'",
 )
-"""A server has no compiler, so each Python needs releases that have wheels for it."""
+"""Few users have a compiler, so each Python needs releases that have wheels for it."""
 _HEADER = """\
 # {what}, pinned and hashed.
 # Made from pyproject.toml by: python -m tests --constraints
@@ -87,12 +86,13 @@ def regenerate(root: Path, *, upgrade: bool) -> None:
     build = settings["build-system"]["requires"]
     extras = settings["project"]["optional-dependencies"]
     node = [*settings["project"]["dependencies"], *extras["dns"], *WITH_WHEELS]
+    engine = [one for one in extras["ai"] if one.startswith("llama-cpp-python")]
+    model_tools = [one for one in extras["ai"] if one not in engine]
     wanted = {
         ALL: ("What Orca and its checks need", [*node, *build, *extras["dev"]]),
         NODE: ("What an Orca node needs", node),
         BUILD: ("What builds Orca and its manual", build),
-        AI: ("What a language model on an Orca node needs beside it, for pip install --no-deps", extras["ai"]),
-        AI_BUILD: ("What builds llama.cpp", AI_BUILD_TOOLS),
+        AI: ("What downloads and converts a language model, for pip install --no-deps", model_tools),
     }
 
     resolved: dict[Path, str] = {}
@@ -101,6 +101,13 @@ def regenerate(root: Path, *, upgrade: bool) -> None:
         resolved[target] = _resolve(requirements, previous, resolved.get(ALL, ""))
     resolved[AI] = without(resolved[AI], parse_pins(resolved[NODE]))
 
+    bundled = [*node, *model_tools, *extras["gpu"], *extras["otlp"]]
+    bundle_lock.write_lock(
+        _resolve(bundled, "", resolved[ALL] + resolved[AI]),
+        _resolve(engine, "" if upgrade else bundle_lock.previous_pins("engine"), ""),
+        _resolve(bundle_lock.COMPILER, "" if upgrade else bundle_lock.previous_pins("compiler"), ""),
+        upgrade=upgrade,
+    )
     for target, (what, _) in wanted.items():
         (root / target).write_text(_HEADER.format(what=what) + resolved[target])
         print(f"Wrote {target}: {len(parse_pins(resolved[target]))} packages.", flush=True)

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.paths import CACHE
-from tests.support.wheels import REQUIREMENTS, node_wheels, pip_conf
+from tests.support.wheels import REQUIREMENTS
 
 SUITE = "forky"
 PACKAGES = (
@@ -39,7 +39,7 @@ PACKAGES = (
     "udev",
     "wireguard-tools",
 )
-BARE_SUITE, BARE_PYTHON = "trixie", "3.13"
+BARE_SUITE = "trixie"
 BARE_PACKAGES = (
     "busybox-static",
     "dbus",
@@ -59,7 +59,6 @@ MIRRORED = (
     "docker.io",
     "git",
     "iptables",
-    "python3-venv",
     "restic",
     "rsync",
     "wireguard-tools",
@@ -218,15 +217,14 @@ def _install_dependencies(root):
 
 
 def _add_mirror(root):
-    """Download packages and wheels to the disk, and make them the only sources of apt and pip."""
+    """Download packages to the disk, and make them the only source of apt."""
     mirror = root / MIRROR.lstrip("/")
-    shutil.copytree(node_wheels(BARE_PYTHON), mirror)
+    mirror.mkdir(parents=True)
     download = f"apt-get install -y --download-only --no-install-recommends {' '.join(MIRRORED)}"
     collect = f"mv /var/cache/apt/archives/*.deb {MIRROR}; rm -rf /var/lib/apt/lists/* /etc/apt/sources.list.d/*"
     run("chroot", root, "sh", "-ec", f"apt-get update; {download}; {collect}")
     run("sh", "-ec", "dpkg-scanpackages . >Packages", cwd=mirror)
     (root / "etc/apt/sources.list").write_text(f"deb [trusted=yes] file:{MIRROR} ./\n")
-    (root / "etc/pip.conf").write_text(pip_conf(MIRROR))
 
 
 def _configure(image):

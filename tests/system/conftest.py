@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from tests.support.apps.images import app_layers
+from tests.support.bundles import input_mirror
 from tests.support.hosts.docker_release import current_docker_directory
 from tests.support.hosts.image_layers import image_layers
 from tests.support.hosts.releases import working_tree
@@ -42,6 +43,7 @@ def pytest_collection_finish(session):
             image_layers()
             app_layers()
             server_wheels()
+            input_mirror()
 
 
 def pytest_runtest_setup(item):

@@ -16,18 +16,21 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
+from orca.weights.download import import_folder
 from tests.support.apps.failover import wait_for_protection
 from tests.support.apps.images import push_app_image
+from tests.support.bundles import build_executable, engine_archive
 from tests.support.commands import Finished
 from tests.support.hosts.cluster import wait_for
 from tests.support.hosts.host import HOME, INSTALLATION, WAIT_S
 from tests.support.hosts.network import entered
 from tests.support.hosts.releases import export_commit
-from tests.support.hosts.servers import PASSWORD, USER, fresh_servers
+from tests.support.hosts.servers import PASSWORD, USER, fresh_servers, running_python, server_wheels
 from tests.support.hosts.writer import Writer
 from tests.support.http_client import request
 from tests.support.images import ensure_image
 from tests.support.knot import ZONE, needs_knot, running_knot
+from tests.support.llama_model import INSTALLED_MODEL, TinyModel
 from tests.support.pebble import running_pebble
 from tests.support.s3_server import CREDENTIALS, needs_s3, running_s3
 from tests.system.guestbook import APP, CACHE, DB, WEB
@@ -53,7 +56,15 @@ COMMENTS = f"{HOME}/comments"
 ISSO = "isso:0.14"
 REPOSITORY = "s3:s3.us-east-1.amazonaws.com/acme/orca"
 RELEASED = "44ad23f"
-ANSWERS = {"[y/N] ": "y", f"password for {USER}@n1: ": PASSWORD, f"password for {USER}@n3: ": PASSWORD}
+CLIENT = os.environ.get("ORCA_TEST_CLIENT", "clone")
+"""How the laptop gets Orca: from a `clone`, from a `git` URL, or as the executable `file`."""
+ANSWERS = {
+    "Install the model now? [y/N] ": "",
+    "[y/N] ": "y",
+    f"password for {USER}@n1: ": PASSWORD,
+    f"password for {USER}@n3: ": PASSWORD,
+}
+"""The first prompt that fits gets its answer."""
 STARTING = '    notifier().status("Starting")\n'
 FAULTS = """\
     assert not Path("/etc/crash").exists(), "a bug in the new release"
@@ -77,7 +88,14 @@ def cluster(machines):
 @pytest.fixture(scope="module")
 def laptop(machines):
     made = machines[0]
+    if CLIENT == "file":
+        build_executable(made.path(f"{HOME}/.local/bin/orca"))
+        return made
+
     install = blocks(section((DOCS / "getting-started.md").read_text(), "Install"), "sh")[0]
+    if CLIENT == "git":
+        commit = "printf '__pycache__\\n' >.gitignore; git init -q; git add .; git commit -qm Orca"
+        install = f"{commit}\n{install.replace(' .', f' git+file://{INSTALLATION}')}"
     in_terminal(made, install, INSTALLATION).good()
     return made
 
@@ -123,7 +141,7 @@ def teammate(cluster, laptop):
 def second_build(laptop):
     """Give the laptop another build than the one that the servers run."""
     laptop.edit(f"{INSTALLATION}/node/agent/main.py", STARTING, STARTING + FAULTS)
-    in_terminal(laptop, "uv tool install --reinstall .", INSTALLATION).good()
+    in_terminal(laptop, "uv tool install --reinstall --force .", INSTALLATION).good()
 
 
 def https(cluster, laptop, host, path, method="GET"):
@@ -188,7 +206,7 @@ def in_terminal(laptop, script, directory=f"{HOME}/guestbook", kill_when=lambda:
             has_exited = process.poll() is not None
             if select.select([keyboard], [], [], 0.05)[0]:
                 shown += os.read(keyboard, 65536).decode(errors="replace")
-                for prompt in filter(shown.endswith, ANSWERS):
+                if prompt := next(filter(shown.endswith, ANSWERS), ""):
                     os.write(keyboard, f"{ANSWERS[prompt]}\n".encode())
             elif has_exited:
                 break
@@ -207,18 +225,6 @@ def failure(laptop, *words):
     return done.err
 
 
-def running_python(host):
-    """Return the interpreter of the host's daemon, which must be the one that the unit would start."""
-    script = "cat /proc/$(systemctl show -P MainPID orca)/cmdline"
-    python = host.run("sh", "-c", script).good().out.partition("\0")[0]
-    assert python in host.run("systemctl", "show", "-P", "ExecStart", "orca").out
-    return python
-
-
-def site_packages(host):
-    return next(host.path(running_python(host)).parents[1].glob("lib/*/site-packages"))
-
-
 def remove_node(host):
     """Leave only the installed releases, which saves the time to install them again."""
     script = "orca system uninstall; umount /var/lib/orca/pool/mnt || true; "
@@ -230,13 +236,14 @@ def remove_node(host):
 def test_init_names_blocked_ports_and_starts_nothing(cluster, laptop):
     n1, n2, _ = cluster.hosts
     assert "--yes" in failure(laptop, "init", "root@n1")
+    assert not n1.path("/opt/orca-releases").exists(), "nothing is copied unasked"
     n2.network.block("-p", "udp", "--dport", "6882")
 
     error = failure(laptop, "init", "root@n1", "deploy@n2", "--yes")
 
     n2.network.unblock()
     assert f"root@n1 ({n1.address}) cannot reach deploy@n2 ({n2.address}) on 6882/udp\n" in error
-    assert not [host for host in cluster.hosts if host.data.exists() or host.path("/opt/orca-releases").exists()]
+    assert not [host for host in cluster.hosts if host.data.exists() or host.path("/etc/orca").exists()]
 
 
 def test_init_creates_a_cluster_whose_nodes_serve_the_manual(cluster, laptop):
@@ -244,8 +251,12 @@ def test_init_creates_a_cluster_whose_nodes_serve_the_manual(cluster, laptop):
     bystander = n1.docker("run", "-d", ensure_image(host=n1.docker_url), "sleep", "9999").strip()
     laptop.path(COMMENTS).mkdir()
 
-    follow(laptop, *tutorial("Create the cluster"))
+    assert all(host.run(program, "--version").code for host in cluster.hosts for program in ("python3", "cc"))
 
+    shown = follow(laptop, *tutorial("Create the cluster"))
+
+    assert "Install the model now?" in shown
+    assert not n1.path("/var/cache/orca/models").exists()
     assert bystander in n1.docker("ps", "-q", "--no-trunc")
     assert n1.ask("/v1/quorum")["voters_alive"] == 3
     assert 'id="lose-a-server"' in n1.run("curl", "-fsS", "http://127.0.0.1:6880/ui/manual/tutorial.html").good().out
@@ -404,16 +415,41 @@ def test_ci_deploys_without_a_context(cluster, laptop):
     assert {one.get(80, "/healthz").headers["x-site"] for one in cluster.ready_replicas(WEB)} == {"from-ci"}
 
 
-@pytest.mark.long
-def test_model_is_shared_with_every_node(cluster, laptop):
-    content = b"GGUF" + os.urandom(5_000_000)
-    laptop.path("/tmp/tiny.gguf").write_bytes(content)
+@pytest.mark.model
+def test_model_is_shared_with_every_node_and_runs_there(cluster, laptop, tmp_path):
+    model = import_folder(TinyModel().write(tmp_path / "tiny"), tmp_path / "models")
+    shutil.copy(model, laptop.path("/tmp/tiny.gguf"))
+    # This saves the minutes in which the laptop would compile the same part.
+    laptop.path(f"{HOME}/.cache/orca/parts").mkdir(parents=True, exist_ok=True)
+    shutil.copy(engine_archive(), laptop.path(f"{HOME}/.cache/orca/parts"))
+
+    assert "copy tiny.gguf (" in laptop.orca("model", "get", "/tmp/tiny.gguf", "--yes").good().err
+
     for host in cluster.hosts:
-        (site_packages(host) / "llama_cpp.py").touch()  # the hosts' index does not have it
-    assert "copy tiny.gguf (4.8 MiB)" in laptop.orca("model", "get", "/tmp/tiny.gguf", "--yes").good().err
-    for host in cluster.hosts:
-        assert host.path("/var/cache/orca/models/tiny.gguf").read_bytes() == content
-        (site_packages(host) / "llama_cpp.py").unlink()
+        assert host.path("/var/cache/orca/models/tiny.gguf").read_bytes() == model.read_bytes()
+        assert host.json("model", "ls")["llama_cpp"]
+
+
+@pytest.mark.nightly
+@pytest.mark.model
+def test_real_model_explains_an_alert_on_a_server(cluster, laptop):
+    installed = os.environ.get(INSTALLED_MODEL)
+    if not installed:
+        pytest.skip("no language model is installed (orca model get)")
+    shutil.copy(installed, laptop.path("/tmp/real.gguf"))
+    laptop.orca("model", "get", "/tmp/real.gguf", "--yes").good()
+    (image,) = {ensure_image(host=host.docker_url) for host in cluster.hosts}
+    script = "echo warning: settings.env is damaged at line 3; echo fatal: DATABASE_URL is not set; exit 1"
+    service = f'[[service]]\nname = "crash"\nimage = "{image}"\ncommand = ["sh", "-c", "{script}"]'
+    laptop.path("crash.toml").write_text(service)
+    laptop.orca("deploy", "crash.toml", "--detach").good()
+    wait_for(lambda: "crash" in laptop.orca("alerts").out, "the alert fires")
+
+    shown = laptop.orca("alerts", "explain", "crash").good().out
+
+    print(shown)  # noqa: T201 - shown by `pytest -rP`
+    assert "account written by the model real" in shown
+    laptop.orca("rm", "crash", "--yes").good()
 
 
 @pytest.mark.long
@@ -440,6 +476,9 @@ def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, lapto
         cluster.ready_replicas(service)
     old, containers = running_python(cluster.hosts[0]), cluster.container_starts()
 
+    parts = (cluster.hosts[0].path(old).parents[1] / "parts.txt").read_text().split()
+    parts.append(engine_archive().name)
+
     def is_on_trial():
         return any(os.path.exists(f"/proc/{host.init}/root/run/orca-setup/trial") for host in cluster.hosts)  # noqa: PTH110
 
@@ -449,6 +488,10 @@ def test_interrupted_upgrade_is_finished_without_a_failed_request(cluster, lapto
         writer.check()
 
     assert shown.count(": upgraded") == 2, shown
+    for host in cluster.hosts:
+        archives = sorted(host.path("/opt/orca-releases/parts").iterdir())
+        (sent,) = [path for path in archives if path.name not in parts]
+        assert sent.stat().st_size < 10_000_000
     (new,) = set(map(running_python, cluster.hosts))
     assert new != old
     assert cluster.container_starts() == containers
@@ -573,15 +616,15 @@ def test_nodes_add_works_with_a_password_for_sudo_rs_and_inherits_settings(clust
 def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, laptop):
     """It is the last node of its cluster, so the new release could raise the schema beyond the old one's."""
     host, old = cluster.hosts[2], "/opt/orca/.venv/bin/python"
-    new, dependencies = running_python(host), site_packages(host).relative_to(host.path("/"))
+    new = running_python(host)
     remove_node(host)
+    host.set_python(is_installed=True)
     shutil.copytree(export_commit(RELEASED), host.path("/opt/orca"))
     host.run("python3", "-m", "venv", "--without-pip", "/opt/orca/.venv").good()
-    site = f"/opt/orca/.venv/lib/{dependencies.parent.name}/site-packages"
-    host.write(f"{site}/orca.pth", f"/opt/orca\n/{dependencies}\n")
-    host.write(f"{site}/gguf.py", "")
-    host.write(f"{site}/gguf-1.dist-info/METADATA", "Name: gguf\nVersion: 1\n")
-    host.write(f"{site}/gguf-1.dist-info/RECORD", "gguf.py,,\ngguf-1.dist-info/METADATA,,\n")
+    (site,) = host.path("/opt/orca/.venv/lib").glob("*/site-packages")
+    for wheel in server_wheels().iterdir():
+        shutil.unpack_archive(wheel, site, "zip")
+    (site / "orca.pth").write_text("/opt/orca\n")
     host.run(old, "-m", "orca", "up", "--install", "--label", "disk=ssd").good()
     wait_for(lambda: all(one["is_available"] for one in host.ask("/v1/node")["facts"]["runtimes"]), "Docker is found")
     assert "belongs to another cluster" in failure(laptop, "nodes", "add", "root@n3", "--yes")
@@ -605,5 +648,5 @@ def test_released_node_installed_by_hand_is_put_back_and_then_upgraded(cluster, 
         assert host.run("systemctl", "show", "-P", "MemoryMin", unit).out.strip() == str(256 * 2**20)
     assert host.ask("/v1/node")["facts"]["labels"]["disk"] == "ssd"
     assert "kept" in host.orca("secrets", "ls").good().out
-    host.run(new, "-c", "import gguf").good()
+    host.run(new, "-c", "import gguf, llama_cpp").good()
     wait_for(lambda: "raise_schema" in host.orca("audit", "--json").out, "the schema is raised")

@@ -120,7 +120,7 @@ def _offer_sharing(session: Session, is_confirmed: bool) -> bool:
 
 
 def _share(session: Session, names: list[str], is_confirmed: bool) -> None:
-    from orca.cli.servers.model_sharing import share_model
+    from orca.cli.servers.commands import install_model
     from orca.weights.download import import_folder
     from orca.weights.model_paths import models_dir
 
@@ -128,7 +128,7 @@ def _share(session: Session, names: list[str], is_confirmed: bool) -> None:
     if path is not None and path.is_dir():
         _offer_packages(session.console, names, is_confirmed, runs_here=False)
         path = import_folder(path, models_dir(session.console.environ))
-    share_model(session.in_context(), path or names, is_confirmed=is_confirmed)
+    install_model(session.in_context(), path or names, is_confirmed=is_confirmed)
 
 
 def _announce_download(console: "Console", names: list[str], memory_bytes_max: int) -> None:
@@ -142,15 +142,16 @@ def _announce_download(console: "Console", names: list[str], memory_bytes_max: i
 
 def _offer_packages(console: "Console", names: list[str], is_confirmed: bool, *, runs_here: bool) -> None:
     """Install what is missing, if the user agrees. Without llama.cpp, a model can still be downloaded."""
+    from orca.bundle.parts import is_at_hand
     from orca.errors import NotAvailableError
     from orca.weights.model_paths import INSTALL
-    from orca.weights.runtime_packages import COMPILE_TIME, install_requirements, missing_requirements
+    from orca.weights.runtime_packages import install_requirements, missing_requirements, own_engine
 
     path = _local_path(names)
     tools = missing_requirements(("gguf", "huggingface_hub") if path is None else ("gguf",) if path.is_dir() else ())
     missing = [*tools, *missing_requirements(("llama_cpp",) if runs_here else ())]
-    if missing != tools:
-        console.note(f"llama.cpp is missing, and compiling it takes {COMPILE_TIME}")
+    if missing != tools and not is_at_hand(own_engine()):
+        console.note(f"llama.cpp is missing; installing it means {own_engine().work}")
     if missing and (is_confirmed or _agrees(console, f"Install {' '.join(missing)} into {sys.prefix}?")):
         console.note(f"installing {' '.join(missing)}")
         install_requirements(missing)

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from orca.bundle.own_code import Release
 from orca.cli.arguments.node_options import apply_node_options, parse_node_arguments
 from orca.cli.output.console import Console
 from orca.cli.servers.addresses import Advertised, candidate_addresses, choose_addresses
@@ -15,10 +16,11 @@ from orca.cli.servers.hosts import ask_node, install_packages, on_each, read_sta
 from orca.cli.servers.join_plan import check_not_removed, host_name, node_names
 from orca.cli.servers.node_settings import Settings, config_of, inherited, merged, parse_settings, render_settings
 from orca.cli.servers.port_check import cluster_ports, failed_probes, listening_ports
-from orca.cli.servers.prerequisites import btrfs_warning, buildkit_hint, packages_to_install
-from orca.cli.servers.release_archive import pack_release
-from orca.cli.servers.remote import daemon, enrollment, ports, releases
+from orca.cli.servers.prerequisites import btrfs_warning, buildkit_hint, check_platform, packages_to_install
+from orca.cli.servers.release_delivery import deliver_release
+from orca.cli.servers.remote import daemon, enrollment, ports, releases, trial
 from orca.cli.servers.remote.daemon import NodeState
+from orca.cli.servers.rolling_upgrade import DROP_INS
 from orca.config import NodeConfig
 from orca.errors import ConflictError, NotAvailableError
 from orca.model.core_api_view import StatusReply
@@ -53,6 +55,7 @@ class ClusterSetup:
         named: Collection[Connection],
         states: dict[str, NodeState],
         changes: Mapping[str, Settings],
+        release: Release,
         restore: ClusterRestore | None = None,
     ) -> None:
         self._console, self._hosts, self._states = console, hosts, states
@@ -67,7 +70,9 @@ class ClusterSetup:
         self._restore = restore
         if restore is not None and first.is_running:
             restore.check_continues(self._first)
-        self._release = pack_release()
+        self._release = release
+        for host in self._new:
+            check_platform(host.label, host.survey)
         members = ask_node(self._first, "/v1/quorum", QuorumReply).members if first.is_running else ()
         check_not_removed(states, [one.id for one in members])
         self._members = [one.name for one in members]
@@ -119,11 +124,12 @@ class ClusterSetup:
     def perform(self, advertised: Advertised, remember: Callable[[Connection, NodeState], None]) -> None:
         """Make the changes. `remember` receives each named host as soon as its node runs."""
         on_each(list(self._packages), lambda host: install_packages(self._console, host, self._packages[host]))
+        deliver_release(self._console, self._new, self._release)
         take_over(self._hosts, self._states)
         on_each(self._new, self._check_ports_are_free)
         addresses = self._check_ports(advertised)
         on_each([*self._new, *self._converted], self._start_docker)
-        on_each(self._new, self._install_release)
+        on_each(self._new, self._prepare_release)
         for host in self._named:
             config = self._configs[host]
             host.call(
@@ -224,9 +230,11 @@ class ClusterSetup:
         if self._needs_docker(host) and not self._configs[host].docker_url:
             host.call(enrollment.start_docker)
 
-    def _install_release(self, host: Connection) -> None:
-        self._console.note(f"{host.label}: installing Orca {self._release.name}")
-        host.call(releases.install, *self._release)
+    def _prepare_release(self, host: Connection) -> None:
+        host.call(releases.load, self._release.name)
+        if self._states[host.label].is_stranded:
+            # Any other node that has a unit keeps its release.
+            host.call(trial.replace_release, self._release.name, daemon.UNIT_FILE.name, *DROP_INS)
 
     def _start(self, host: Connection, address: str) -> None:
         name = self._names[host.label]

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from orca.bundle.own_code import pack_release
 from orca.cli.output.console import Console
 from orca.cli.parser_and_dispatch import Session, run_without_loop
 from orca.cli.servers.addresses import parse_advertised, parse_public_addresses
@@ -14,8 +15,9 @@ from orca.cli.servers.cluster_setup import ClusterSetup
 from orca.cli.servers.connection import Connection
 from orca.cli.servers.hosts import ask_node, confirm, connect_all, on_each, read_state
 from orca.cli.servers.join_plan import check_can_join, choose_first_host
+from orca.cli.servers.model_sharing import offer_model, share_model
 from orca.cli.servers.node_settings import Settings, check_shared, merged, parse_settings
-from orca.cli.servers.release_archive import pack_release
+from orca.cli.servers.release_delivery import provide_python
 from orca.cli.servers.remote.daemon import DATA_DIR, NodeState
 from orca.cli.servers.rolling_reboot import RollingReboot
 from orca.cli.servers.rolling_upgrade import upgrade_cluster
@@ -89,9 +91,12 @@ def init_cluster(
         store.change(select)
         store.remember_node(name, node)
 
+    release = pack_release()
     with ExitStack() as stack:
         hosts = connect_all(stack, console, destinations)
+        provide_python(console, hosts, release, is_confirmed=is_confirmed)
         states = on_each(hosts, read_state)
+        is_new = not any(state.has_data for state in states.values())
         first = choose_first_host(states, {host.label: host.survey for host in hosts})
         ordered = sorted(hosts, key=lambda host: host.label != first)
         is_drill = _is_drill(ordered[0], states[first], restore)
@@ -105,7 +110,8 @@ def init_cluster(
                 hint="extend that cluster with `orca nodes add`, choose another name with --context NAME, or run "
                 f"`orca context rm {name}`",
             )
-        setup = ClusterSetup(console, ordered, hosts, states, _changes_by_host(hosts, changes, options), restore)
+        wanted = _changes_by_host(hosts, changes, options)
+        setup = ClusterSetup(console, ordered, hosts, states, wanted, release, restore)
         if plan := setup.plan():
             plan += (
                 [f"point the context {name} at these hosts instead of {existing.node}"]
@@ -117,7 +123,9 @@ def init_cluster(
         if restore is not None:
             restore.wait(console, next(host for host in hosts if host.label == first))
         _suggest_witness(console, ordered[0])
-    _report(console, name, hosts, states)
+        _report(console, name, hosts, states)
+        if is_new and restore is None:
+            offer_model(console, hosts, states, release, may_ask=not is_confirmed)
     if is_drill:
         console.note(f"the current context is unchanged; next, run `orca --context {name} status`")
     else:
@@ -169,8 +177,10 @@ def add_nodes(
     cluster, members = ssh_members(
         session, "save one by running `orca init USER@HOST...` with the cluster's present hosts"
     )
+    release = pack_release()
     with ExitStack() as stack:
         named = connect_all(stack, console, destinations)
+        provide_python(console, named, release, is_confirmed=is_confirmed)
         states = on_each(named, read_state)
         check_can_join(states, cluster)
         hosts = list(named)
@@ -187,7 +197,7 @@ def add_nodes(
         hosts.sort(key=lambda host: (not states[host.label].is_running, host in named))
         if not states[hosts[0].label].is_running:
             raise NodeUnreachableError("cannot log in as root on any running member of the cluster")
-        setup = ClusterSetup(console, hosts, named, states, _changes_by_host(named, changes, options))
+        setup = ClusterSetup(console, hosts, named, states, _changes_by_host(named, changes, options), release)
         if plan := setup.plan():
             confirm(console, plan, is_confirmed=is_confirmed)
         setup.perform(advertised, lambda host, state: store.remember_node(session.context, _saved_node(host, state)))
@@ -205,7 +215,9 @@ def upgrade_nodes(session: Session, texts: Sequence[str], timeout_s: float, *, i
     """Upgrade the cluster on the named hosts, or else the selected one."""
     console, cluster, destinations = session.console, "", [parse_destination(text) for text in texts]
     if not destinations:
-        cluster, destinations = ssh_members(session, "name the host of every node: orca upgrade USER@HOST...")
+        hint = "name the host of every node: orca upgrade USER@HOST..."
+        # An upgrade of their systems may have stranded all nodes at once.
+        cluster, destinations = ssh_members(session, hint, may_be_down=True)
     release = pack_release()
     with ExitStack() as stack:
         try:
@@ -213,6 +225,7 @@ def upgrade_nodes(session: Session, texts: Sequence[str], timeout_s: float, *, i
         except NodeUnreachableError as error:
             error.hint = f"nothing changed; {DOWN_HINT}"
             raise
+        provide_python(console, hosts, release, is_confirmed=is_confirmed)
         if cluster:
             check_can_join({label: one for label, one in on_each(hosts, read_state).items() if one.cluster}, cluster)
         upgraded = upgrade_cluster(console, hosts, release, timeout_s, is_confirmed=is_confirmed)
@@ -251,6 +264,17 @@ def reboot_nodes(
         console.line(f"rebooted {', '.join(rebooted)}", "green")
 
 
+def install_model(session: Session, source: Path | list[str], *, is_confirmed: bool) -> None:
+    """Give the selected cluster a GGUF file of this machine, or what `orca model get` downloads for these arguments."""
+    console = session.console
+    cluster, destinations = ssh_members(session, "save one with `orca init`, or run `orca model get` on each host")
+    with ExitStack() as stack:
+        hosts = connect_all(stack, console, destinations)
+        states = on_each(hosts, read_state)
+        check_can_join(states, cluster)
+        share_model(console, hosts, states, pack_release(), source, is_confirmed=is_confirmed)
+
+
 def _destination_of(session: Session, name: str) -> SshDestination:
     saved = ContextStore(session.console.environ).load().contexts[session.context].nodes
     reachable = [node for node in saved if node.address.startswith("ssh://")]
@@ -263,12 +287,18 @@ def _destination_of(session: Session, name: str) -> SshDestination:
     )
 
 
-def ssh_members(session: Session, hint: str) -> tuple[str, list[SshDestination]]:
+def ssh_members(session: Session, hint: str, *, may_be_down: bool = False) -> tuple[str, list[SshDestination]]:
     """Return the ID of the selected cluster and the SSH destinations of its nodes."""
     if not (session.context and (session.node or "").startswith("ssh://")):
         raise InvalidRequestError("this command needs a context with SSH addresses", hint=hint)
-    cluster = run_without_loop(session.reads().status()).cluster  # this also refreshes the context's nodes
+    cluster = ""
+    try:
+        cluster = run_without_loop(session.reads().status()).cluster  # this also refreshes the context's nodes
+    except NodeUnreachableError:
+        if not may_be_down:
+            raise
     saved = ContextStore(session.console.environ).load().contexts[session.context]
+    cluster = cluster or saved.cluster
     addresses = [one.address for one in saved.nodes] or [saved.node]
     return cluster, [parse_destination(urlsplit(one).netloc) for one in addresses if one.startswith("ssh://")]
 

@@ -19,6 +19,7 @@ from typing import Any, Final, ParamSpec, TypeVar, get_type_hints
 
 import msgspec
 
+from orca.bundle.executable import unpack_functions
 from orca.cli.servers import remote
 from orca.cli.servers.prerequisites import Survey, parse_survey
 from orca.cli.servers.remote.programs import last_lines
@@ -43,6 +44,15 @@ for name, source in json.loads(sys.stdin.readline()).items():
     exec(compile(source, name, "exec"), vars(module))
 module.serve()
 """
+_WITH_INPUT: Final = """\
+echo {end} 0
+out=$(head -c {size} | {{ (
+{script}
+) 2>&1; code=$?; cat >/dev/null; exit $code; }})
+printf "%s\\n{end} %s\\n" "$out" $?
+"""
+"""What a failed script leaves of its input is discarded, because the shell would read it as further commands."""
+_PIECE_BYTES: Final = 2**20
 _SSH_OPTIONS: Final = ("ServerAliveInterval=15", "ServerAliveCountMax=4")
 """A small server may be slow to respond while it installs packages."""
 _PASSWORD_TRIES: Final = 3
@@ -85,7 +95,7 @@ class Connection:
     def log_in(self) -> None:
         """Become root, which may ask for a password, and survey the host."""
         self._read_output()
-        uid, self.user, self.ssh_address = self._run('id -u; id -un; set -- $SSH_CONNECTION; echo "${3:--}"')[1].split()
+        uid, self.user, self.ssh_address = self.run('id -u; id -un; set -- $SSH_CONNECTION; echo "${3:--}"')[1].split()
         if uid != "0":
             self._become_root()
         self._send_script(_ENVIRONMENT)
@@ -99,13 +109,35 @@ class Connection:
 
     def install_packages(self, packages: tuple[str, ...]) -> None:
         """Install system packages."""
-        code, output = self._run(f"set -- {shlex.join(packages)}\n{_source('install_packages.sh')}")
+        code, output = self.run(f"set -- {shlex.join(packages)}\n{_source('install_packages.sh')}")
         if code:
             raise HostStepError(
                 f"{self.label}: cannot install {', '.join(packages)}: {last_lines(output)}",
                 hint="fix apt on that host, or install them by hand; then repeat the command",
             )
         self._take_survey()
+
+    def run(self, script: str) -> tuple[int, str]:
+        """Return a script's exit code and output. The host buffers that, so a lost connection breaks no pipe."""
+        self._leave_python()
+        self._send_script(f'out=$( (\n{script}\n) 2>&1 </dev/null); printf "%s\\n{_END} %s\\n" "$out" $?')
+        return self._read_output()
+
+    def run_with_input(self, script: str, path: Path, on_sent: Callable[[int], None]) -> tuple[int, str]:
+        """Like `run`, with a file as the script's input. `on_sent` receives the size of each piece."""
+        self._leave_python()
+        with path.open("rb") as file:
+            self._send_script(_WITH_INPUT.format(end=_END, size=os.fstat(file.fileno()).st_size, script=script))
+            self._read_output()
+            while piece := file.read(_PIECE_BYTES):
+                self._write(piece)
+                on_sent(len(piece))
+        return self._read_output()
+
+    def use_python(self, python: str) -> None:
+        """Run later calls in another interpreter of the host."""
+        self._leave_python()
+        self.survey = self.survey._replace(python=python)
 
     def call(self, function: Callable[P, T], *arguments: P.args, **keywords: P.kwargs) -> T:
         """Call a function of `remote` on the host. The arguments arrive as plain JSON values."""
@@ -134,10 +166,10 @@ class Connection:
                     stream.close()
 
     def _take_survey(self) -> None:
-        self.survey = parse_survey(self._run(_source("survey.sh"))[1])
+        self.survey = parse_survey(self.run(unpack_functions() + _source("survey.sh"))[1])
 
     def _become_root(self) -> None:
-        code, output = self._run("LC_ALL=C sudo -k -n sh -c true")
+        code, output = self.run("LC_ALL=C sudo -k -n sh -c true")
         self.needs_password = bool(code) and _PASSWORD_NEEDED.search(output) is not None
         if code and not (self.needs_password and sys.stdin.isatty()):
             raise ForbiddenError(
@@ -154,7 +186,7 @@ class Connection:
         for _ in range(_PASSWORD_TRIES):
             password = self._password or getpass.getpass(f"sudo password for {self.label}: ")
             # printf is built into the shell.
-            code, output = self._run(f"printf '%s\\n' {shlex.quote(password)} | sudo -k -S -p '' sh -c true")
+            code, output = self.run(f"printf '%s\\n' {shlex.quote(password)} | sudo -k -S -p '' sh -c true")
             if not code:
                 self._password = password
                 return password
@@ -162,14 +194,11 @@ class Connection:
                 break  # it has worked before, so the host may be shutting down
         raise ForbiddenError(f"{self.label}: cannot become root: {last_lines(output)}")
 
-    def _run(self, script: str) -> tuple[int, str]:
-        """Return a script's exit code and output. The host buffers that, so a lost connection breaks no pipe."""
+    def _leave_python(self) -> None:
         if self._is_in_python:
             self._send(b"")
             self._read_output()
             self._is_in_python = False
-        self._send_script(f'out=$( (\n{script}\n) 2>&1 </dev/null); printf "%s\\n{_END} %s\\n" "$out" $?')
-        return self._read_output()
 
     def _send_script(self, script: str) -> None:
         self._send(b"run " + base64.b64encode(script.encode()))
@@ -178,9 +207,12 @@ class Connection:
         self._send(msgspec.json.encode(value))
 
     def _send(self, line: bytes) -> None:
+        self._write(line + b"\n")
+
+    def _write(self, content: bytes) -> None:
         assert self._ssh.stdin is not None
         try:
-            self._ssh.stdin.write(line + b"\n")
+            self._ssh.stdin.write(content)
             self._ssh.stdin.flush()
         except OSError as error:
             raise self._lost() from error

@@ -82,14 +82,26 @@ def wait_out(console: Console, find_problem: Callable[[], str], timeout_s: float
 
 def confirm(console: Console, plan: Sequence[str], *, is_confirmed: bool) -> None:
     """Show the plan and ask whether to go on. Raises InvalidRequestError."""
-    is_asked = not is_confirmed and sys.stdin.isatty()
-    for line in plan:
-        (console.problem if is_asked else console.note)(clean(line))
-    if is_confirmed:
+    if not is_confirmed and can_ask():
+        if not is_agreed(console, plan, "Continue?"):
+            raise InvalidRequestError("aborted; nothing changed")
         return
-    if not is_asked:
+
+    for line in plan:
+        console.note(clean(line))
+    if not is_confirmed:
         raise InvalidRequestError("cannot ask for confirmation without a terminal; nothing changed", hint="add --yes")
-    console.err.write("Continue? [y/N] ")
+
+
+def can_ask() -> bool:
+    """Return whether a person can answer a question."""
+    return sys.stdin.isatty()
+
+
+def is_agreed(console: Console, plan: Sequence[str], question: str) -> bool:
+    """Show the plan, even with `--quiet`, and return whether the user says yes."""
+    for line in plan:
+        console.problem(clean(line))
+    console.err.write(f"{question} [y/N] ")
     console.err.flush()
-    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
-        raise InvalidRequestError("aborted; nothing changed")
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}

@@ -1,80 +1,135 @@
-"""`orca model get --share`: give every server of an SSH context the runtime and the same model."""
+"""`orca model get --share`: give every server of an SSH context the engine and the same model."""
 
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+from orca.bundle.own_code import Release
+from orca.bundle.parts import engine_part, is_at_hand
 from orca.cli.output.console import Console
-from orca.cli.parser_and_dispatch import Session
-from orca.cli.servers.commands import ssh_members
+from orca.cli.output.text_layout import clean
 from orca.cli.servers.connection import Connection
-from orca.cli.servers.hosts import confirm, connect_all, install_packages, on_each, read_state
-from orca.cli.servers.join_plan import check_can_join
+from orca.cli.servers.hosts import can_ask, confirm, is_agreed, on_each
+from orca.cli.servers.release_delivery import send_parts
 from orca.cli.servers.remote import models
-from orca.errors import InvalidRequestError
+from orca.cli.servers.remote.daemon import NodeState
+from orca.errors import ConflictError, InvalidRequestError, OrcaError
 from orca.model.units import format_bytes
 from orca.weights.download import default_source, describe_download, named_source
 from orca.weights.memory import allowed_bytes
-from orca.weights.runtime_packages import BUILD_PACKAGES, COMPILE_TIME
 
 _CHUNKS_PER_NOTE = 32
+_OFFER = "an optional language model can explain alerts, offline"
+_LATER = "to install one later, run `orca model get --share`"
 
 
-def share_model(session: Session, source: Path | list[str], *, is_confirmed: bool) -> None:
+def share_model(
+    console: Console,
+    hosts: Sequence[Connection],
+    states: Mapping[str, NodeState],
+    release: Release,
+    source: Path | list[str],
+    *,
+    is_confirmed: bool,
+) -> None:
     """Install a GGUF file of this machine, or what `orca model get` downloads for these arguments."""
-    console = session.console
-    cluster, destinations = ssh_members(session, "save one with `orca init`, or run `orca model get` on each host")
-    with ExitStack() as stack:
-        hosts = connect_all(stack, console, destinations)
-        states = on_each(hosts, read_state)
-        check_can_join(states, cluster)
-        hosts = [host for host in hosts if not states[host.label].is_witness]
-        found = on_each(hosts, lambda host: host.call(models.describe))
-        bare = [host for host in hosts if found[host.label].needs_compiler]
-        compiling = [host for host in hosts if not found[host.label].has_runtime]
-        # The default model that fits the smallest host fits them all.
-        first = min(hosts, key=lambda host: found[host.label].memory_bytes)
-        confirm(console, _plan(found, first.label, source), is_confirmed=is_confirmed)
+    servers = _describe_servers(hosts, states, release)
+    confirm(console, _plan(servers, source), is_confirmed=is_confirmed)
+    _install(console, servers, source)
 
-        on_each(bare, lambda host: install_packages(console, host, BUILD_PACKAGES))
-        on_each(compiling, lambda host: host.call(models.install_runtime))
-        if isinstance(source, Path):
-            name, digest, read = source.name, models.digest(str(source)), partial(models.read_chunk, str(source))
-        else:
-            path = first.call(models.get, source)
-            name, digest = Path(path).name, first.call(models.digest, path)
-            read = partial(_read_from, first, path)
-        if lacking := [host for host in hosts if not host.call(models.has_model, name, digest)]:
-            _copy(console, read, lacking)
-            on_each(lacking, lambda host: host.call(models.keep_incoming, name, digest))
-        console.note("activating the model")
-        on_each(hosts, lambda host: host.call(models.activate, name))
+
+def offer_model(
+    console: Console, hosts: Sequence[Connection], states: Mapping[str, NodeState], release: Release, *, may_ask: bool
+) -> None:
+    """Offer the default model to a new cluster. Only an answer starts the download, and `--yes` is none."""
+    if not (may_ask and can_ask()) or console.as_json:
+        console.note(f"{_OFFER}; {_LATER}")
+        return
+
+    # The cluster is complete without a model, so a failure here is not one of `orca init`.
+    try:
+        servers = _describe_servers(hosts, states, release)
+        if not servers or not _has_room(servers[_smallest(servers)]):
+            return
+        if is_agreed(console, [f"{_OFFER}:", *_plan(servers, [])], "Install the model now?"):
+            _install(console, servers, [])
+            return
+    except OrcaError as error:
+        console.warning(f"the model is not installed: {clean(error.message)}")
+    console.note(_LATER)
+
+
+def _describe_servers(
+    hosts: Sequence[Connection], states: Mapping[str, NodeState], release: Release
+) -> dict[Connection, models.ModelHost]:
+    servers = [host for host in hosts if not states[host.label].is_witness]
+    found = on_each(servers, lambda host: host.call(models.describe))
+    for host in servers:
+        # A node unpacks only the engine that its own release names.
+        if not found[host.label].has_runtime and states[host.label].release != release.name:
+            raise ConflictError(
+                f"{host.label} lacks llama.cpp, and runs another build of Orca than this machine",
+                hint="run `orca upgrade` first",
+            )
+    return {host: found[host.label] for host in servers}
+
+
+def _smallest(servers: Mapping[Connection, models.ModelHost]) -> Connection:
+    """Return the host that downloads. The default model that fits the smallest host fits them all."""
+    return min(servers, key=lambda host: servers[host].memory_bytes)
+
+
+def _has_room(server: models.ModelHost) -> bool:
+    try:
+        default_source(allowed_bytes(None, server.memory_bytes))
+    except InvalidRequestError:
+        return False
+    return True
+
+
+def _install(console: Console, servers: Mapping[Connection, models.ModelHost], source: Path | list[str]) -> None:
+    hosts = list(servers)
+    # Each host unpacks its engine when it activates the model.
+    send_parts(console, {host: [engine_part(host.survey.platform)] for host in hosts if not servers[host].has_runtime})
+
+    if isinstance(source, Path):
+        name, digest, read = source.name, models.digest(str(source)), partial(models.read_chunk, str(source))
+    else:
+        first = _smallest(servers)
+        path = first.call(models.get, source)
+        name, digest = Path(path).name, first.call(models.digest, path)
+        read = partial(_read_from, first, path)
+    if lacking := [host for host in hosts if not host.call(models.has_model, name, digest)]:
+        _copy(console, read, lacking)
+        on_each(lacking, lambda host: host.call(models.keep_incoming, name, digest))
+
+    console.note("activating the model")
+    on_each(hosts, lambda host: host.call(models.activate, name))
     if console.as_json:
         console.data({"model": name, "hosts": [host.label for host in hosts]})
     else:
         console.line(f"{name} is installed on {', '.join(host.label for host in hosts)}", "green")
 
 
-def _plan(found: dict[str, models.ModelHost], downloader: str, source: Path | list[str]) -> list[str]:
+def _plan(servers: Mapping[Connection, models.ModelHost], source: Path | list[str]) -> list[str]:
     """Describe each step with its time or size."""
     plan = []
-    for label, host in found.items():
-        if host.needs_compiler:
-            plan.append(f"{label}: install {', '.join(BUILD_PACKAGES)}")
-        if not host.has_runtime:
-            plan.append(f"{label}: compile llama.cpp at a low priority, which takes {COMPILE_TIME}")
+    for platform in sorted({host.survey.platform for host, server in servers.items() if not server.has_runtime}):
+        engine = engine_part(platform)
+        if not is_at_hand(engine):
+            plan.append(f"on this machine: {engine.work}")
 
+    downloader = _smallest(servers)
     if isinstance(source, Path):
         return [*plan, f"copy {source.name} ({format_bytes(source.stat().st_size)}) to each host that lacks it"]
     try:
-        limit = allowed_bytes(None, found[downloader].memory_bytes)
+        limit = allowed_bytes(None, servers[downloader].memory_bytes)
         download = describe_download(named_source(*source) if source else default_source(limit))
     except InvalidRequestError as error:
         # The host decides, because its own settings may allow more memory.
         download = f"a model only if [ai] memory_bytes_max allows one, because {error.message} by default"
-    plan.append(f"{downloader}: download {download}")
-    if len(found) > 1:
+    plan.append(f"{downloader.label}: download {download}")
+    if len(servers) > 1:
         plan.append("copy the model through this machine to each other host that lacks it")
     return plan
 

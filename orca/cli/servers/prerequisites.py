@@ -4,6 +4,7 @@ from typing import Final, NamedTuple
 
 from orca.btrfs_advice import kernel_advice, programs_advice
 from orca.buildx_install import DEBIAN_12_COMMAND
+from orca.bundle.lock import NODE_PLATFORMS
 from orca.errors import InvalidRequestError
 
 _DOCKER_PACKAGES: Final = {
@@ -14,7 +15,7 @@ _DOCKER_PACKAGES: Final = {
 }
 """Its keys are the supported systems."""
 _PACKAGES: Final = {
-    "python": ("python3-venv", "ca-certificates"),
+    "certificates": ("ca-certificates",),
     "btrfs": ("btrfs-progs",),
     "git": ("git",),
     "ip": ("iproute2",),
@@ -25,21 +26,17 @@ _PACKAGES: Final = {
     "wireguard": ("wireguard-go",),
 }
 _DESCRIPTIONS: Final = {
-    "python": "Python 3.11 to 3.15 with venv (3.15 also needs its headers, a C compiler and patch, because lmdb "
-    "has no wheel for it)",
     "docker": "Docker",
     "ip": "iproute2",
     "wg": "wireguard-tools",
     "wireguard": "the WireGuard kernel module or wireguard-go",
 }
-_PYTHON_ADVICE: Final = {
-    "ubuntu 22.04": "Ubuntu 22.04 has only Python 3.10 and a pre-release of 3.11, so upgrade it to 24.04, or add a "
-    "Python from the third-party deadsnakes archive: `sudo add-apt-repository ppa:deadsnakes/ppa && sudo apt-get "
-    "install python3.12-venv`; leave `python3` as it is",
-}
-_OPTIONAL: Final = ("btrfs", "restic")
-"""Only failover and a backup repository need these, so a system on which Orca installs nothing may lack them."""
-_FOR_WITNESS: Final = ("systemd", "python", "restic")
+_OPTIONAL: Final = ("btrfs", "restic", "certificates")
+"""A system on which Orca installs nothing may lack these.
+
+Only failover and a backup repository need the first two. Other systems keep their certificates in other places.
+"""
+_FOR_WITNESS: Final = ("systemd", "certificates", "restic")
 """With restic, a witness can still list the backups when no server is up."""
 
 
@@ -49,6 +46,10 @@ class Survey(NamedTuple):
     `instance` differs between any two running hosts, and `boot` between two boots of one. `missing` lists
     prerequisites, and `unfinished` the packages of an interrupted installation, both separated by spaces. `buildx` is
     empty without that Docker plugin. `kernel_lacks` is `btrfs` or empty.
+
+    `platform` is empty if Orca has no build for the host, and `platform_problem` then says why. `releases` lists the
+    installed ones. `has_node` is not empty if the host has a node's unit or data, nor is `has_model` if it has a
+    language model or its engine.
     """
 
     system: str = ""
@@ -56,7 +57,12 @@ class Survey(NamedTuple):
     machine_id: str = ""
     instance: str = ""
     boot: str = ""
+    platform: str = ""
+    platform_problem: str = ""
     python: str = ""
+    releases: str = ""
+    has_node: str = ""
+    has_model: str = ""
     buildx: str = ""
     missing: str = ""
     unfinished: str = ""
@@ -72,6 +78,15 @@ def parse_survey(text: str) -> Survey:
     """Parse the output of `survey.sh`, ignoring any other lines."""
     pairs = (line.partition("=") for line in text.splitlines())
     return Survey(**{key: value.strip() for key, _, value in pairs if key in Survey._fields})
+
+
+def check_platform(host: str, survey: Survey) -> None:
+    """Raise InvalidRequestError unless a node can run on the host."""
+    if survey.platform not in NODE_PLATFORMS:
+        raise InvalidRequestError(
+            f"{host}: {survey.platform_problem or 'a node runs only on Linux'}",
+            hint="nothing was changed there; use a host with a 64-bit Debian or Ubuntu",
+        )
 
 
 def packages_to_install(host: str, survey: Survey, *, needs_docker: bool, is_witness: bool = False) -> tuple[str, ...]:
@@ -91,8 +106,6 @@ def packages_to_install(host: str, survey: Survey, *, needs_docker: bool, is_wit
             "install these and try again; Orca installs packages only on Debian 12 and 13, and on Ubuntu 24.04 "
             "and 26.04"
         )
-        if "python" in missing and survey.system in _PYTHON_ADVICE:
-            hint += f". {_PYTHON_ADVICE[survey.system]}"
         raise InvalidRequestError(f"{host} runs {survey.system} and lacks: {lacking}", hint=hint)
     packages = survey.unfinished.split()
     for one in missing:

@@ -1,16 +1,18 @@
 """Move every node to the client's release, one at a time."""
 
 from collections.abc import Sequence
+from typing import Final
 
+from orca.bundle.own_code import Release
 from orca.cli.output.console import Console
 from orca.cli.servers.connection import Connection, HostStepError
 from orca.cli.servers.hosts import ask_node, confirm, install_packages, on_each, read_state, take_over, wait_out
-from orca.cli.servers.prerequisites import btrfs_warning, packages_to_install
+from orca.cli.servers.prerequisites import btrfs_warning, check_platform, packages_to_install
 from orca.cli.servers.reboot_plan import second_copy_risk
-from orca.cli.servers.release_archive import Release
-from orca.cli.servers.remote import programs, trial
-from orca.cli.servers.remote.daemon import NodeState
-from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk, service_regression
+from orca.cli.servers.release_delivery import deliver_release
+from orca.cli.servers.remote import programs, releases, trial
+from orca.cli.servers.remote.daemon import UNIT_FILE, NodeState
+from orca.cli.servers.upgrade_plan import check_hosts, check_members, check_revival, quorum_risk, service_regression
 from orca.cli.systemd.needrestart import exemption_path, exemption_text
 from orca.cli.systemd.unit_file import DROP_IN_NAME, SYSTEM_SLICE_DROP_IN, SYSTEM_UNIT_DROP_IN
 from orca.errors import ConflictError, InvalidRequestError, NotAvailableError
@@ -19,11 +21,52 @@ from orca.model.node import NodeAvailability
 from orca.model.quorum_view import QuorumReply
 from orca.version import VERSION
 
+DROP_INS: Final = (DROP_IN_NAME, SYSTEM_UNIT_DROP_IN, SYSTEM_SLICE_DROP_IN)
+
 
 def upgrade_cluster(
     console: Console, hosts: Sequence[Connection], release: Release, timeout_s: float, *, is_confirmed: bool
 ) -> list[str]:
     """Upgrade the nodes that do not run `release` yet, and return their names. Raises OrcaError."""
+    for host in hosts:
+        check_platform(host.label, host.survey)
+    revived = _revive_stranded(console, hosts, release, timeout_s, is_confirmed=is_confirmed)
+    upgraded = _upgrade_running(console, hosts, release, timeout_s, is_confirmed=is_confirmed)
+    # An old gate may have ended since the last upgrade, so this also runs when there was nothing to do.
+    on_each(hosts, lambda host: host.call(releases.remove_unused, release.name))
+    return [*revived, *upgraded]
+
+
+def _revive_stranded(
+    console: Console, hosts: Sequence[Connection], release: Release, timeout_s: float, *, is_confirmed: bool
+) -> list[str]:
+    """Start the nodes that are down because their release no longer loads, and return their names."""
+    states = on_each(hosts, read_state)
+    stranded = [host for host in hosts if states[host.label].is_stranded]
+    if not stranded:
+        return []
+    check_revival(states, VERSION)
+    plan = [f"The node on {host.label} is down, because its release no longer loads." for host in stranded]
+    confirm(console, [*plan, f"Start Orca {release.name} there, with the same data."], is_confirmed=is_confirmed)
+
+    deliver_release(console, stranded, release)
+    take_over(hosts, states)
+    # They start together, because a node may need the others for its quorum.
+    on_each(stranded, lambda host: host.call(trial.restart_into, release.name, UNIT_FILE.name, *DROP_INS))
+
+    def problem() -> str:
+        try:
+            return quorum_risk(ask_node(stranded[0], "/v1/quorum?from_leader=true", QuorumReply))
+        except HostStepError as error:
+            return error.message
+
+    wait_out(console, problem, timeout_s)  # if it lasts, the next steps report it
+    return [read_state(host).name for host in stranded]
+
+
+def _upgrade_running(
+    console: Console, hosts: Sequence[Connection], release: Release, timeout_s: float, *, is_confirmed: bool
+) -> list[str]:
     states = on_each(hosts, read_state)
     check_hosts(states, VERSION)
     quorum = ask_node(hosts[0], "/v1/quorum", QuorumReply)
@@ -45,13 +88,13 @@ def upgrade_cluster(
     on_each(list(packages), lambda host: install_packages(console, host, packages[host]))
     if not outdated:
         return []
+    deliver_release(console, outdated, release)
     take_over(hosts, states)
 
     def stage(host: Connection) -> int:
-        console.note(f"{host.label}: installing Orca {release.name}")
         unit = states[host.label].unit
         host.call(programs.write_setting, str(exemption_path(unit)), exemption_text(unit))
-        return host.call(trial.stage, *release)
+        return host.call(trial.stage, release.name)
 
     oldest_schema = min(on_each(outdated, stage).values())
     before = ask_node(hosts[0], "/v1/status", StatusReply)
@@ -63,7 +106,7 @@ def upgrade_cluster(
     _wait_until_healthy(console, hosts, before, timeout_s)
     for host in outdated:
         console.note(f"{host.label}: restarting the node")
-        host.call(trial.switch, release.name, timeout_s, DROP_IN_NAME, SYSTEM_UNIT_DROP_IN, SYSTEM_SLICE_DROP_IN)
+        host.call(trial.switch, release.name, timeout_s, *DROP_INS)
         _wait_until_healthy(console, hosts, before, timeout_s)
         console.note(f"{host.label}: upgraded")
     return [states[host.label].name for host in outdated]

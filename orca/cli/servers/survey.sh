@@ -1,4 +1,4 @@
-# Describe this host as KEY=VALUE lines, and change nothing. It may not have Python yet.
+# Describe this host as KEY=VALUE lines, and change nothing. It follows the functions of orca/bundle/unpack.sh.
 has() { command -v "$1" >/dev/null 2>&1; }
 
 [ -r /etc/os-release ] && . /etc/os-release
@@ -11,31 +11,33 @@ echo "instance=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/n
 echo "boot=$(cat /proc/sys/kernel/random/boot_id) $(sed 's/.*) //' /proc/1/stat | cut -d ' ' -f 20)"
 echo "buildx=$(docker buildx version 2>/dev/null | grep buildx)"
 
-# Prints "ready" if this Python can install Orca, and exits with 0 if it can at least run the steps of the setup.
-python_check='
-import importlib.util, os, shutil, sys, sysconfig
-if sys.version_info < (3, 11):
-    sys.exit(1)
-is_released = sys.version_info.releaselevel == "final"  # the 3.11 of Ubuntu 22.04 is not
-has_venv = importlib.util.find_spec("ensurepip") and importlib.util.find_spec("venv")
-has_wheels = sys.version_info < (3, 15)
-has_headers = os.path.exists(sysconfig.get_path("include") + "/Python.h")
-can_compile = sys.version_info < (3, 16) and has_headers and shutil.which("cc") and shutil.which("patch")
-if is_released and has_venv and (has_wheels or can_compile):
-    print("ready")
-'
-python=''
-verdict=''
-for candidate in python3 python3.14 python3.13 python3.12 python3.11 python3.15 /opt/orca/.venv/bin/python; do
-  verdict=$("$candidate" -I -c "$python_check" 2>/dev/null) || continue
-  python=$(command -v "$candidate")
-  [ "$verdict" = ready ] && break
+if platform=$(find_platform); then echo "platform=$platform"; else echo "platform_problem=$platform"; fi
+
+# Until the client's release is on this host, any recent Python can examine it. The newest release comes first,
+# because one that is in use is never deleted.
+for python in $(ls -dt /opt/orca-releases/*/complete 2>/dev/null | sed 's|complete$|bin/python|') \
+  /opt/orca/.venv/bin/python python3 python3.14 python3.13 python3.12 python3.11; do
+  if "$python" -I -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+    echo "python=$(command -v "$python")"
+    break
+  fi
 done
-echo "python=$python"
+
+releases=''
+for marker in /opt/orca-releases/*/complete; do
+  [ -e "$marker" ] && releases="$releases $(basename "${marker%/*}")"
+done
+echo "releases=$releases"
+for path in /var/lib/orca/* /etc/systemd/system/orca.service; do
+  [ -e "$path" ] && echo "has_node=yes"
+done
+for path in /var/cache/orca/models/*.gguf /opt/orca-releases/*/lib/*/site-packages/llama_cpp /opt/orca/.venv/lib/*/*/llama_cpp; do
+  [ -e "$path" ] && echo "has_model=yes"
+done
 
 missing=''
 [ -d /run/systemd/system ] || missing="$missing systemd"
-[ "$verdict" = ready ] || missing="$missing python"
+[ -s /etc/ssl/certs/ca-certificates.crt ] || missing="$missing certificates"
 has dockerd || [ -S /var/run/docker.sock ] || [ -e /snap/bin/docker ] || missing="$missing docker"
 for one in btrfs git ip iptables restic rsync wg; do
   has "$one" || missing="$missing $one"

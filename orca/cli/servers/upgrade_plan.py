@@ -36,6 +36,15 @@ def check_hosts(states: Mapping[str, NodeState], version: str) -> None:
             )
 
 
+def check_revival(states: Mapping[str, NodeState], version: str) -> None:
+    """Raise OrcaError unless the stranded nodes may start with `version`, as far as the running ones show."""
+    running = {host: state for host, state in states.items() if state.is_running}
+    if running:
+        check_hosts(running, version)
+    if len({state.cluster for state in states.values() if state.cluster}) > 1:
+        raise ConflictError(f"{', '.join(states)} belong to different clusters", hint="upgrade one at a time")
+
+
 def check_members(states: Mapping[str, NodeState], quorum: QuorumReply, command: str = "orca upgrade") -> None:
     """Raise OrcaError unless every member is on one of the hosts that `command` has reached."""
     reached = {state.node for state in states.values()}

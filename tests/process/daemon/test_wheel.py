@@ -7,20 +7,24 @@ import subprocess
 import sys
 import sysconfig
 import venv
-import zipfile
 from functools import partial
 from importlib.metadata import distribution
 from pathlib import Path
 
 import pytest
 
+from orca.bundle.own_code import pack_release
+from orca.weights.download import import_folder
+from tests.support.bundles import engine_archive
 from tests.support.constraints import NODE, parse_pins
+from tests.support.llama_model import TinyModel
 from tests.support.paths import ROOT
 from tests.unit.project.tidy import TOP_LEVEL
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.docker,
+    pytest.mark.model,
     pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze"),
 ]
 COMMIT = "0123456789" * 4
@@ -62,23 +66,15 @@ def install_wheel(directory, environment):
 
 
 def check_model_runtime(orca, directory):
-    """The environment has no pip, and the index has only an empty stand-in for llama.cpp, which is slow to build."""
-    index, model = directory / "index", directory / "tiny.gguf"
-    index.mkdir()
-    model.write_bytes(b"GGUF")
-    with zipfile.ZipFile(index / "llama_cpp_python-9-py3-none-any.whl", "w") as wheel:
-        wheel.writestr("llama_cpp.py", "")
-        wheel.writestr(
-            "llama_cpp_python-9.dist-info/METADATA", "Metadata-Version: 2.1\nName: llama-cpp-python\nVersion: 9"
-        )
-        wheel.writestr("llama_cpp_python-9.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
-        wheel.writestr("llama_cpp_python-9.dist-info/RECORD", "")
-    settings = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index), "CXX": "true"}
-    get = partial(run, orca, "model", "get", "--local", cwd="/", ORCA_MODELS_DIR=str(directory / "models"), **settings)
+    """The environment has neither llama.cpp nor a package index. The engine is the one that this user has built."""
+    engine_archive()
+    model = import_folder(TinyModel().write(directory / "tiny"), directory / "converted")
+    settings = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(directory), "ORCA_MODELS_DIR": str(directory / "models")}
+    get = partial(run, orca, "model", "get", "--local", cwd="/", **settings)
     assert "--yes" in get(code=5).stderr
     assert "pip failed" in get("--yes", code=5).stderr
     assert json.loads(get(model, "--yes", "--json").stdout) == {
-        "models": [{"file": str(directory / "models/tiny.gguf"), "bytes": 4}],
+        "models": [{"file": str(directory / "models" / model.name), "bytes": model.stat().st_size}],
         "llama_cpp": True,
     }
 
@@ -97,7 +93,8 @@ def test_installed_wheel_produces_a_valid_unit_and_runs_the_demo(tmp_path):
     assert module.stdout.startswith(str(environment))
 
     assert f"({COMMIT[:12]})" in run(orca, "--version", cwd="/").stdout
-    run(environment / "bin/python", "-c", "import orca.cli.servers.release_archive as m; m.pack_release()", cwd="/")
+    list_files = "from orca.bundle.own_code import pack_release; print(*pack_release().files)"
+    assert set(run(environment / "bin/python", "-c", list_files, cwd="/").stdout.split()) == set(pack_release().files)
     read_page = "from node.api.dashboard.manual import read_manual_file; print(read_manual_file('index.html'))"
     assert "Orca manual" in run(environment / "bin/python", "-c", read_page, cwd="/").stdout
     check_model_runtime(orca, tmp_path)

@@ -12,6 +12,7 @@ from pathlib import Path
 import psutil
 from uv import find_uv_bin
 
+from tests.support.bundles import input_mirror
 from tests.support.constraints import BUILD, NODE
 from tests.support.hosts.cluster import Cluster, powered_off_cluster, wait_for
 from tests.support.hosts.engines import current_docker
@@ -51,6 +52,7 @@ FILES = {
     "/etc/ssh/sshd_config": "HostKey /etc/ssh/key\nAuthorizedKeysFile /etc/ssh/key.pub\nPasswordAuthentication no\n",
     "/etc/systemd/system/ssh.service": "[Service]\nType=notify\nRuntimeDirectory=sshd\nExecStart=/usr/sbin/sshd -D\n",
 }
+COMPILERS = ("gcc", "g++", "cmake", "make")
 APT_GET = '#!/bin/sh\ncase "$* " in install*" {package} "*) umount /usr/bin/{package} /bin/{package} ;; esac\n'
 DOCKER_UNIT = "[Service]\nType=notify\nTimeoutStartSec=0\nDelegate=yes\nKillMode=process\nExecStart={}\n"
 
@@ -62,7 +64,9 @@ def server_wheels(lock=NODE):
 
 
 class Server(Host):
-    """Its systemd is confined like that of a `SystemdHost`. It sees neither the checkout nor its Python environment."""
+    """Its systemd is confined like that of a `SystemdHost`. It has no Python, no compiler and no package index."""
+
+    _has_python = False
 
     @property
     def hostname(self):
@@ -104,7 +108,6 @@ class Server(Host):
         own = {
             "/etc/hostname": self.name,
             "/etc/machine-id": f"{uuid.uuid4().hex}\n",
-            "/etc/pip.conf": pip_conf("/srv/wheels"),
             "/etc/systemd/system/docker.service": DOCKER_UNIT.format(
                 shlex.join((*self.engine.command(self), *options))
             ),
@@ -118,6 +121,19 @@ class Server(Host):
         shutil.copytree(self.engine.directory / "bin", self.path("/var/local/bin"), symlinks=True)
         self.path("/root/.docker/cli-plugins").mkdir(parents=True)
         self.path("/root/.docker/cli-plugins/docker-buildx").symlink_to("/usr/local/bin/docker-buildx")
+
+    def _hidden_programs(self):
+        names = COMPILERS if self._has_python else (*COMPILERS, "python3")
+        found = {Path("/usr/bin", name).resolve() for name in names if Path("/usr/bin", name).exists()}
+        return [f"{directory}/{path.name}" for path in found for directory in ("/usr/bin", "/bin")]  # separate mounts
+
+    def set_python(self, *, is_installed):
+        """Add or remove the system's Python. Processes that run it go on, as after apt has deleted it."""
+        name = Path("/usr/bin/python3").resolve().name
+        for program in (f"/usr/bin/{name}", f"/bin/{name}"):
+            command = ("umount", program) if is_installed else ("mount", "--bind", "/dev/null", program)
+            self.run(*command).good()
+        self._has_python = is_installed
 
     def use_sudo_rs(self):
         """Put sudo-rs before the original on the PATH, as Ubuntu 26.04 does."""
@@ -155,7 +171,7 @@ class Server(Host):
             ),
             bind("bind", self.path("/var/local"), "/usr/local"),
             ("mount", "-o", "remount,bind,suid", root / "usr/local"),
-            bind("bind,ro", server_wheels(), "/srv/wheels"),
+            *(("mount", "--bind", "/dev/null", self.path(program)) for program in self._hidden_programs()),
             bind("bind", self.directory),
             *(("mknod", "-m", "666", root / "dev" / name, "c", *numbers) for name, numbers in DEVICES.items()),
             *(("mknod", root / f"dev/loop{number}", "b", 7, number) for number in range(LOOP_DEVICES)),
@@ -218,12 +234,24 @@ class Server(Host):
                 Path(directory).rmdir()
 
 
+def running_python(host):
+    """Return the interpreter of the host's daemon, which must be the one that the unit would start."""
+    script = "cat /proc/$(systemctl show -P MainPID orca)/cmdline"
+    python = host.run("sh", "-c", script).good().out.partition("\0")[0]
+    assert python in host.run("systemctl", "show", "-P", "ExecStart", "orca").out
+    return python
+
+
 class Laptop(Host):
-    """Has an SSH key, uv and a clone of Orca. Its `orca` is the one that uv installs, and takes the host for a Mac."""
+    """Has an SSH key, uv and a clone of Orca. Its `orca` is the one that uv installs, and takes the host for a Mac.
+
+    Local mirrors stand in for PyPI and conda-forge.
+    """
 
     def environ(self):
         inherited = {name: value for name, value in super().environ().items() if name != "ORCA_NODE"}
         own = {"PATH": f"{HOME}/.local/bin:/usr/sbin:/usr/bin", "PYTHONPATH": "/opt/macos"}
+        own["CONDA_CHANNEL_ALIAS"] = "file:///srv/mirror"
         return inherited | own
 
     def orca(self, *words, stdin=""):
@@ -238,6 +266,8 @@ class Laptop(Host):
 
         for lock in (NODE, BUILD):
             shutil.copytree(server_wheels(lock), self.path("/srv/wheels"), dirs_exist_ok=True)
+        shutil.copytree(input_mirror(), self.path("/srv/mirror"))
+        self.path("/etc/pip.conf").write_text(pip_conf("/srv/mirror"))
         self.path("/etc/uv").mkdir()
         self.path("/etc/uv/uv.toml").write_text('no-index = true\nfind-links = ["/srv/wheels"]\n')
         self.path(f"{HOME}/.local/bin").mkdir(parents=True)

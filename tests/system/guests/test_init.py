@@ -1,4 +1,4 @@
-"""`orca init` on fresh Debian servers, where it has to install Docker, Python and WireGuard."""
+"""`orca init` on fresh Debian servers, where it has to install Docker and WireGuard, and which have no Python."""
 
 import pytest
 

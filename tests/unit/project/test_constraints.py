@@ -13,10 +13,11 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from node.api.dashboard.assets import LIBRARIES
+from orca.bundle.lock import read_lock
 from orca.weights.runtime_packages import REQUIREMENTS
 from tests.lowest_versions import lowest
 from tests.support.constraints import AI as AI_PINS
-from tests.support.constraints import AI_BUILD, ALL, NODE, WITH_WHEELS, parse_pins, without
+from tests.support.constraints import ALL, NODE, WITH_WHEELS, parse_pins, without
 from tests.support.constraints import BUILD as BUILD_PINS
 from tests.support.paths import ROOT
 from tests.unit.project import tidy
@@ -29,7 +30,7 @@ AI: list[str] = PROJECT["project"]["optional-dependencies"]["ai"]
 EXTRAS: list[str] = [
     one for name in ("ai", "dns", "gpu", "otlp") for one in PROJECT["project"]["optional-dependencies"][name]
 ]
-NOT_EVERYWHERE = {"llama_cpp": "llama-cpp-python"}
+NOT_EVERYWHERE = {"llama_cpp": "llama-cpp-python", "compression": "backports.zstd", "backports": "backports.zstd"}
 """Who owns a module of an extra, where that is not installed."""
 
 
@@ -60,16 +61,24 @@ def test_model_get_installs_the_ai_extra():
     assert list(REQUIREMENTS.values()) == AI
 
 
+def test_executable_has_every_dependency_and_extra():
+    lock = read_lock()
+    for platform, extensions in lock.extensions.items():
+        bundled = {pin.partition("==")[0] for pin in lock.libraries | extensions | lock.engine}
+        wanted = {canonicalize_name(Requirement(text).name) for text in [*RUN, *EXTRAS]}
+        assert wanted - bundled == {"backports-zstd"}, f"{platform}: run python -m tests --constraints"
+
+
 def test_model_pins_cover_only_packages_that_a_node_lacks() -> None:
     pins = pins_of(AI_PINS)
-    assert {canonicalize_name(Requirement(text).name) for text in AI} <= set(pins)
+    assert {canonicalize_name(Requirement(text).name) for text in AI} - set(pins) == {"llama-cpp-python"}
     assert not set(pins) & set(pins_of(NODE))
     everything = pins_of(ALL)
     assert {name: pin for name, pin in pins.items() if everything.get(name, pin) != pin} == {}
     assert without("a==1 \\\n    --hash=0\n# x\nb==2 \\\n    --hash=1\n", ["a"]) == "b==2 \\\n    --hash=1\n"
 
 
-@pytest.mark.parametrize("path", [ALL, NODE, BUILD_PINS, AI_PINS, AI_BUILD], ids=str)
+@pytest.mark.parametrize("path", [ALL, NODE, BUILD_PINS, AI_PINS], ids=str)
 def test_every_pin_has_a_hash(path: Path) -> None:
     pins = pins_of(path)
     assert pins
@@ -133,6 +142,7 @@ def test_every_dependency_of_a_node_is_imported(all_modules) -> None:
     used = {canonicalize_name(owner) for name in names for owner in owners.get(name, [name])}
     declared = {canonicalize_name(Requirement(text).name) for text in RUN}
     by_others = {"tzdata"}  # zoneinfo looks for it by itself
+    by_others.add("pip")  # run as a program
     by_others |= {library.distribution for library in LIBRARIES.values()}  # served to browsers
     assert sorted(declared - used - by_others) == [], "declared in pyproject.toml and imported by nobody"
 

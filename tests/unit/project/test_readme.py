@@ -25,7 +25,7 @@ def test_ci_runs_each_command_in_an_empty_environment_and_ends_with_the_tests():
     ]
 
 
-@pytest.mark.parametrize("name", [".ci/run", ".ci/install", ".ci/install-model", DEMO, TEST])
+@pytest.mark.parametrize("name", [".ci/run", ".ci/install", ".ci/install-model", ".ci/build", DEMO, TEST])
 def test_script_is_executable_and_valid_bash(name):
     script = ROOT / name
     assert os.access(script, os.X_OK)

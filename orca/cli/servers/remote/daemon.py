@@ -3,6 +3,8 @@
 import http.client
 import json
 import os
+import re
+import shlex
 import socket
 import time
 from collections.abc import Iterator
@@ -11,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from orca.cli.servers.remote.programs import RUN_DIR, StepError, unit_property
+from orca.cli.servers.remote.programs import RUN_DIR, StepError, run, unit_property
 
 RELEASES: Final = Path("/opt/orca-releases")
 DATA_DIR: Final = Path("/var/lib/orca")
@@ -21,6 +23,7 @@ SETUP_FILE: Final = DATA_DIR / "setup.json"
 """Says what the data directory is for. It is written before any other file there."""
 TRIAL_FILE: Final = RUN_DIR / "trial"
 """Exists while the node runs a release that its unit may not name yet."""
+_UNIT_PROGRAM: Final = re.compile(r"argv\[\]=(/\S*python[\d.]*(?: -\w)* -m orca|/\S*/orca) (?:up|join)\b")
 _RESPONSE_S: Final = 15.0
 _START_S: Final = 60.0
 
@@ -31,6 +34,8 @@ class NodeState:
 
     `founded_for` identifies the hosts of the `orca init` that created the cluster here. `unit` is the system unit of a
     running node, and `release` its directory in `RELEASES`; each is empty if there is none.
+
+    A stopped node `is_stranded` if the program in its unit no longer loads, as after an upgrade of the system's Python.
     """
 
     has_data: bool = False
@@ -49,6 +54,7 @@ class NodeState:
     config_file: str = ""
     config: str = ""
     is_witness: bool = False
+    is_stranded: bool = False
 
 
 class Daemon(NamedTuple):
@@ -147,21 +153,39 @@ def node_state() -> NodeState:
     return _stopped_state() if daemon is None else _running_state(daemon)
 
 
+def can_start(unit: str) -> bool:
+    """Return whether the program that a unit names can still load Orca. One that is not recognized counts as able."""
+    program = _UNIT_PROGRAM.search(unit_property(unit, "ExecStart"))
+    if program is None:
+        return True
+
+    # The help needs Orca's dependencies, and starts no node.
+    variables = shlex.split(unit_property(unit, "Environment"))
+    directory = unit_property(unit, "WorkingDirectory").lstrip("!") or "/"
+    try:
+        run("load the node's release", "env", f"--chdir={directory}", *variables, *program[1].split(), "up", "--help")
+    except StepError:
+        return False
+    return True
+
+
 def _stopped_state() -> NodeState:
     setup, has_config = read_setup(), CONFIG_FILE.exists()
-    if UNIT_FILE.exists() and not setup:
+    is_stranded = UNIT_FILE.exists() and not can_start(UNIT_FILE.name)
+    if UNIT_FILE.exists() and not setup and not is_stranded:
         raise StepError(
             f"{UNIT_FILE.name} is installed, but its node is not running",
             "start it with `systemctl start orca`, or remove it with `orca system uninstall`",
         )
     return NodeState(
-        has_data=bool(setup) or (DATA_DIR / "store").exists(),
+        has_data=bool(setup) or is_stranded or (DATA_DIR / "store").exists(),
         has_unit=UNIT_FILE.exists(),
         cluster=setup.get("cluster", ""),
         founded_for=tuple(setup.get("founded_for", ())),
         name=setup.get("name", ""),
         config_file=str(CONFIG_FILE) if has_config else "",
         config=CONFIG_FILE.read_text("utf-8") if has_config else "",
+        is_stranded=is_stranded,
     )
 
 

@@ -4,7 +4,6 @@ import base64
 import hashlib
 import json
 import os
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -14,16 +13,6 @@ from orca.cli.servers.remote.programs import StepError, run, run_with_progress
 
 CHUNK_BYTES: Final = 4 * 2**20
 _INCOMING: Final = ".incoming"
-_INSTALL_RUNTIME: Final = """
-import sys
-from orca.errors import OrcaError
-from orca.weights.runtime_packages import REQUIREMENTS, install_requirements
-try:
-    install_requirements([REQUIREMENTS["llama_cpp"]])
-except OrcaError as error:
-    sys.exit(f"error: {error.message}\\nhint: {error.hint}")
-"""
-"""Every release that can receive a model exports these names."""
 
 
 @dataclass(frozen=True)
@@ -31,7 +20,6 @@ class ModelHost:
     """What decides how a host gets the model."""
 
     memory_bytes: int
-    needs_compiler: bool
     has_runtime: bool = False
 
 
@@ -40,15 +28,8 @@ def describe() -> ModelHost:
     if "--local" not in _orca_model("--help"):
         raise StepError("the node's release cannot receive a model", "run `orca upgrade` first")
     has_runtime = json.loads(_orca_model("--json"))["llama_cpp"]
-    has_compiler = all(map(shutil.which, ("c++", "cmake", "make")))
     memory_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    return ModelHost(memory_bytes, needs_compiler=not (has_runtime or has_compiler), has_runtime=has_runtime)
-
-
-def install_runtime() -> None:
-    """Compile llama.cpp into the node's environment. Raises StepError."""
-    command = (running_daemon().python, "-c", _INSTALL_RUNTIME)
-    run_with_progress("install llama.cpp", *command, env=os.environ | _node_environment())
+    return ModelHost(memory_bytes, has_runtime=has_runtime)
 
 
 def get(names: list[str]) -> str:
@@ -100,7 +81,7 @@ def keep_incoming(name: str, expected: str) -> None:
 
 
 def activate(name: str) -> None:
-    """Install the runtime, and make the node use a model that the host has. Raises StepError."""
+    """Unpack the engine if it is missing, and make the node use a model that the host has. Raises StepError."""
     get([str(_directory() / name)])
 
 

@@ -17,9 +17,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from orca.cli.servers.remote.daemon import TRIAL_FILE, UNIT_FILE, Daemon, call_api, running_daemon
+from orca.cli.servers.remote.daemon import TRIAL_FILE, UNIT_FILE, Daemon, call_api, can_start, running_daemon
 from orca.cli.servers.remote.programs import RUN_DIR, StepError, last_lines, run, systemctl, unit_property, write_file
-from orca.cli.servers.remote.releases import install, link_programs, python_of, remove_unused, site_packages
+from orca.cli.servers.remote.releases import link_programs, load, python_of, site_packages
 
 _POLL_S: Final = 0.25
 _HEALTHY_S: Final = 3.0
@@ -52,14 +52,17 @@ TimeoutStopSec=20
 """
 
 
-def stage(release: str, archive: str) -> int:
-    """Install a release beside the running one, and return the latter's state schema. Raises StepError."""
+def stage(release: str) -> int:
+    """Check that the running node can move to an installed release, and return its state schema. Raises StepError."""
     daemon = running_daemon()
-    install(release, archive, str(daemon.python))
-    variables = os.fsdecode(Path(f"/proc/{daemon.pid}/environ").read_bytes()).split("\0")
-    search_path = dict(one.split("=", 1) for one in variables if one.startswith("PYTHONPATH="))
-    present = int(run("load the running release", daemon.python, "-c", _PRINT_SCHEMA, env=search_path))
+    load(release)
     offered = int(run("load the new release", python_of(release), "-Ic", _PRINT_SCHEMA))
+    if can_start(daemon.unit()):
+        variables = os.fsdecode(Path(f"/proc/{daemon.pid}/environ").read_bytes()).split("\0")
+        search_path = dict(one.split("=", 1) for one in variables if one.startswith("PYTHONPATH="))
+        present = int(run("load the running release", daemon.python, "-c", _PRINT_SCHEMA, env=search_path))
+    else:
+        present = offered  # it cannot be asked, and the client has already compared the versions
     if offered < present:
         raise StepError(
             f"cannot downgrade from state schema {present} to {offered}", "install a later Orca on this machine"
@@ -75,21 +78,20 @@ def switch(release: str, timeout_s: float, drop_in_name: str, unit_drop_in: str,
     """
     daemon, before = running_daemon(), call_api("/v1/node")
     unit, since = daemon.unit(), f"--since=@{time.time():.6f}"
-    files, units = _unit_files(unit, release), UNIT_FILE.parent
-    drop_ins = {units / "system.slice.d" / drop_in_name: slice_drop_in}
-    if not any(_MARKER in text for text in files.values()):
-        drop_ins[units / f"{unit}.d" / drop_in_name] = without_settings_of(files.values(), unit_drop_in)
+    if not can_start(unit):
+        restart_into(release, unit, drop_in_name, unit_drop_in, slice_drop_in)
+        _wait_until_healthy(before, timeout_s)
+        return
+
+    files = _unit_files(unit, release)
+    drop_ins = _drop_ins(unit, files, drop_in_name, unit_drop_in, slice_drop_in)
     with _trial(daemon, unit, release):
         os.kill(daemon.pid, signal.SIGUSR2)
         try:
             _wait_until_healthy(before, timeout_s, daemon.pid)
             if running_daemon().python != python_of(release):
                 raise StepError("the node reloaded its previous release")
-            link_programs(release)
-            for path, text in drop_ins.items():
-                write_file(path, text)
-            for path, text in files.items():
-                write_file(path, text, path.stat().st_mode & 0o777)
+            _point_unit_at(release, files, drop_ins)
         except (StepError, OSError) as error:
             outcome = _put_back(daemon, unit, before)
             log = ""
@@ -99,7 +101,42 @@ def switch(release: str, timeout_s: float, drop_in_name: str, unit_drop_in: str,
                 f"Orca {release} failed to start: {error}; {outcome}",
                 f"see `journalctl -u {unit}` on that host" + (log and f", which has: {log}"),
             ) from error
-    remove_unused({release, daemon.python.parent.parent.name})
+
+
+def restart_into(release: str, unit: str, drop_in_name: str, unit_drop_in: str, slice_drop_in: str) -> None:
+    """Start `release` in place of one that no longer loads. Raises StepError.
+
+    There is no trial, because the previous release could neither hand over nor be put back.
+    """
+    load(release)
+    replace_release(release, unit, drop_in_name, unit_drop_in, slice_drop_in)
+    systemctl("restart", unit)
+
+
+def replace_release(release: str, unit: str, drop_in_name: str, unit_drop_in: str, slice_drop_in: str) -> None:
+    """Make a unit name `release` from its next start on. Raises StepError."""
+    files = _unit_files(unit, release)
+    _point_unit_at(release, files, _drop_ins(unit, files, drop_in_name, unit_drop_in, slice_drop_in))
+    systemctl("daemon-reload")
+    with suppress(StepError):  # only a unit that has failed too often needs this
+        systemctl("reset-failed", unit)
+
+
+def _drop_ins(unit: str, files: dict[Path, str], name: str, unit_drop_in: str, slice_drop_in: str) -> dict[Path, str]:
+    """Return the text of the drop-ins for a unit that has `files`."""
+    units = UNIT_FILE.parent
+    drop_ins = {units / "system.slice.d" / name: slice_drop_in}
+    if not any(_MARKER in text for text in files.values()):
+        drop_ins[units / f"{unit}.d" / name] = without_settings_of(files.values(), unit_drop_in)
+    return drop_ins
+
+
+def _point_unit_at(release: str, files: dict[Path, str], drop_ins: dict[Path, str]) -> None:
+    link_programs(release)
+    for path, text in drop_ins.items():
+        write_file(path, text)
+    for path, text in files.items():
+        write_file(path, text, path.stat().st_mode & 0o777)
 
 
 def _unit_files(unit: str, release: str) -> dict[Path, str]:

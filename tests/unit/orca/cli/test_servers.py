@@ -1,12 +1,8 @@
 """The decisions of `orca init`, `orca nodes add` and `orca upgrade`, and the files that they send."""
 
 import ast
-import base64
-import io
-import re
 import sys
 import tomllib
-import zipfile
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,17 +20,14 @@ from orca.cli.servers.addresses import (
 from orca.cli.servers.commands import read_settings
 from orca.cli.servers.join_plan import choose_first_host, node_names
 from orca.cli.servers.node_settings import inherited, render_settings
-from orca.cli.servers.prerequisites import Survey, btrfs_warning, buildkit_hint, packages_to_install
-from orca.cli.servers.release_archive import pack_release
+from orca.cli.servers.prerequisites import Survey, btrfs_warning, buildkit_hint, check_platform, packages_to_install
 from orca.cli.servers.remote.daemon import NodeState
-from orca.cli.servers.remote.releases import EXTRAS, REQUIREMENTS, copy_extras
 from orca.cli.servers.remote.trial import without_settings_of
-from orca.cli.servers.upgrade_plan import check_hosts, check_members, quorum_risk
+from orca.cli.servers.upgrade_plan import check_hosts, check_members, check_revival, quorum_risk
 from orca.cli.systemd.unit_file import SYSTEM_UNIT_DROP_IN
 from orca.client.ssh import parse_destination
 from orca.errors import ConflictError, InvalidConfigError, InvalidRequestError, NotAvailableError
 from orca.model.quorum_view import QuorumReply
-from tests.support.paths import ROOT
 
 SURVEYS = {name: Survey(hostname=name) for name in "abc"}
 FRESH = NodeState()
@@ -92,8 +85,8 @@ def test_only_missing_and_unfinished_packages_are_installed():
 
 
 def test_ubuntu_26_04_gets_docker_with_buildx():
-    survey = Survey(system="ubuntu 26.04", missing="python docker restic")
-    assert {"python3-venv", "docker.io", "docker-buildx", "restic"} <= {
+    survey = Survey(system="ubuntu 26.04", missing="certificates docker restic")
+    assert {"ca-certificates", "docker.io", "docker-buildx", "restic"} <= {
         *packages_to_install("a", survey, needs_docker=True)
     }
 
@@ -226,44 +219,24 @@ def test_upgrade_orders_a_hand_written_unit_after_docker_and_keeps_its_settings(
     assert {"docker.service", "network.target"} <= set(settings["After"].split())
 
 
-def test_release_is_named_by_its_content_and_has_no_private_files(tmp_path):
-    write(tmp_path, {REQUIREMENTS: "", "node/a.py": "1"})
-    first = pack_release(tmp_path)
-    write(tmp_path, {"orca/examples/.env": "secret", "orca/key.txt": "secret", "node/__pycache__/a.pyc": ""})
-    assert pack_release(tmp_path).name == first.name
-    write(tmp_path, {"node/a.py": "2"})
-    assert pack_release(tmp_path).name != first.name
+def test_stranded_node_is_not_started_with_a_release_that_its_cluster_cannot_move_to():
+    stranded = replace(JOINING, has_unit=True, is_stranded=True)
+    check_revival({"a": stranded, "b": stranded}, "0.6.0")
+    check_revival({"a": stranded, "b": MEMBER}, "0.6.0")
+    with pytest.raises(ConflictError, match="cannot downgrade"):
+        check_revival({"a": stranded, "b": replace(MEMBER, version="0.7.0")}, "0.6.0")
+    with pytest.raises(ConflictError, match="different clusters"):
+        check_revival({"a": replace(stranded, cluster="c-2"), "b": MEMBER}, "0.6.0")
 
 
-def test_release_has_the_dashboard_and_pinned_dependencies():
-    archive = zipfile.ZipFile(io.BytesIO(base64.b64decode(pack_release().archive)))
-    static = {str(one.relative_to(ROOT)) for one in (ROOT / "node/api/dashboard/static").rglob("*.*")}
-    assert static | {"node/api/dashboard/manual.zip"} <= set(archive.namelist())
-    assert archive.read(REQUIREMENTS) == (ROOT / ".ci/constraints-node.txt").read_bytes()
-
-
-def test_extras_are_copied_with_their_dependencies(tmp_path):
-    def install(site, name, *requires):
-        metadata = f"{name}-1.dist-info/METADATA"
-        requirements = "".join(f"Requires-Dist: {one}\n" for one in requires)
-        files = {f"{name}.py": site, metadata: f"Name: {name}\n{requirements}"}
-        write(tmp_path / site, {**files, f"{name}-1.dist-info/RECORD": "".join(f"{one},,\n" for one in files)})
-
-    install("old", "llama_cpp_python", "Jinja2>=2", "numpy", 'pytest; extra == "test"')
-    for site, name in (("old", "jinja2"), ("old", "pytest"), ("old", "numpy"), ("new", "numpy")):
-        install(site, name)
-
-    copy_extras(tmp_path / "old", tmp_path / "new")
-
-    found = {one.stem: one.read_text() for one in (tmp_path / "new").glob("*.py")}
-    assert found == {"llama_cpp_python": "old", "jinja2": "old", "numpy": "new"}
-
-
-def test_every_extra_of_a_node_is_known():
-    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    assert {re.match(r"[\w-]+", one)[0] for name in extras.keys() - {"dev", "bench"} for one in extras[name]} == {
-        *EXTRAS
-    }
+@pytest.mark.parametrize(
+    ("survey", "reason"),
+    [(Survey(platform_problem="it has musl"), "it has musl"), (Survey(platform="osx-arm64"), "Linux")],
+)
+def test_host_without_a_build_is_rejected(survey, reason):
+    check_platform("a", Survey(platform="linux-aarch64"))
+    with pytest.raises(InvalidRequestError, match=reason):
+        check_platform("a", survey)
 
 
 def test_remote_modules_need_only_the_standard_library():
@@ -277,8 +250,8 @@ def test_remote_modules_need_only_the_standard_library():
 
 
 def test_witness_gets_no_engine_or_storage_packages():
-    survey = Survey(system="debian 12", missing="python docker btrfs rsync wg wireguard")
-    assert packages_to_install("a", survey, needs_docker=True, is_witness=True) == ("python3-venv", "ca-certificates")
+    survey = Survey(system="debian 12", missing="certificates docker btrfs rsync wg wireguard")
+    assert packages_to_install("a", survey, needs_docker=True, is_witness=True) == ("ca-certificates",)
 
 
 def test_new_node_does_not_inherit_the_role_of_a_witness():
