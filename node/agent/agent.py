@@ -17,6 +17,7 @@ from node.agent.node_info import announce, api_url, own_facts
 from node.agent.oom_protection import protect_daemon
 from node.agent.shutdown import drain_node, hand_over_if_host_stops, stop_when_left
 from node.alerts.event_retention import RetainedEvents
+from node.alerts.local_model.driver import LocalModel
 from node.alerts.setup import alerts_feature
 from node.api.audit_writer import AuditTrail
 from node.api.authentication import Authenticator
@@ -100,7 +101,8 @@ class Agent:
         )
         self._decommission = Decommission(context, cluster, runtimes)
         gate = self._build_authenticator(started)
-        monitored = self._build_monitored(runtimes, local, backups, gate)
+        model = LocalModel(config.ai, clock, context.rng(), cache_dir=context.data_path / "model-cache")
+        monitored = self._build_monitored(runtimes, local, backups, gate, model)
         monitoring = Monitoring(context, cluster, monitored)
         restores = Restores(context, cluster, backups, workloads.failover)
         services = self._services = self._build_services(runtimes, monitoring, restores)
@@ -123,6 +125,7 @@ class Agent:
                 services.queries,
                 services.operations,
                 network.tunnels,
+                model=model,
                 announcements=lambda: announcements(cluster.replica.state),
             ),
         ]
@@ -296,7 +299,7 @@ class Agent:
         await self._api.serve_as(caller, path, task_status=task_status)
 
     def _build_monitored(
-        self, runtimes: Runtimes, local: LocalAllocations, backups: Backups, gate: Authenticator
+        self, runtimes: Runtimes, local: LocalAllocations, backups: Backups, gate: Authenticator, model: LocalModel
     ) -> Monitored:
         return Monitored(
             proxy=self._proxy,
@@ -313,6 +316,7 @@ class Agent:
             trusts_all_local_users=gate.loopback is LoopbackTrust.EVERYONE,
             possible_relays=gate.local_access.doubts,
             address_problem=self._address.problem,
+            model_report=model.report,
             counters=self._counters,
         )
 

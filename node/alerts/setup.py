@@ -53,6 +53,7 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
     changes: ServiceChanges,
     tunnels: Tunnels,
     *,
+    model: LocalModel,
     announcements: Callable[[], Iterable[Announcement]],
 ) -> Feature:
     """Return the routes, tasks and counters."""
@@ -61,7 +62,6 @@ def alerts_feature(  # noqa: PLR0913 - injected dependencies
     admin = AlertService(proposer, reader)
     cluster_name = context.config.cluster.name
     channels = ChannelService(identity.node, identity.cluster, proposer, reader, secrets.values.open, cluster_name)
-    model = LocalModel(config, clock, context.rng(), cache_dir=context.data_path / "model-cache")
     completions = BackgroundCompletions(model)
     state = _cluster_reader(context, cluster, tunnels)
     read_files = ConfigFiles(cluster.blob_sharing, context.blobs).read

@@ -43,7 +43,7 @@ from node.network.denied_destinations import destination_findings
 from node.network.setup import Network
 from node.proxy.server import ProxyServer
 from node.runtime.gpu.driver import GpuWatch
-from orca.model.doctor import DoctorReply, Finding
+from orca.model.doctor import DoctorReply, Finding, ModelReport
 from orca.model.event import VolumeSize
 from orca.model.ids import AllocationId
 from orca.model.member_view import GossipReply, NodesReply
@@ -68,6 +68,7 @@ class Monitored:
     trusts_all_local_users: bool
     possible_relays: Sequence[str]
     address_problem: Callable[[], str]
+    model_report: Callable[[], Awaitable[ModelReport]]
     counters: Callable[[], Counters]
 
 
@@ -130,7 +131,14 @@ class Monitoring:
             address_problem=monitored.address_problem,
         )
         self._doctor = make_doctor(
-            cluster.mesh, clock.host, replica, cluster.membership, report, network.diagnose, network.engine
+            cluster.mesh,
+            clock.host,
+            replica,
+            cluster.membership,
+            report,
+            network.diagnose,
+            network.engine,
+            model=monitored.model_report,
         )
         self._commands = CommandCounters()
         cluster.changes.on_commands.subscribe(self._record_commands)

@@ -86,6 +86,17 @@ class DiskView(msgspec.Struct, frozen=True, kw_only=True):
     total_bytes: int
 
 
+class ModelReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The state of a node's language model. `file` is empty if it has none, or if the model is disabled.
+
+    With `is_fault`, `problem` says why the model does not work. Otherwise it says why the model is not tested yet.
+    """
+
+    file: str = ""
+    problem: str = ""
+    is_fault: bool = False
+
+
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A node's report on itself and its connections.
 
@@ -119,6 +130,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     possible_relays: tuple[str, ...] = ()
     address_problem: str = ""
     witness_problem: str = ""
+    model: ModelReport = ModelReport()
 
 
 class NodeExamination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -9,6 +9,7 @@ from node.network.firewall.known_restrictions import KnownRestrictions, Restrict
 from node.network.iptables.port_access import Condition, HostFilter, InputChain, Rule
 from node.proxy.routing.drain_messages import NO_REPLICA, DrainRequest
 from node.workloads.inspection.messages import FetchPages, Inspection, Page, Prepare, ReadDatabases, ReadLog
+from orca.model.doctor import ModelReport, NodeReport
 from orca.model.node import WITNESS_REFUSAL, ClosedPort
 from orca.model.roles_and_ca_states import ApiRole
 from orca.model.updates.findings import DatabaseFinding, Findings, PageFinding
@@ -47,7 +48,7 @@ def update_messages():
 
 
 def role_and_health_facts(facts):
-    """Yield what a node with `facts` publishes as a witness, and as a leader that has problems."""
+    """Yield what a node with `facts` publishes as a witness and as a leader that has problems, and its report."""
     yield "node_fact", "witness", replace(facts, is_witness=True, accepts_work=False, refusal=WITNESS_REFUSAL)
 
     sick = replace(
@@ -62,6 +63,10 @@ def role_and_health_facts(facts):
         witness_problem="it has replicas",
     )
     yield "node_fact", "sick", sick
+
+    model = ModelReport(file="/models/tiny.gguf", problem="the model process exited on signal SIGILL", is_fault=True)
+    report = NodeReport(node=facts.id, name=facts.name, version=facts.version, at_ms=1, model=model)
+    yield "doctor", "failing model", report
 
 
 def firewall_messages():

@@ -17,5 +17,10 @@ After a crash or timeout a later request restarts the process, with a backoff fr
 (`restart_backoff.py`). Every failure is a `NotAvailableError` with the reason, so callers can fall back: nothing
 depends on the model to make progress.
 
+**Faults.** Because callers fall back, a broken engine would go unnoticed. The driver therefore remembers a crash, a
+timeout or a failed load for `orca doctor`, until a request succeeds or the model's file changes. If the file has not
+been tried since the node started, the doctor's request starts one short test. `orca model get` runs the same test
+(`check_process.py`). A host that is short of free memory leaves the model untested, which is not a fault.
+
 **The model** is the file in `[ai] model`, or the one that `orca model get` downloaded (`orca.weights`).
 """

@@ -44,3 +44,5 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The number of tokens evaluated, without those that were cached."""
     is_partial: bool = False
     """`text` is one line, and the final answer is still to come."""
+    is_short_of_memory: bool = False
+    """The `problem` is that the host has too little free memory now, so the model was not tried."""

@@ -36,8 +36,10 @@ def main() -> None:
     _limit_resources(opening.memory_bytes_max)
     try:
         engine = _open(opening)
-    except (NotAvailableError, MemoryError, OSError, ImportError) as error:
-        _respond(Answer(problem=_describe_error(error)))
+    except Exception as error:  # noqa: BLE001 - a broken library can raise anything, and nobody reads stderr
+        engine = Answer(problem=_describe_error(error))
+    if isinstance(engine, Answer):
+        _respond(engine)
         return
     _respond(Answer())
     while True:
@@ -75,18 +77,23 @@ def _limit_resources(memory_bytes_max: int) -> None:
         resource.setrlimit(kind, (most, most))
 
 
-def _open(opening: LoadRequest) -> "Engine":
-    needed = needed_bytes(Path(opening.model).stat().st_size)
+def _open(opening: LoadRequest) -> "Engine | Answer":
+    """Return the loaded model, or the response that says why it was not tried."""
+    try:
+        needed = needed_bytes(Path(opening.model).stat().st_size)
+    except OSError as error:
+        return Answer(problem=f"cannot read the model file: {error.strerror or error}")
     if needed > opening.memory_bytes_max:
-        raise NotAvailableError(
-            f"the model is too large: it needs {format_bytes(needed)}, but the limit ([ai] memory_bytes_max) is "
-            f"{format_bytes(opening.memory_bytes_max)}"
+        return Answer(
+            problem=f"the model is too large: it needs {format_bytes(needed)}, but the limit ([ai] memory_bytes_max) "
+            f"is {format_bytes(opening.memory_bytes_max)}"
         )
     free = psutil.virtual_memory().available
     if needed > free:
-        raise NotAvailableError(
-            f"not enough memory: the model needs {format_bytes(needed)}, but this host has {format_bytes(free)} "
-            "available"
+        return Answer(
+            problem=f"not enough memory: the model needs {format_bytes(needed)}, but this host has "
+            f"{format_bytes(free)} available",
+            is_short_of_memory=True,
         )
     from node.alerts.local_model.llama_cpp_engine import Engine
 
@@ -99,10 +106,8 @@ def _describe_error(error: BaseException) -> str:
             return error.message
         case MemoryError():
             return "the model exceeded [ai] memory_bytes_max"
-        case OSError():
-            return f"cannot read the model file: {error.strerror or error}"
         case _:
-            return f"cannot load llama-cpp-python: {error}"
+            return f"cannot load llama-cpp-python: {' '.join(str(error).split())}"
 
 
 if __name__ == "__main__":

@@ -43,6 +43,7 @@ def find_problems(nodes: Sequence[NodeExamination]) -> tuple[Finding, ...]:
         *_versions(reports),
         *_discovery_findings(reports),
         *_engine_findings(reports),
+        *_model_findings(reports),
         *_local_access_findings(reports),
     ]
     order = {Severity.ERROR: 0, Severity.WARNING: 1, Severity.INFO: 2}
@@ -336,6 +337,29 @@ def _engine_findings(reports: Sequence[NodeReport]) -> Iterator[Finding]:
             message=f"uses {engine.name}: {effect}",
             mend=f"on {report.name}: run Docker as root, and set DOCKER_HOST to its socket for the node",
         )
+
+
+def _model_findings(reports: Sequence[NodeReport]) -> Iterator[Finding]:
+    """Report language models that fail or are untested. Nothing depends on a model, so neither is an error."""
+    for report in reports:
+        model = report.model
+        if model.is_fault:
+            yield Finding(
+                severity=Severity.WARNING,
+                subject=report.name,
+                message=f"cannot use its language model: {model.problem}",
+                mend=f"on {report.name}: check `[ai]` in cluster.toml, and run `orca model get --local "
+                f"{shlex.quote(model.file)}`, which offers a missing llama.cpp, tests the model and suggests a repair",
+                cause="model",
+            )
+        elif model.problem:
+            yield Finding(
+                severity=Severity.INFO,
+                subject=report.name,
+                message=f"has not tested its language model yet: {model.problem}",
+                mend="run `orca doctor` again later",
+                cause="model",
+            )
 
 
 def _local_access_findings(reports: Sequence[NodeReport]) -> Iterator[Finding]:

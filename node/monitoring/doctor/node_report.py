@@ -22,7 +22,7 @@ from node.store.raft_log_file import SPARE_BYTES
 from orca.clock_rng_ids import Clock
 from orca.config import GOSSIP_PORT
 from orca.model.container_engine import ContainerEngine
-from orca.model.doctor import DiskView, NodeReport, TunnelReport
+from orca.model.doctor import DiskView, ModelReport, NodeReport, TunnelReport
 from orca.model.ids import NodeId
 from orca.model.member_view import MemberView
 from orca.model.node import NodeFacts
@@ -142,7 +142,7 @@ def probe_targets(
     return found
 
 
-def make_doctor(
+def make_doctor(  # noqa: PLR0913 - injected dependencies
     mesh: Mesh,
     clock: Clock,
     replica: ReplicaDriver,
@@ -150,6 +150,8 @@ def make_doctor(
     own: ReportBuilder,
     tunnel: Callable[[], Awaitable[TunnelReport]],
     engine: Callable[[], Awaitable[ContainerEngine]],
+    *,
+    model: Callable[[], Awaitable[ModelReport]],
 ) -> Doctor:
     """Create this node's doctor."""
 
@@ -160,7 +162,9 @@ def make_doctor(
         return [msgspec.structs.replace(way, gossip=None) for way in found]
 
     async def report() -> NodeReport:
-        return msgspec.structs.replace(await own.make(), tunnel=await tunnel(), engine=await engine())
+        return msgspec.structs.replace(
+            await own.make(), tunnel=await tunnel(), engine=await engine(), model=await model()
+        )
 
     return Doctor(mesh, clock, ways=ways, codec=membership.codec, own=report)
 

@@ -26,9 +26,10 @@ EXIT_FOUND: Final = 1
     option("--if-lost", "predicts_loss", is_flag=True, help="Predict what losing NODE, or each node, would cause."),
     option("--links", "shows_links", is_flag=True, help="Show all links and findings, even in large clusters."),
     more=(
-        "Checks every node's connectivity on each port and protocol, and its clock, runtimes, disk and certificate. "
-        "Exits with code 1 if it finds an error. With --if-lost, it reports instead what would be down and for how "
-        "long, which data would be lost, and how to prevent that; a lasting outage or lost data is an error."
+        "Checks every node's connectivity on each port and protocol, and its clock, runtimes, disk, certificate and "
+        "language model. Exits with code 1 if it finds an error. With --if-lost, it reports instead what would be down "
+        "and for how long, which data would be lost, and how to prevent that; a lasting outage or lost data is an "
+        "error."
     ),
     examples=["orca doctor", "orca doctor n2 --if-lost"],
 )

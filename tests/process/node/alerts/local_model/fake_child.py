@@ -1,6 +1,6 @@
 """A stand-in for the model's process. It echoes the prompt, or acts on "die", "hang" or "babble".
 
-A model whose file contains "bad" cannot be loaded.
+A model whose file contains "bad" cannot be loaded. If the file holds one of those orders, it replaces every prompt.
 """
 
 import signal
@@ -19,13 +19,14 @@ def say(line: bytes) -> None:
 
 def main() -> None:
     opening = msgspec.json.decode(sys.stdin.buffer.readline(), type=LoadRequest)
-    if "bad" in Path(opening.model).read_text():
+    content = Path(opening.model).read_text()
+    if "bad" in content:
         say(msgspec.json.encode(Answer(problem="cannot load the model: bad")))
         return
     say(msgspec.json.encode(Answer()))
     while line := sys.stdin.buffer.readline():
         request = msgspec.json.decode(line, type=Completion)
-        match request.prompt:
+        match content if content in ("die", "hang", "babble") else request.prompt:
             case "die":
                 signal.raise_signal(signal.SIGKILL)
             case "hang":

@@ -18,6 +18,7 @@ from node.alerts.local_model.messages import Completion
 from node.alerts.local_model.restart_backoff import FIRST_S
 from orca.config import AiSection
 from orca.errors import NotAvailableError
+from orca.model.doctor import ModelReport
 from tests.support.node.cluster.pki.cluster import SetClock
 
 FAKE = (sys.executable, "-m", "tests.process.node.alerts.local_model.fake_child")
@@ -140,3 +141,77 @@ def test_newest_model_that_fits_the_memory_limit_is_used(tmp_path, monkeypatch):
         os.utime(tmp_path / f"{name}.gguf", (1000 - age, 1000 - age))
     names = [LocalModel(AiSection(memory_bytes_max=one << 30), SetClock(), random.Random(1)).name for one in (1, 2)]
     assert names == ["small", "large"]
+
+
+def rewrite(config, content):
+    """Change the model's file. Its time is set too, because two quick writes may get the same one."""
+    file = Path(config.model)
+    modified_s = file.stat().st_mtime + 1
+    file.write_text(content)
+    os.utime(file, (modified_s, modified_s))
+
+
+async def test_report_tests_an_unused_model_only_once(config):
+    async with running(msgspec.structs.replace(config, idle_s=0.05)) as llama:
+        assert await llama.report(PATIENCE_S) == ModelReport(file=config.model)
+        await until(lambda: llama.process_id is None)
+        assert await llama.report(0) == ModelReport(file=config.model)
+
+
+@pytest.mark.parametrize(("content", "reason"), [("bad", "cannot load"), ("die", "SIGKILL"), ("babble", "invalid")])
+async def test_fault_is_found_before_any_request_and_ends_when_the_file_changes(config, content, reason):
+    rewrite(config, content)
+    async with running(config) as llama:
+        report = await llama.report(PATIENCE_S)
+        assert report.is_fault
+        assert reason in report.problem
+        assert await llama.report(0) == report
+
+        rewrite(config, "good")  # the clock stands still, so the backoff has not passed
+        assert await llama.report(PATIENCE_S) == ModelReport(file=config.model)
+
+
+async def test_crash_is_reported_until_a_request_succeeds(config):
+    clock = SetClock()
+    async with running(config, clock=clock) as llama:
+        await llama.complete(request(), PATIENCE_S)
+        with pytest.raises(NotAvailableError, match="SIGKILL"):
+            await llama.complete(request("die"), PATIENCE_S)
+        clock.now_s += 2 * FIRST_S
+        assert (await llama.report(PATIENCE_S)).is_fault
+
+        await llama.complete(request(), PATIENCE_S)
+        assert await llama.report(0) == ModelReport(file=config.model)
+
+
+async def test_new_file_is_not_judged_by_the_process_of_the_old_one(config):
+    async with running(config) as llama:
+        await llama.complete(request(), PATIENCE_S)
+        rewrite(config, "bad")
+        assert "cannot load" in (await llama.report(PATIENCE_S)).problem
+
+
+async def test_reports_share_one_test_and_its_hang_becomes_a_fault(config):
+    rewrite(config, "hang")
+    async with running(config, answer_s=1.0) as llama:
+        for _ in range(2 * driver.WAITING_MAX):
+            assert await llama.report(0) == ModelReport(file=config.model, problem="the test is still running")
+        report = await llama.report(PATIENCE_S)
+    assert report.is_fault
+    assert "timed out" in report.problem
+
+
+async def test_absent_or_disabled_model_is_no_fault_but_a_missing_configured_file_is(config, tmp_path):
+    rewrite(config, "bad")
+    for unused in (AiSection(), msgspec.structs.replace(config, enabled=False)):
+        async with running(unused) as llama:
+            assert await llama.report() == ModelReport()
+    async with running(AiSection(model=str(tmp_path / "none.gguf"))) as llama:
+        assert (await llama.report()).is_fault
+
+
+async def test_model_without_llama_cpp_is_a_fault(config, monkeypatch):
+    monkeypatch.setitem(sys.modules, "llama_cpp", None)
+    report = await LocalModel(config, SetClock(), random.Random(1)).report()
+    assert report.is_fault
+    assert "llama-cpp-python is not installed" in report.problem

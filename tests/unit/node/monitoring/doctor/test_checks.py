@@ -12,6 +12,7 @@ from orca.model.doctor import (
     Finding,
     LinkKind,
     LinkView,
+    ModelReport,
     NetworkLimit,
     NodeExamination,
     NodeReport,
@@ -236,3 +237,16 @@ def test_lost_address_is_named_and_no_firewall_is_blamed() -> None:
     (finding,) = find_problems(cluster(n1=broken, n2=broken, n3=moved))
     assert (finding.subject, finding.message) == ("node3", moved["address_problem"])
     assert "--advertise" in finding.mend
+
+
+def test_failing_model_is_a_warning_and_an_untested_one_is_a_note():
+    working = ModelReport(file="/models/my model.gguf")
+    assert not find_problems(cluster(n2={"model": working}))
+
+    untested = msgspec.structs.replace(working, problem="the reason")
+    assert only(cluster(n2={"model": untested})).severity is Severity.INFO
+
+    finding = only(cluster(n2={"model": msgspec.structs.replace(untested, is_fault=True)}))
+    assert (finding.severity, finding.subject) == (Severity.WARNING, "node2")
+    assert finding.message.endswith("the reason")
+    assert "`orca model get --local '/models/my model.gguf'`" in finding.mend
